@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any, Final
 from prometheus_client import CollectorRegistry
 
 from berth_server.api import results
-from berth_server.api.ports import EventType, ObjectRef, WatchEvent
+from berth_server.api.ports import EventType, NoEvents, ObjectRef, Recorder, WatchEvent
 from berth_server.api.requests import BindRequest, ExistingItem, PlanRequest, ReserveRequest
 from berth_server.app.dump_records import RECORDS
 from berth_server.config.file import Config
+from berth_server.config.preemption import PreemptionConfig
 from berth_server.driver.loop import OWNER, Driver
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
@@ -81,6 +82,8 @@ class Harness:
         engines: Mapping[str, Engine] | None = None,
         clock: FakeClock | None = None,
         store: GatedStore | None = None,
+        preemption: PreemptionConfig | None = None,
+        recorder: Recorder | None = None,
     ) -> None:
         self.clock = clock or FakeClock(wall=wall)
         self.kinds = kinds
@@ -106,6 +109,8 @@ class Harness:
                 replica=Replica("test", leader=leader),
                 standing_at=self.standing_at,
                 tracer=tracer or NoTracer(),
+                preemption=preemption or PreemptionConfig(),
+                recorder=recorder or NoEvents(),
             )
         )
         self.inspector = Inspector(self.service, Config(), None, RECORDS)

@@ -61,6 +61,9 @@ groups:
   podGroup: "off"
   # -- API version of CompositePodGroups: `off`, `v1beta1` or `v1alpha3`.
   compositePodGroup: "off"
+preemption:
+  # -- Evict Pods of lower priority for Pods and groups that fit nowhere. With `kinds.pod.mode: schedule`, it grants `delete` on Pods. The other settings go under `config.preemption`.
+  enabled: false
 
 # -- The rest of the configuration file, such as `profiles`. It is merged over what the chart writes.
 config: {}

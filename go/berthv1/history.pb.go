@@ -90,6 +90,8 @@ const (
 	DecisionOutcome_DECISION_OUTCOME_RESERVED DecisionOutcome = 1
 	// Nothing fits.
 	DecisionOutcome_DECISION_OUTCOME_UNSCHEDULABLE DecisionOutcome = 2
+	// Nothing fits, and Berth frees capacity by preemption. The evictions follow, and can still be called off.
+	DecisionOutcome_DECISION_OUTCOME_PREEMPTING DecisionOutcome = 3
 )
 
 // Enum value maps for DecisionOutcome.
@@ -98,11 +100,13 @@ var (
 		0: "DECISION_OUTCOME_UNSPECIFIED",
 		1: "DECISION_OUTCOME_RESERVED",
 		2: "DECISION_OUTCOME_UNSCHEDULABLE",
+		3: "DECISION_OUTCOME_PREEMPTING",
 	}
 	DecisionOutcome_value = map[string]int32{
 		"DECISION_OUTCOME_UNSPECIFIED":   0,
 		"DECISION_OUTCOME_RESERVED":      1,
 		"DECISION_OUTCOME_UNSCHEDULABLE": 2,
+		"DECISION_OUTCOME_PREEMPTING":    3,
 	}
 )
 
@@ -288,7 +292,13 @@ type Decision struct {
 	// The item, or each member that got a reservation.
 	Placements []*DecidedPlacement `protobuf:"bytes,9,rep,name=placements,proto3" json:"placements,omitempty"`
 	// Has counts only. For a group, only the message is set. Empty if the caller chose the candidate.
-	Diagnosis     *Diagnosis `protobuf:"bytes,10,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
+	Diagnosis *Diagnosis `protobuf:"bytes,10,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
+	// For a preemption: the item, or each member, with the candidate on which capacity is held for it.
+	Nominations []*DecidedPlacement `protobuf:"bytes,11,rep,name=nominations,proto3" json:"nominations,omitempty"`
+	// For a preemption: the victims. A watch of one namespace lists only the victims in that namespace.
+	Victims []*DecidedVictim `protobuf:"bytes,12,rep,name=victims,proto3" json:"victims,omitempty"`
+	// The number of victims, including those that are not listed.
+	VictimCount   uint32 `protobuf:"varint,13,opt,name=victim_count,json=victimCount,proto3" json:"victim_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -393,6 +403,106 @@ func (x *Decision) GetDiagnosis() *Diagnosis {
 	return nil
 }
 
+func (x *Decision) GetNominations() []*DecidedPlacement {
+	if x != nil {
+		return x.Nominations
+	}
+	return nil
+}
+
+func (x *Decision) GetVictims() []*DecidedVictim {
+	if x != nil {
+		return x.Victims
+	}
+	return nil
+}
+
+func (x *Decision) GetVictimCount() uint32 {
+	if x != nil {
+		return x.VictimCount
+	}
+	return 0
+}
+
+// An item that a preemption evicts.
+type DecidedVictim struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Run or Pod.
+	Kind      string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name      string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Uid       string `protobuf:"bytes,4,opt,name=uid,proto3" json:"uid,omitempty"`
+	// The name of its Node or Runtime Pod.
+	Candidate     string `protobuf:"bytes,5,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DecidedVictim) Reset() {
+	*x = DecidedVictim{}
+	mi := &file_berth_v1_history_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DecidedVictim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DecidedVictim) ProtoMessage() {}
+
+func (x *DecidedVictim) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_history_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DecidedVictim.ProtoReflect.Descriptor instead.
+func (*DecidedVictim) Descriptor() ([]byte, []int) {
+	return file_berth_v1_history_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *DecidedVictim) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *DecidedVictim) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *DecidedVictim) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DecidedVictim) GetUid() string {
+	if x != nil {
+		return x.Uid
+	}
+	return ""
+}
+
+func (x *DecidedVictim) GetCandidate() string {
+	if x != nil {
+		return x.Candidate
+	}
+	return ""
+}
+
 // An item and the candidate reserved for it. The item is in the namespace of the decision's key.
 type DecidedPlacement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -407,7 +517,7 @@ type DecidedPlacement struct {
 
 func (x *DecidedPlacement) Reset() {
 	*x = DecidedPlacement{}
-	mi := &file_berth_v1_history_proto_msgTypes[3]
+	mi := &file_berth_v1_history_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -419,7 +529,7 @@ func (x *DecidedPlacement) String() string {
 func (*DecidedPlacement) ProtoMessage() {}
 
 func (x *DecidedPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_history_proto_msgTypes[3]
+	mi := &file_berth_v1_history_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -432,7 +542,7 @@ func (x *DecidedPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecidedPlacement.ProtoReflect.Descriptor instead.
 func (*DecidedPlacement) Descriptor() ([]byte, []int) {
-	return file_berth_v1_history_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_history_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DecidedPlacement) GetKind() string {
@@ -475,7 +585,7 @@ type DumpRequest struct {
 
 func (x *DumpRequest) Reset() {
 	*x = DumpRequest{}
-	mi := &file_berth_v1_history_proto_msgTypes[4]
+	mi := &file_berth_v1_history_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -487,7 +597,7 @@ func (x *DumpRequest) String() string {
 func (*DumpRequest) ProtoMessage() {}
 
 func (x *DumpRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_history_proto_msgTypes[4]
+	mi := &file_berth_v1_history_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -500,7 +610,7 @@ func (x *DumpRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DumpRequest.ProtoReflect.Descriptor instead.
 func (*DumpRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_history_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_history_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DumpRequest) GetUnredacted() bool {
@@ -521,7 +631,7 @@ type DumpResponse struct {
 
 func (x *DumpResponse) Reset() {
 	*x = DumpResponse{}
-	mi := &file_berth_v1_history_proto_msgTypes[5]
+	mi := &file_berth_v1_history_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -533,7 +643,7 @@ func (x *DumpResponse) String() string {
 func (*DumpResponse) ProtoMessage() {}
 
 func (x *DumpResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_history_proto_msgTypes[5]
+	mi := &file_berth_v1_history_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -546,7 +656,7 @@ func (x *DumpResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DumpResponse.ProtoReflect.Descriptor instead.
 func (*DumpResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_history_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_history_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DumpResponse) GetChunk() string {
@@ -569,7 +679,7 @@ const file_berth_v1_history_proto_rawDesc = "" +
 	"\x04type\x18\x01 \x01(\x0e2\x18.berth.v1.WatchEventTypeR\x04type\x120\n" +
 	"\tdecisions\x18\x02 \x03(\v2\x12.berth.v1.DecisionR\tdecisions\x12\x1b\n" +
 	"\tresume_id\x18\x03 \x01(\tR\bresumeId\x12\x16\n" +
-	"\x06missed\x18\x04 \x01(\x04R\x06missed\"\x84\x03\n" +
+	"\x06missed\x18\x04 \x01(\x04R\x06missed\"\x98\x04\n" +
 	"\bDecision\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x129\n" +
 	"\n" +
@@ -586,7 +696,16 @@ const file_berth_v1_history_proto_rawDesc = "" +
 	"placements\x18\t \x03(\v2\x1a.berth.v1.DecidedPlacementR\n" +
 	"placements\x121\n" +
 	"\tdiagnosis\x18\n" +
-	" \x01(\v2\x13.berth.v1.DiagnosisR\tdiagnosis\"\x82\x01\n" +
+	" \x01(\v2\x13.berth.v1.DiagnosisR\tdiagnosis\x12<\n" +
+	"\vnominations\x18\v \x03(\v2\x1a.berth.v1.DecidedPlacementR\vnominations\x121\n" +
+	"\avictims\x18\f \x03(\v2\x17.berth.v1.DecidedVictimR\avictims\x12!\n" +
+	"\fvictim_count\x18\r \x01(\rR\vvictimCount\"\x85\x01\n" +
+	"\rDecidedVictim\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x10\n" +
+	"\x03uid\x18\x04 \x01(\tR\x03uid\x12\x1c\n" +
+	"\tcandidate\x18\x05 \x01(\tR\tcandidate\"\x82\x01\n" +
 	"\x10DecidedPlacement\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
@@ -602,11 +721,12 @@ const file_berth_v1_history_proto_rawDesc = "" +
 	"\x1cWATCH_EVENT_TYPE_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aWATCH_EVENT_TYPE_DECISIONS\x10\x01\x12\x18\n" +
 	"\x14WATCH_EVENT_TYPE_GAP\x10\x02\x12\x1e\n" +
-	"\x1aWATCH_EVENT_TYPE_HEARTBEAT\x10\x03*v\n" +
+	"\x1aWATCH_EVENT_TYPE_HEARTBEAT\x10\x03*\x97\x01\n" +
 	"\x0fDecisionOutcome\x12 \n" +
 	"\x1cDECISION_OUTCOME_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19DECISION_OUTCOME_RESERVED\x10\x01\x12\"\n" +
-	"\x1eDECISION_OUTCOME_UNSCHEDULABLE\x10\x02b\x06proto3"
+	"\x1eDECISION_OUTCOME_UNSCHEDULABLE\x10\x02\x12\x1f\n" +
+	"\x1bDECISION_OUTCOME_PREEMPTING\x10\x03b\x06proto3"
 
 var (
 	file_berth_v1_history_proto_rawDescOnce sync.Once
@@ -621,35 +741,38 @@ func file_berth_v1_history_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_history_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_berth_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_berth_v1_history_proto_goTypes = []any{
 	(WatchEventType)(0),            // 0: berth.v1.WatchEventType
 	(DecisionOutcome)(0),           // 1: berth.v1.DecisionOutcome
 	(*WatchDecisionsRequest)(nil),  // 2: berth.v1.WatchDecisionsRequest
 	(*WatchDecisionsResponse)(nil), // 3: berth.v1.WatchDecisionsResponse
 	(*Decision)(nil),               // 4: berth.v1.Decision
-	(*DecidedPlacement)(nil),       // 5: berth.v1.DecidedPlacement
-	(*DumpRequest)(nil),            // 6: berth.v1.DumpRequest
-	(*DumpResponse)(nil),           // 7: berth.v1.DumpResponse
-	(*timestamppb.Timestamp)(nil),  // 8: google.protobuf.Timestamp
-	(*ObjectKey)(nil),              // 9: berth.v1.ObjectKey
-	(*Diagnosis)(nil),              // 10: berth.v1.Diagnosis
-	(*CandidateRef)(nil),           // 11: berth.v1.CandidateRef
+	(*DecidedVictim)(nil),          // 5: berth.v1.DecidedVictim
+	(*DecidedPlacement)(nil),       // 6: berth.v1.DecidedPlacement
+	(*DumpRequest)(nil),            // 7: berth.v1.DumpRequest
+	(*DumpResponse)(nil),           // 8: berth.v1.DumpResponse
+	(*timestamppb.Timestamp)(nil),  // 9: google.protobuf.Timestamp
+	(*ObjectKey)(nil),              // 10: berth.v1.ObjectKey
+	(*Diagnosis)(nil),              // 11: berth.v1.Diagnosis
+	(*CandidateRef)(nil),           // 12: berth.v1.CandidateRef
 }
 var file_berth_v1_history_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.WatchDecisionsResponse.type:type_name -> berth.v1.WatchEventType
 	4,  // 1: berth.v1.WatchDecisionsResponse.decisions:type_name -> berth.v1.Decision
-	8,  // 2: berth.v1.Decision.decided_at:type_name -> google.protobuf.Timestamp
-	9,  // 3: berth.v1.Decision.key:type_name -> berth.v1.ObjectKey
+	9,  // 2: berth.v1.Decision.decided_at:type_name -> google.protobuf.Timestamp
+	10, // 3: berth.v1.Decision.key:type_name -> berth.v1.ObjectKey
 	1,  // 4: berth.v1.Decision.outcome:type_name -> berth.v1.DecisionOutcome
-	5,  // 5: berth.v1.Decision.placements:type_name -> berth.v1.DecidedPlacement
-	10, // 6: berth.v1.Decision.diagnosis:type_name -> berth.v1.Diagnosis
-	11, // 7: berth.v1.DecidedPlacement.candidate:type_name -> berth.v1.CandidateRef
-	8,  // [8:8] is the sub-list for method output_type
-	8,  // [8:8] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	6,  // 5: berth.v1.Decision.placements:type_name -> berth.v1.DecidedPlacement
+	11, // 6: berth.v1.Decision.diagnosis:type_name -> berth.v1.Diagnosis
+	6,  // 7: berth.v1.Decision.nominations:type_name -> berth.v1.DecidedPlacement
+	5,  // 8: berth.v1.Decision.victims:type_name -> berth.v1.DecidedVictim
+	12, // 9: berth.v1.DecidedPlacement.candidate:type_name -> berth.v1.CandidateRef
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_history_proto_init() }
@@ -664,7 +787,7 @@ func file_berth_v1_history_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_history_proto_rawDesc), len(file_berth_v1_history_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

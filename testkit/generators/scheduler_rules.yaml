@@ -36,7 +36,7 @@ plugins:
     score: InterPodAffinity
     weight: 2
   DynamicResources: {caveat: Berth does not allocate devices.}
-  DefaultPreemption: {caveat: Berth does not evict Pods of lower priority for a Pod that fits on no Node.}
+  DefaultPreemption: {caveat: "Berth evicts Pods of lower priority only for its own Pods, and only with `preemption.enabled`."}
   NodeResourcesBalancedAllocation:
     evaluated: The balance of cpu and memory.
     score: NodeResourcesBalancedAllocation

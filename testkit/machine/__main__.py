@@ -10,8 +10,10 @@ from typing import Final
 
 from testkit.machine import histories
 from testkit.machine.machine import PlacementMachine
+from testkit.machine.preemption.machine import PreemptionMachine
 from testkit.machine.process import HASH_SEED
 
+MACHINES: Final = {"placement": PlacementMachine, "preemption": PreemptionMachine}
 BATCH: Final = 250
 """Histories per Hypothesis run. Limited because Hypothesis keeps every example in memory."""
 
@@ -29,6 +31,7 @@ def main() -> int:
     """Return the exit status: 1 if an invariant was violated or the server raised."""
     parser = argparse.ArgumentParser(prog="python -m testkit.machine", description=__doc__)
     parser.add_argument("histories", nargs="+", type=numbers, help="numbers and ranges, such as 7 or 0-1999")
+    parser.add_argument("--machine", choices=MACHINES, default="placement", help="what the histories exercise")
     parser.add_argument("--shrink", action="store_true", help="shorten a history that fails (up to five minutes)")
     parser.add_argument("--keep-going", action="store_true", help="go on after a history that fails")
     given = parser.parse_args()
@@ -39,10 +42,10 @@ def main() -> int:
     while left:
         batch = left[:BATCH]
         try:
-            histories.run(batch, shrink=given.shrink)
+            histories.run(batch, shrink=given.shrink, machine=MACHINES[given.machine])
         except Exception as violation:  # noqa: BLE001 -- whatever the server raises is a finding
             batch = batch[: max(len(batch) - len(histories.NumberedChoices.upcoming), 1)]
-            print_violation(batch[-1], violation)
+            print_violation(given.machine, batch[-1], violation)
             failed += 1
             if not given.keep_going:
                 return 1
@@ -53,11 +56,11 @@ def main() -> int:
     return min(failed, 1)
 
 
-def print_violation(number: int, violation: Exception) -> None:
+def print_violation(machine: str, number: int, violation: Exception) -> None:
     """Print the traceback and the steps to stderr, and one line to stdout."""
     lines = "".join(traceback.format_exception(violation)).splitlines()
     print(*(line for line in lines if "state.is_safe()" not in line), sep="\n", file=sys.stderr)
-    print(f"To repeat and shorten it: python -m testkit.machine {number} --shrink", file=sys.stderr)
+    print(f"To repeat and shorten it: python -m testkit.machine --machine {machine} {number} --shrink", file=sys.stderr)
     print(f"history {number}: {violation if isinstance(violation, AssertionError) else repr(violation)}", flush=True)
 
 

@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final, NoReturn
 
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS, PrimitiveProvider
-from hypothesis.stateful import run_state_machine_as_test
+from hypothesis.stateful import RuleBasedStateMachine, run_state_machine_as_test
 
 from testkit.machine.machine import PlacementMachine
 
@@ -58,7 +58,9 @@ class NumberedChoices(PrimitiveProvider):
 AVAILABLE_PROVIDERS["numbered"] = NumberedChoices
 
 
-def run(numbers: Sequence[int], *, shrink: bool = False) -> None:
+def run(
+    numbers: Sequence[int], *, shrink: bool = False, machine: type[RuleBasedStateMachine] = PlacementMachine
+) -> None:
     """Run histories of `STEPS` steps and raise the first violation. Histories not yet started stay in `upcoming`."""
     NumberedChoices.upcoming = deque(numbers)
     chosen = settings(
@@ -73,4 +75,4 @@ def run(numbers: Sequence[int], *, shrink: bool = False) -> None:
         report_multiple_bugs=False,
         suppress_health_check=list(HealthCheck),
     )
-    run_state_machine_as_test(PlacementMachine, settings=chosen)
+    run_state_machine_as_test(machine, settings=chosen)

@@ -51,7 +51,15 @@ class Replica(Harness):
     """Starts as a standby and leads once the gate `lease` opens. With `heartbeats`, Runtime Pods can go stale."""
 
     def __init__(
-        self, kind: Kind, network: Network, gates: Gates, loop: SteppedLoop, clock: FakeClock, *, heartbeats: bool
+        self,
+        kind: Kind,
+        network: Network,
+        gates: Gates,
+        loop: SteppedLoop,
+        clock: FakeClock,
+        *,
+        heartbeats: bool,
+        **more: Any,
     ) -> None:
         super().__init__(
             kinds=kind.kinds,
@@ -61,6 +69,7 @@ class Replica(Harness):
             store=network,
             standing=not heartbeats,
             leader=False,
+            **more,
         )
         self.kind = kind
         self.network = network

@@ -16,6 +16,11 @@ _VIOLATION: Final = re.compile(r"history (\d+): ([A-Z]+: .*)")
 """Matches invariant violations only. A mutant that merely crashes does not show that the invariants work."""
 
 
+def machine_of(patch: Path) -> str:
+    """Return the flag that selects the state machine for a mutant."""
+    return "--machine=preemption" if patch.stem.startswith("preemption-") else "--machine=placement"
+
+
 def attack(patch: Path) -> tuple[str, str]:
     """Return the number of the history that kills a mutant, or "" if none does, and a description of the result."""
     with TemporaryDirectory() as folder:
@@ -26,7 +31,7 @@ def attack(patch: Path) -> tuple[str, str]:
             file.write_text(mutant.applied_to(file.read_text(encoding="utf-8")), encoding="utf-8")
         except (PatchError, FileNotFoundError) as error:
             return "", f"DOES NOT APPLY: {error}"
-        ran = run_machine(span(CI_HISTORIES), server=server)
+        ran = run_machine(machine_of(patch), span(CI_HISTORIES), server=server)
     if violation := _VIOLATION.match(ran.stdout):
         return violation[1], textwrap.shorten(violation[2], 80, placeholder=" ...")
     return "", f"CRASHED: {(ran.stdout or ran.stderr[-200:]).strip()}" if ran.returncode else "SURVIVED"
@@ -44,11 +49,12 @@ def main() -> int:
     killers = []
     for name in names:
         history, result = attack(patches[name])
-        killers += [history] if history else []
+        killers += [(machine_of(patches[name]), history)] if history else []
         print(f"| {name} | {history} | {result} |", flush=True)
-    if killers and (control := run_machine(*sorted(set(killers)))).returncode:
-        print(f"\nThe table proves nothing, because the unchanged server fails too: {control.stdout}")
-        return 1
+    for machine in sorted({each for each, _ in killers}):
+        if (control := run_machine(machine, *sorted({at for each, at in killers if each == machine}))).returncode:
+            print(f"\nThe table proves nothing, because the unchanged server fails too: {control.stdout}")
+            return 1
     print(f"\n{len(killers)} of {len(names)} mutants killed.")
     return int(len(killers) < len(names))
 

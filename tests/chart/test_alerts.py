@@ -25,6 +25,7 @@ HEALTHY: Final = {
     'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le="0.005"}': "0+60x60",
     'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le="0.25"}': "0+60x60",
     'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le="+Inf"}': "0+60x60",
+    'berth_preemptions_total{result="scheduled"}': "0+1x60",
     "berth_overcommitted_candidates": "0x60",
     'berth_undecodable_objects{resource="runs"}': "0x60",
 }
@@ -86,6 +87,13 @@ SLOW: Final = 'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le=
         pytest.param(
             {'berth_queue_activations_total{cause="sweep"}': "0x55 1x5"}, {"BerthMissedAWakeUp"}, id="one rescued"
         ),
+        pytest.param(
+            {'berth_preemptions_limited_total{limit="repeats"}': "0x40 1x20"}, {"BerthPreemptsInVain"}, id="repeats"
+        ),
+        pytest.param(
+            {'berth_preemptions_limited_total{limit="rate"}': "0x55 1x5"}, {"BerthEvictsAtItsLimit"}, id="rate"
+        ),
+        pytest.param({'berth_preemptions_total{result="failed"}': "0x55 1x5"}, {"BerthCannotEvict"}, id="refused"),
         pytest.param({SLOW: "0+50x60"}, {"BerthDecidesSlowly"}, id="slow decisions"),
         pytest.param({"berth_overcommitted_candidates": "1x60"}, {"BerthCandidatesAreOvercommitted"}, id="too full"),
         pytest.param({'berth_undecodable_objects{resource="runs"}': "1x60"}, {"BerthCannotReadObjects"}, id="unread"),

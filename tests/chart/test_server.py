@@ -75,6 +75,15 @@ def test_the_rights_are_those_that_the_server_uses(chart: Chart, values: Json, t
     assert "*" not in str([role["rules"] for kind in ("Role", "ClusterRole") for role in rendered.all(kind)])
 
 
+def test_only_preemption_grants_the_deletion_of_pods(chart: Chart, tmp_path: Path) -> None:
+    """The right comes with the setting, and not to a release that places no Pods."""
+    on = {"preemption": {"enabled": True}}
+    for values, evicts in ((SCHEDULES, False), (on, False), (SCHEDULES | on, True)):
+        rendered = chart.render(values)
+        assert (("", "pods", "delete") in rendered.rights("ClusterRole", "berth")) == evicts
+        assert bool(understood(rendered, tmp_path)[1].preemption.enabled) == ("preemption" in values)
+
+
 def test_the_server_listens_where_the_objects_say(chart: Chart, tmp_path: Path) -> None:
     """The server's ports, file paths and advertised address match the Deployment."""
     values = {"metrics": {"port": 8080, "tls": True, "tokenSecretName": "t"}, "tls": MUTUAL}

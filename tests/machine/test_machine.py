@@ -43,3 +43,13 @@ def test_a_history_depends_on_its_number_alone() -> None:
     forward, backward = (re.findall(r"\|.*", run_machine(*order).stdout) for order in (numbers, numbers[::-1]))
     assert len(forward) > 5
     assert forward == backward
+
+
+@pytest.mark.parametrize("histories", [range(10), pytest.param(range(10, 210), marks=pytest.mark.slow)], ids=span)
+def test_no_history_of_preemptions_violates_an_invariant(histories: range) -> None:
+    """Pods and gangs preempt, and in the larger sample a new leader completes a unit."""
+    ran = run_machine("--machine=preemption", span(histories))
+    assert ran.returncode == 0, ran.stderr
+    events = ["preemptions by Pods", "preemptions by gangs", "members of units evicted"]
+    events += ["complete a unit after a failover", "repeated preemptions"] if len(histories) > 10 else []
+    assert [event for event in events if not re.search(rf"{event} \| [1-9]", ran.stdout)] == []

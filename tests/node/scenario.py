@@ -160,13 +160,13 @@ async def test_the_leaders_container_is_killed(release: Release, handovers: Hand
 
 
 async def test_upgrade(release: Release, handovers: Handovers) -> None:
-    """The next version, with Pods and groups, starts beside the old one; the CA stays, and no Run is lost."""
+    """The next version, with more features on, starts beside the old one; the CA stays, and no Run is lost."""
     await sh(f"ctr images tag {REPOSITORY}:{VERSION} {REPOSITORY}:{NEXT_VERSION}")
     await sh(f"helm package charts/berth --version {NEXT_VERSION} --app-version {NEXT_VERSION} --destination ~")
     old = await release.replicas()
 
     async def upgrade(_: JSON) -> None:
-        values = "kinds.pod.mode=schedule,groups.podGroup=v1beta1"
+        values = "kinds.pod.mode=schedule,groups.podGroup=v1beta1,preemption.enabled=true"
         await sh(f"helm upgrade berth ~/berth-{NEXT_VERSION}.tgz -n berth --set {values} {WAIT}")
 
     handovers["upgrade"] = await release.under_load(upgrade)
@@ -206,6 +206,42 @@ async def test_50_pods_are_bound_and_started(release: Release) -> None:
     bound = {each.target for each in release.audit.requests() if each.binds and each.user == USER}
     assert {f"pods/batch/{name}" for name in names} <= bound
     await until_prints("kubectl get pod nowhere -o jsonpath={..reason}", "Unschedulable")
+
+
+async def test_a_gang_preempts_running_pods_and_starts(release: Release) -> None:
+    """Of five slots, the gang needs three: it evicts an `all` group and a single Pod, and spares a budget's Pods."""
+    api, slot, groups = (
+        release.api,
+        {"example.com/slot": "1"},
+        "/apis/scheduling.k8s.io/v1beta1/namespaces/default/podgroups",
+    )
+    (node,) = await release.items("Node", "")
+    await api.patch("Node", "", node["metadata"]["name"], {"status": {"capacity": {"example.com/slot": "5"}}})
+    await sh("kubectl create priorityclass urgent --value 1000")
+    await sh("kubectl create poddisruptionbudget kept --selector app=kept --max-unavailable 0")
+
+    async def create(app: str, size: int, group: JSON | None = None, **spec: object) -> None:
+        if group is not None:
+            policy = {"schedulingPolicy": {"gang": {"minCount": size}}}
+            await api.send("POST", groups, {"metadata": {"name": app}, "spec": policy | group | spec})
+            spec["schedulingGroup"] = {"podGroupName": app}
+        for number in range(size):
+            pod = idle_pod("default", f"{app}-{number}", schedulerName="berth", **spec)
+            pod["metadata"]["labels"] = {"app": app, "slot": "taken"}
+            pod["spec"]["containers"][0]["resources"] = {"limits": slot}
+            await api.create(pod)
+
+    async def are_running(*names: str) -> None:
+        pods = await release.items("Pod", "default", "slot")
+        assert {pod["metadata"]["name"]: is_ready(pod) for pod in pods} == dict.fromkeys(names, True)
+
+    await create("kept", 2)
+    await create("unit", 2, {"disruptionMode": {"all": {}}})
+    await create("single", 1)
+    await eventually(lambda: are_running("kept-0", "kept-1", "unit-0", "unit-1", "single-0"))
+    await create("urgent", 3, {}, priorityClassName="urgent")
+    await eventually(lambda: are_running("kept-0", "kept-1", "urgent-0", "urgent-1", "urgent-2"))
+    await until_prints("kubectl get events --field-selector reason=Preempted", "Preempted by podgroup")
 
 
 async def test_interrupted_binds_are_settled(release: Release) -> None:

@@ -72,3 +72,21 @@ groups:
         annotations:
           summary: Berth cannot decode some objects.
           description: Berth ignores the current version of these objects. Its log names them; fix the objects or their CRD.
+      - alert: BerthPreemptsInVain
+        expr: sum(increase(berth_preemptions_limited_total{limit="repeats",job="berth-metrics",namespace="berth"}[30m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A Pod or group has preempted several times and is still not scheduled.
+          description: Berth has paused its preemptions. Another scheduler may be filling the freed capacity, or victims do not terminate.
+      - alert: BerthEvictsAtItsLimit
+        expr: sum(increase(berth_preemptions_limited_total{limit="rate",job="berth-metrics",namespace="berth"}[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Berth is evicting as many Pods as its rate limit allows.
+          description: Further preemptions are delayed. `berth watch decisions -A` shows the preemptors; check that their priority is intended.
+      - alert: BerthCannotEvict
+        expr: sum(increase(berth_preemptions_total{result=~"failed|timed_out",job="berth-metrics",namespace="berth"}[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A preemption failed, or its victims did not terminate.
+          description: Berth's log has the API server's reason. Check its right to delete Pods, admission webhooks, and Pods that stay Terminating.

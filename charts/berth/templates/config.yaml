@@ -17,6 +17,9 @@
   "kinds" $kinds
   "groups" .Values.groups
 -}}
+{{- if (.Values.preemption).enabled -}}
+{{- $_ := set $own "preemption" (dict "enabled" true) -}}
+{{- end -}}
 {{- if .Values.socket.enabled -}}
 {{- $_ := set $own "listen" (append $own.listen "unix:///run/berth/berth.sock") -}}
 {{- end -}}

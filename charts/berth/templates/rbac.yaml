@@ -78,6 +78,11 @@ rules:
     verbs: [create]
   {{- end }}
   {{- if eq $pods "schedule" }}
+  {{- if (.Values.preemption).enabled }}
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [delete]
+  {{- end }}
   - apiGroups: [""]
     resources: [persistentvolumes, persistentvolumeclaims]
     verbs: [patch]

@@ -34,11 +34,25 @@ def _outcome(row: "pb.Decision", _now: object) -> str:
 
 
 def _detail(row: "pb.Decision", _now: object) -> str:
-    if not row.placements:
+    placements = row.placements or row.nominations
+    if not placements:
         return row.diagnosis.message
-    names = sorted({each.candidate.name for each in row.placements})
-    where = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
-    return f"on {where}" if len(row.placements) == 1 else f"{len(row.placements)} members on {where}"
+    names = sorted({each.candidate.name for each in placements})
+    where = f"on {_some(names, len(names))}"
+    where = where if len(placements) == 1 else f"{len(placements)} members {where}"
+    if not row.nominations:
+        return where
+    if not row.victim_count:
+        return f"{where}, after terminating Pods have gone"
+    victims = [f"{each.namespace}/{each.name}" for each in row.victims]
+    return (
+        f"{where}; evicts {_some(victims, row.victim_count) if victims else f'{row.victim_count} in other namespaces'}"
+    )
+
+
+def _some(names: list[str], total: int) -> str:
+    shown = names[:3]
+    return ", ".join(shown) + (f" and {total - len(shown)} more" if total > len(shown) else "")
 
 
 COLUMNS: Final = (

@@ -26,27 +26,29 @@ from berth.v1 import resources_pb2 as berth_dot_v1_dot_resources__pb2
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16\x62\x65rth/v1/history.proto\x12\x08\x62\x65rth.v1\x1a\x18\x62\x65rth/v1/resources.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"J\n\x15WatchDecisionsRequest\x12\x10\n\x08since_id\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04once\x18\x03 \x01(\x08\"\x8a\x01\n\x16WatchDecisionsResponse\x12&\n\x04type\x18\x01 \x01(\x0e\x32\x18.berth.v1.WatchEventType\x12%\n\tdecisions\x18\x02 \x03(\x0b\x32\x12.berth.v1.Decision\x12\x11\n\tresume_id\x18\x03 \x01(\t\x12\x0e\n\x06missed\x18\x04 \x01(\x04\"\xae\x02\n\x08\x44\x65\x63ision\x12\n\n\x02id\x18\x01 \x01(\t\x12.\n\ndecided_at\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x12\n\ngeneration\x18\x03 \x01(\x04\x12\x0c\n\x04kind\x18\x04 \x01(\t\x12 \n\x03key\x18\x05 \x01(\x0b\x32\x13.berth.v1.ObjectKey\x12\r\n\x05owner\x18\x06 \x01(\t\x12\x0f\n\x07profile\x18\x07 \x01(\t\x12*\n\x07outcome\x18\x08 \x01(\x0e\x32\x19.berth.v1.DecisionOutcome\x12.\n\nplacements\x18\t \x03(\x0b\x32\x1a.berth.v1.DecidedPlacement\x12&\n\tdiagnosis\x18\n \x01(\x0b\x32\x13.berth.v1.Diagnosis\"f\n\x10\x44\x65\x63idedPlacement\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0b\n\x03uid\x18\x03 \x01(\t\x12)\n\tcandidate\x18\x04 \x01(\x0b\x32\x16.berth.v1.CandidateRef\"!\n\x0b\x44umpRequest\x12\x12\n\nunredacted\x18\x01 \x01(\x08\"\x1d\n\x0c\x44umpResponse\x12\r\n\x05\x63hunk\x18\x01 \x01(\t*\x8c\x01\n\x0eWatchEventType\x12 \n\x1cWATCH_EVENT_TYPE_UNSPECIFIED\x10\x00\x12\x1e\n\x1aWATCH_EVENT_TYPE_DECISIONS\x10\x01\x12\x18\n\x14WATCH_EVENT_TYPE_GAP\x10\x02\x12\x1e\n\x1aWATCH_EVENT_TYPE_HEARTBEAT\x10\x03*v\n\x0f\x44\x65\x63isionOutcome\x12 \n\x1c\x44\x45\x43ISION_OUTCOME_UNSPECIFIED\x10\x00\x12\x1d\n\x19\x44\x45\x43ISION_OUTCOME_RESERVED\x10\x01\x12\"\n\x1e\x44\x45\x43ISION_OUTCOME_UNSCHEDULABLE\x10\x02\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16\x62\x65rth/v1/history.proto\x12\x08\x62\x65rth.v1\x1a\x18\x62\x65rth/v1/resources.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"J\n\x15WatchDecisionsRequest\x12\x10\n\x08since_id\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04once\x18\x03 \x01(\x08\"\x8a\x01\n\x16WatchDecisionsResponse\x12&\n\x04type\x18\x01 \x01(\x0e\x32\x18.berth.v1.WatchEventType\x12%\n\tdecisions\x18\x02 \x03(\x0b\x32\x12.berth.v1.Decision\x12\x11\n\tresume_id\x18\x03 \x01(\t\x12\x0e\n\x06missed\x18\x04 \x01(\x04\"\x9f\x03\n\x08\x44\x65\x63ision\x12\n\n\x02id\x18\x01 \x01(\t\x12.\n\ndecided_at\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x12\n\ngeneration\x18\x03 \x01(\x04\x12\x0c\n\x04kind\x18\x04 \x01(\t\x12 \n\x03key\x18\x05 \x01(\x0b\x32\x13.berth.v1.ObjectKey\x12\r\n\x05owner\x18\x06 \x01(\t\x12\x0f\n\x07profile\x18\x07 \x01(\t\x12*\n\x07outcome\x18\x08 \x01(\x0e\x32\x19.berth.v1.DecisionOutcome\x12.\n\nplacements\x18\t \x03(\x0b\x32\x1a.berth.v1.DecidedPlacement\x12&\n\tdiagnosis\x18\n \x01(\x0b\x32\x13.berth.v1.Diagnosis\x12/\n\x0bnominations\x18\x0b \x03(\x0b\x32\x1a.berth.v1.DecidedPlacement\x12(\n\x07victims\x18\x0c \x03(\x0b\x32\x17.berth.v1.DecidedVictim\x12\x14\n\x0cvictim_count\x18\r \x01(\r\"^\n\rDecidedVictim\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0b\n\x03uid\x18\x04 \x01(\t\x12\x11\n\tcandidate\x18\x05 \x01(\t\"f\n\x10\x44\x65\x63idedPlacement\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0b\n\x03uid\x18\x03 \x01(\t\x12)\n\tcandidate\x18\x04 \x01(\x0b\x32\x16.berth.v1.CandidateRef\"!\n\x0b\x44umpRequest\x12\x12\n\nunredacted\x18\x01 \x01(\x08\"\x1d\n\x0c\x44umpResponse\x12\r\n\x05\x63hunk\x18\x01 \x01(\t*\x8c\x01\n\x0eWatchEventType\x12 \n\x1cWATCH_EVENT_TYPE_UNSPECIFIED\x10\x00\x12\x1e\n\x1aWATCH_EVENT_TYPE_DECISIONS\x10\x01\x12\x18\n\x14WATCH_EVENT_TYPE_GAP\x10\x02\x12\x1e\n\x1aWATCH_EVENT_TYPE_HEARTBEAT\x10\x03*\x97\x01\n\x0f\x44\x65\x63isionOutcome\x12 \n\x1c\x44\x45\x43ISION_OUTCOME_UNSPECIFIED\x10\x00\x12\x1d\n\x19\x44\x45\x43ISION_OUTCOME_RESERVED\x10\x01\x12\"\n\x1e\x44\x45\x43ISION_OUTCOME_UNSCHEDULABLE\x10\x02\x12\x1f\n\x1b\x44\x45\x43ISION_OUTCOME_PREEMPTING\x10\x03\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'berth.v1.history_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_WATCHEVENTTYPE']._serialized_start=788
-  _globals['_WATCHEVENTTYPE']._serialized_end=928
-  _globals['_DECISIONOUTCOME']._serialized_start=930
-  _globals['_DECISIONOUTCOME']._serialized_end=1048
+  _globals['_WATCHEVENTTYPE']._serialized_start=997
+  _globals['_WATCHEVENTTYPE']._serialized_end=1137
+  _globals['_DECISIONOUTCOME']._serialized_start=1140
+  _globals['_DECISIONOUTCOME']._serialized_end=1291
   _globals['_WATCHDECISIONSREQUEST']._serialized_start=95
   _globals['_WATCHDECISIONSREQUEST']._serialized_end=169
   _globals['_WATCHDECISIONSRESPONSE']._serialized_start=172
   _globals['_WATCHDECISIONSRESPONSE']._serialized_end=310
   _globals['_DECISION']._serialized_start=313
-  _globals['_DECISION']._serialized_end=615
-  _globals['_DECIDEDPLACEMENT']._serialized_start=617
-  _globals['_DECIDEDPLACEMENT']._serialized_end=719
-  _globals['_DUMPREQUEST']._serialized_start=721
-  _globals['_DUMPREQUEST']._serialized_end=754
-  _globals['_DUMPRESPONSE']._serialized_start=756
-  _globals['_DUMPRESPONSE']._serialized_end=785
+  _globals['_DECISION']._serialized_end=728
+  _globals['_DECIDEDVICTIM']._serialized_start=730
+  _globals['_DECIDEDVICTIM']._serialized_end=824
+  _globals['_DECIDEDPLACEMENT']._serialized_start=826
+  _globals['_DECIDEDPLACEMENT']._serialized_end=928
+  _globals['_DUMPREQUEST']._serialized_start=930
+  _globals['_DUMPREQUEST']._serialized_end=963
+  _globals['_DUMPRESPONSE']._serialized_start=965
+  _globals['_DUMPRESPONSE']._serialized_end=994
 # @@protoc_insertion_point(module_scope)

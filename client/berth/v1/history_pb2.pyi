@@ -62,6 +62,8 @@ class _DecisionOutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Decis
     """Capacity was reserved. The bind follows, and can still fail."""
     DECISION_OUTCOME_UNSCHEDULABLE: _DecisionOutcome.ValueType  # 2
     """Nothing fits."""
+    DECISION_OUTCOME_PREEMPTING: _DecisionOutcome.ValueType  # 3
+    """Nothing fits, and Berth frees capacity by preemption. The evictions follow, and can still be called off."""
 
 class DecisionOutcome(_DecisionOutcome, metaclass=_DecisionOutcomeEnumTypeWrapper):
     """How a decision ended."""
@@ -71,6 +73,8 @@ DECISION_OUTCOME_RESERVED: DecisionOutcome.ValueType  # 1
 """Capacity was reserved. The bind follows, and can still fail."""
 DECISION_OUTCOME_UNSCHEDULABLE: DecisionOutcome.ValueType  # 2
 """Nothing fits."""
+DECISION_OUTCOME_PREEMPTING: DecisionOutcome.ValueType  # 3
+"""Nothing fits, and Berth frees capacity by preemption. The evictions follow, and can still be called off."""
 Global___DecisionOutcome: _TypeAlias = DecisionOutcome  # noqa: Y015
 
 @_typing.final
@@ -154,6 +158,9 @@ class Decision(_message.Message):
     OUTCOME_FIELD_NUMBER: _builtins.int
     PLACEMENTS_FIELD_NUMBER: _builtins.int
     DIAGNOSIS_FIELD_NUMBER: _builtins.int
+    NOMINATIONS_FIELD_NUMBER: _builtins.int
+    VICTIMS_FIELD_NUMBER: _builtins.int
+    VICTIM_COUNT_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """The decision's ID, which also appears in logs, Events, traces and Reservation.decision_id."""
     generation: _builtins.int
@@ -164,6 +171,8 @@ class Decision(_message.Message):
     """`driver`, or the caller that requested the decision."""
     profile: _builtins.str
     outcome: Global___DecisionOutcome.ValueType
+    victim_count: _builtins.int
+    """The number of victims, including those that are not listed."""
     @_builtins.property
     def decided_at(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -178,6 +187,14 @@ class Decision(_message.Message):
     def diagnosis(self) -> _resources_pb2.Diagnosis:
         """Has counts only. For a group, only the message is set. Empty if the caller chose the candidate."""
 
+    @_builtins.property
+    def nominations(self) -> _containers.RepeatedCompositeFieldContainer[Global___DecidedPlacement]:
+        """For a preemption: the item, or each member, with the candidate on which capacity is held for it."""
+
+    @_builtins.property
+    def victims(self) -> _containers.RepeatedCompositeFieldContainer[Global___DecidedVictim]:
+        """For a preemption: the victims. A watch of one namespace lists only the victims in that namespace."""
+
     def __init__(
         self,
         *,
@@ -191,14 +208,52 @@ class Decision(_message.Message):
         outcome: Global___DecisionOutcome.ValueType = ...,
         placements: _abc.Iterable[Global___DecidedPlacement] | None = ...,
         diagnosis: _resources_pb2.Diagnosis | None = ...,
+        nominations: _abc.Iterable[Global___DecidedPlacement] | None = ...,
+        victims: _abc.Iterable[Global___DecidedVictim] | None = ...,
+        victim_count: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["decided_at", b"decided_at", "diagnosis", b"diagnosis", "key", b"key"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["decided_at", b"decided_at", "diagnosis", b"diagnosis", "generation", b"generation", "id", b"id", "key", b"key", "kind", b"kind", "outcome", b"outcome", "owner", b"owner", "placements", b"placements", "profile", b"profile"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["decided_at", b"decided_at", "diagnosis", b"diagnosis", "generation", b"generation", "id", b"id", "key", b"key", "kind", b"kind", "nominations", b"nominations", "outcome", b"outcome", "owner", b"owner", "placements", b"placements", "profile", b"profile", "victim_count", b"victim_count", "victims", b"victims"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Decision: _TypeAlias = Decision  # noqa: Y015
+
+@_typing.final
+class DecidedVictim(_message.Message):
+    """An item that a preemption evicts."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    NAMESPACE_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    UID_FIELD_NUMBER: _builtins.int
+    CANDIDATE_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    """Run or Pod."""
+    namespace: _builtins.str
+    name: _builtins.str
+    uid: _builtins.str
+    candidate: _builtins.str
+    """The name of its Node or Runtime Pod."""
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        namespace: _builtins.str = ...,
+        name: _builtins.str = ...,
+        uid: _builtins.str = ...,
+        candidate: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "kind", b"kind", "name", b"name", "namespace", b"namespace", "uid", b"uid"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DecidedVictim: _TypeAlias = DecidedVictim  # noqa: Y015
 
 @_typing.final
 class DecidedPlacement(_message.Message):

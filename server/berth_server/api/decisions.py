@@ -36,6 +36,25 @@ class Placement(msgspec.Struct, frozen=True, gc=False):
     candidate_uid: str
 
 
+class Victim(msgspec.Struct, frozen=True, gc=False):
+    """An item that a preemption evicts, and the name of its candidate."""
+
+    kind: str
+    namespace: str
+    name: str
+    uid: str
+    candidate: str
+
+
+class Preempted(msgspec.Struct, frozen=True, gc=False):
+    """A preemption: the members fit as nominated once the victims are gone."""
+
+    nominations: tuple[Placement, ...]
+    victims: tuple[Victim, ...]
+    ignored: tuple[str, ...] = ()
+    """The UIDs of the other items that did not count: those that were leaving already, and the pending members."""
+
+
 class Result(msgspec.Struct, frozen=True, gc=False):
     """The part of a decision that a replay must reproduce.
 
@@ -44,9 +63,22 @@ class Result(msgspec.Struct, frozen=True, gc=False):
 
     placements: tuple[Placement, ...]
     diagnosis: Diagnosis
+    preemption: Preempted | None = None
+    """Set in the decision to preempt, which follows the decision that the item or group is unschedulable."""
+
+    @property
+    def size(self) -> int:
+        """The number of items that the result lists."""
+        found = self.preemption
+        return (
+            len(self.placements) if found is None else len(found.nominations) + len(found.victims) + len(found.ignored)
+        )
 
     def __str__(self) -> str:
         found, placements = self.diagnosis, self.placements
+        if self.preemption is not None:
+            nominated = ", ".join(f"{each.name} on {each.candidate}" for each in self.preemption.nominations)
+            return f"preempts {len(self.preemption.victims)} victims for {nominated}"
         if not placements:
             return f"unschedulable: {found.message}"
         if not found.considered:
@@ -103,3 +135,5 @@ class DecisionsResult:
     decisions: Sequence[Decision]
     resume_id: str
     gap: Gap | None = None
+    namespace: str = ""
+    """The namespace that was asked for, or "" for all."""

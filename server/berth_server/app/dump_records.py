@@ -7,11 +7,12 @@ When you rename an attribute or an enum member, keep its old name in the format 
 
 from typing import Final
 
-from berth_server.api.decisions import Basis, Decision, Placement, Result
+from berth_server.api.decisions import Basis, Decision, Placement, Preempted, Result, Victim
 from berth_server.api.results import Diagnosis, ReasonCount
 from berth_server.config.file import Config, PluginConfig, ProfileConfig
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
+from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.queue import QueueConfig
 from berth_server.framework.contracts import Lack
 from berth_server.inspection.replay.dump import Header
@@ -63,6 +64,7 @@ RECORDS: Final = Registry(
     Record("PodsConfig", PodsConfig),
     Record("GroupsConfig", GroupsConfig),
     Record("QueueConfig", QueueConfig),
+    Record("PreemptionConfig", PreemptionConfig),
     # Objects of every kind
     Record("Item", Item, shared="spec"),
     Record("ItemStage", Stage),
@@ -129,6 +131,8 @@ RECORDS: Final = Registry(
     Record("DecisionBasis", Basis),
     Record("DecisionResult", Result),
     Record("Placement", Placement),
+    Record("Preemption", Preempted),
+    Record("Victim", Victim),
     Record("Diagnosis", Diagnosis),
     Record("ReasonCount", ReasonCount),
     Record("ResourceShortage", Lack),

@@ -75,6 +75,7 @@ class Candidacy:
             return
         open_writes = sum(each.state in {State.BINDING, State.UNCONFIRMED} for each in service.reservations)
         open_writes += len(service.claim_writer.unsettled)
+        open_writes += 0 if service.preemption is None else service.preemption.open_writes
         if open_writes:
             self._log.warning("not releasing the lease: writes are still in flight", writes=open_writes)
             return

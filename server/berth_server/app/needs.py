@@ -28,6 +28,8 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
             yield NeededRight("patch", kinds.followed["Pod"].api, "status")
             yield NeededRight("create", kinds.followed["Pod"].api, "binding")
         if config.pods.mode == "schedule":
+            if config.preemption.enabled:
+                yield NeededRight("delete", kinds.followed["Pod"].api)
             for each in kinds.followed.values():
                 yield from (NeededRight(verb, each.api, subresource) for verb, subresource in each.writes)
         for followed in kinds.followed.values():

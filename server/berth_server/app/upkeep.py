@@ -22,6 +22,8 @@ async def upkeep(
     while True:
         service.run_due_timers()
         service.partial_groups.check()
+        if service.preemption is not None:
+            service.preemption.resume()
         await service.standing.check(queue)
         gauges.refresh(service)
         if rescues:

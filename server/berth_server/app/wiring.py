@@ -8,7 +8,7 @@ import random
 import socket
 import uuid
 from collections.abc import Callable, Coroutine, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from importlib.metadata import version as version_of
 from typing import Any, Final
@@ -27,6 +27,7 @@ from berth_server.app.upkeep import upkeep
 from berth_server.auth.access import AccessControl, Authenticator, Authorizer
 from berth_server.config.file import Config
 from berth_server.config.groups import NEWEST, OFF
+from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.framework.engine import Engine, Engines
 from berth_server.framework.kind import Kind
@@ -126,6 +127,13 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
     return tuple(kinds)
 
 
+def preemption_of(settings: Settings, config: Config) -> PreemptionConfig:
+    """Return the settings of preemption. Unless the file says otherwise, only a simulated cluster has it on."""
+    is_simulated = settings.cluster != KUBERNETES and settings.play is not None
+    enabled = is_simulated if config.preemption.enabled is None else config.preemption.enabled
+    return replace(config.preemption, enabled=enabled and settings.role == "scheduler")
+
+
 def groups_of(settings: Settings, config: Config) -> tuple[Followed, ...]:
     """Return the group resources (PodGroup, CompositePodGroup) that the configuration enables."""
     default = OFF if settings.cluster == KUBERNETES else NEWEST
@@ -187,6 +195,7 @@ def build_parts(
             replica=replica,
             standing_at=None if cluster.standing_at is None else micros(format_time(cluster.standing_at)),
             partial_timeout=config.groups.partial_timeout,
+            preemption=preemption_of(settings, config),
             recorder=cluster.recorder,
             tracer=NoTracer() if tracer is None else tracer,
         )

@@ -11,6 +11,7 @@ from typing import Any, Final
 from berth_server.config.faults import ConfigError
 from berth_server.config.groups import OFF, PARTIAL_TIMEOUT, VERSIONS, GroupsConfig
 from berth_server.config.kinds import MAX_NAME, MAX_NAMES, MODES, RUN_MODES, PodsConfig, RunMode, mode_of, names_of
+from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.queue import QueueConfig
 from berth_server.config.settings import FILE_SETTINGS
 from berth_server.config.strict_yaml import load_yaml
@@ -22,6 +23,18 @@ _MAX_NAME: Final = 253
 _MAX_RESERVATIONS: Final = 64
 RENAMED: Final = {"certificates": "certificateUsers"}
 """Deprecated top-level keys, which still work, and their replacements."""
+_SECTIONS: Final = ("profiles", "kinds", "groups", "queue", "preemption", "certificateUsers")
+_OF_PREEMPTION: Final = (
+    "enabled",
+    "hardBudgets",
+    "minRunTime",
+    "runs",
+    "terminationTimeout",
+    "maxRepeats",
+    "repeatPause",
+    "evictionsPerMinute",
+)
+_MAX_COUNT: Final = 1_000_000
 _OF_PODS: Final = ("mode", "schedulerNames", "runtimePods", "extendedSchedulers")
 
 
@@ -70,6 +83,7 @@ class Config:
     """One line for each deprecated key."""
     run_mode: RunMode = "auto"
     queue: QueueConfig = field(default_factory=QueueConfig)
+    preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
 
 
 def parse_config(text: str) -> Config:
@@ -98,7 +112,7 @@ class _Reader:
             if new in given:
                 self._fault(old, f"is the deprecated name of {new}: set only that one")
         current = {renamed.get(key, key): value for key, value in given.items()}
-        fields = self._fields(current, "", ("profiles", "kinds", "groups", "queue", "certificateUsers", *FILE_SETTINGS))
+        fields = self._fields(current, "", (*_SECTIONS, *FILE_SETTINGS))
         settings = {key: fields[key] for key in FILE_SETTINGS if fields.get(key) is not None}
         profiles = self._profiles(fields.get("profiles"))
         if all(profile.name != DEFAULT_PROFILE for profile in profiles):
@@ -110,8 +124,39 @@ class _Reader:
             self._fault("kinds.run.mode", f"must be {', '.join(RUN_MODES)}")
         pods, groups = self._pods(kinds.get("pod")), self._groups(fields.get("groups"))
         warnings = tuple(f"{old}: is deprecated: rename it to {new}" for old, new in renamed.items())
-        queue = self._queue(fields.get("queue"))
-        return Config(profiles, MappingProxyType(settings), pods, certificates, groups, warnings, run_mode, queue)
+        queue, preemption = self._queue(fields.get("queue")), self._preemption(fields.get("preemption"))
+        return Config(
+            profiles, MappingProxyType(settings), pods, certificates, groups, warnings, run_mode, queue, preemption
+        )
+
+    def _preemption(self, data: Any) -> PreemptionConfig:
+        fields, default = self._fields(data, "preemption", _OF_PREEMPTION), PreemptionConfig()
+
+        def switch(key: str) -> bool:
+            if not isinstance(fields.get(key, False), bool):
+                self._fault(f"preemption.{key}", "must be true or false")
+            return fields.get(key) is True
+
+        def count(key: str, unset: int) -> int:
+            value = fields.get(key, unset)
+            if type(value) is int and 1 <= value <= _MAX_COUNT:
+                return value
+            self._fault(f"preemption.{key}", f"must be an integer, 1 to {_MAX_COUNT}")
+            return unset
+
+        def duration(key: str, unset: float, zero: str = "") -> float:
+            return self._duration(fields.get(key), f"preemption.{key}", unset, zero)
+
+        return PreemptionConfig(
+            enabled=switch("enabled") if "enabled" in fields else None,
+            hard_budgets=switch("hardBudgets"),
+            min_run_time=duration("minRunTime", default.min_run_time, "no protection"),
+            runs=switch("runs"),
+            termination_timeout=duration("terminationTimeout", default.termination_timeout),
+            max_repeats=count("maxRepeats", default.max_repeats),
+            repeat_pause=duration("repeatPause", default.repeat_pause),
+            evictions_per_minute=count("evictionsPerMinute", default.evictions_per_minute),
+        )
 
     def _queue(self, data: Any) -> QueueConfig:
         fields, default = self._fields(data, "queue", ("reserveAfter", "maxReservations", "giveUpAfter")), QueueConfig()

@@ -5,7 +5,7 @@ is an array with one value per row. Plugins do no I/O and do not modify their ar
 
 1. PreEnqueue: `Kind.is_queued`, in the adapter for Pods or Runs, decides whether the item enters the queue.
 2. PreFilter: `Plugin.prepare` computes the plugin's `Prepared` value for one cycle. None skips the plugin.
-3. Filter: `Filter.filter` rejects candidates.
+3. Filter: `Filter.filter` rejects candidates. If none is left, `placement.context.post_filter` may preempt.
 4. Score: `Score.score` and `Score.normalize` rank the feasible candidates.
 5. Reserve and Unreserve: `state.reservations` holds the capacity, and the assumptions of `binding.Reserve` plugins.
 6. PreBind: `binding.Reserve.pre_bind` has the item's claims written, and waits for them.

@@ -20,7 +20,7 @@ from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
-from berth_server.objects.writes import StatusPatch, Write
+from berth_server.objects.writes import EvictionWrites, StatusPatch, Write
 from berth_server.state.view import Rows, View
 
 Seen = Item | Candidate | Related | None
@@ -129,7 +129,7 @@ class KindEligibility(Protocol):
 
     def nominated(self, item: Item) -> str:
         """Return the name of the item's nominated candidate, or "". A feasible nominee wins regardless of scores."""
-        return ""
+        return item.nominated
 
     def is_independent(self, item: Item) -> bool:
         """Whether the item's placement stays valid no matter where later items are placed."""
@@ -165,6 +165,8 @@ class KindPreemption(KindEligibility, Protocol):
 
     UNRESOLVABLE: ClassVar[frozenset[str]] = frozenset()
     """The rejection reasons that no eviction removes, although the removal of an item is among their hints."""
+    LINGERING: ClassVar[frozenset[str]] = frozenset()
+    """The rejection reasons that can outlast a victim for a while. The preemptor waits instead of evicting more."""
 
     def preempts(self, item: Item) -> bool:
         """Whether the item's own policy lets it evict others."""
@@ -207,6 +209,18 @@ class KindWrites(Protocol):
     def unassigned(self, reason: str, message: str) -> StatusPatch | None:
         """Return the write that unassigns an item which has not started, or None if assignments are final."""
         return None
+
+    def eviction(self, member: Item | None, preemptor: str, mark: str) -> EvictionWrites:
+        """Return the writes that evict an item.
+
+        Args:
+            member: An item that the capacity is for, if one is known.
+            preemptor: The lowercase kind of the preemptor, such as `pod` or `podgroup`.
+            mark: The value for `Item.eviction_mark`, or "" if the item is evicted alone.
+        """
+        write = self.unassigned("Preempted", f"preempted to accommodate a higher priority {preemptor}")
+        assert write is not None
+        return EvictionWrites(None, write, None)
 
     def invalidate(self, sent: int) -> StatusPatch:
         """Return a write that bumps the item's resourceVersion.

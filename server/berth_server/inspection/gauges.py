@@ -41,3 +41,4 @@ def refresh(service: PlacementService) -> None:
     metrics.scheduled_on_missing_pod.set(sum(1 for _ in rescue.lost(service.reader)))
     for kind, view in service.ingest.views.items():
         metrics.undecodable_objects[kind].set(view.undecodable)
+    metrics.preemptions_ongoing.set(0 if service.preemption is None else len(service.preemption.actuator.ongoing))

@@ -67,7 +67,7 @@ class Inspector:
 
     async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:
         """See ports.Inspection."""
-        is_off = self._as_of is None
+        is_off = self._as_of is None and self._service.preemption is None
         return await Previewer(self._preemption_planner(), request.read, is_off=is_off).preview(request.what)
 
     def _preemption_planner(self) -> PreemptionPlanner:

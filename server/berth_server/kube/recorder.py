@@ -39,6 +39,7 @@ _ACTIONS: Final = {
     "Scheduled": ("Binding", "Normal"),
     "FailedScheduling": ("Scheduling", "Warning"),
     "GroupBelowMinCount": ("Scheduling", "Warning"),
+    "Preempted": ("Preempting", "Normal"),
 }
 """The action and the type of an Event, by reason."""
 

@@ -1,4 +1,4 @@
-"""Sends all conditional status patches and bindings, one at a time for each item (a Pod or Run).
+"""Sends all conditional status patches, bindings and deletions, one at a time for each item (a Pod or Run).
 
 Because an item's writes are serialized, each write carries the resource version that the previous write returned, even
 if the watch has not shown that version yet.
@@ -19,7 +19,7 @@ from berth_server.objects.conditions import with_own
 from berth_server.objects.decode import version_of
 from berth_server.objects.resources import Resource
 from berth_server.objects.timestamps import format_time
-from berth_server.objects.writes import NOW, Binding, StatusPatch, Write
+from berth_server.objects.writes import NOW, Binding, DeleteObject, Deletion, StatusPatch, Write
 
 
 @dataclass(slots=True)
@@ -53,8 +53,13 @@ class StatusWriter:
         """See Writer."""
         slot = self._supersede(item)
         async with self._turn(item, slot):
-            sent = self._bind(item, slot, what) if isinstance(what, Binding) else self._patch(item, slot, what)
-            slot.decided = await sent
+            match what:
+                case Binding():
+                    slot.decided = await self._bind(item, slot, what)
+                case Deletion():
+                    slot.decided = await self._delete(item, slot)
+                case StatusPatch():
+                    slot.decided = await self._patch(item, slot, what)
             return slot.decided
 
     async def invalidate(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
@@ -127,6 +132,12 @@ class StatusWriter:
         version = max(slot.version, item.version)
         with _attaching_version(version):
             await self._store.bind(item.ref, what.candidate.name, version=version)
+        return version + 1
+
+    async def _delete(self, item: Outgoing, slot: _Slot) -> int:
+        ref, version = item.ref, max(slot.version, item.version)
+        with _attaching_version(version):
+            await self._store.apply(DeleteObject(ref.kind, ref.namespace, ref.name, ref.uid, version=0))
         return version + 1
 
     def _changed(self, item: Outgoing, slot: _Slot, what: StatusPatch) -> dict[str, Any]:

@@ -80,6 +80,10 @@ class Item:
     """The `Kind/name` of the workloads that the item belongs to, top first: a Deployment, then its ReplicaSet."""
     annotations: Mapping[str, str] | None = field(default=None, metadata=OMITTED)
     """The annotations that custom plugins read."""
+    gone_by: int | None = None
+    """For a terminating item: the end of its grace period, in wall microseconds."""
+    eviction_mark: str = ""
+    """Set once the eviction of the item's whole group has been announced. See `placement.preemption.marks`."""
 
     @property
     def title(self) -> str:

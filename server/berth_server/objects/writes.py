@@ -31,7 +31,21 @@ class Binding:
     candidate: CandidateRef
 
 
-Write = StatusPatch | Binding
+@dataclass(frozen=True, slots=True)
+class Deletion:
+    """A DELETE of the item with its own grace period, on the condition that its UID still matches."""
+
+
+Write = StatusPatch | Binding | Deletion
+
+
+@dataclass(frozen=True, slots=True)
+class EvictionWrites:
+    """The writes that evict an item, in order. `withdraw` undoes `announce` if the eviction is called off."""
+
+    announce: StatusPatch | None
+    remove: Write
+    withdraw: StatusPatch | None
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,6 +33,7 @@ ACTIVATION_CAUSES: Final = (
     "group_sweep",
 )
 STANDING_CHANGES: Final = ("created", "moved", "ended", "displaced", "given_up")
+PREEMPTION_RESULTS: Final = ("scheduled", "displaced", "timed_out", "cancelled", "failed")
 CYCLE_PHASES: Final = ("decide", "pre_bind", "bind")
 QUEUES: Final = ("active", "backoff", "unschedulable", "gated")
 WATCH_RESTART_CAUSES: Final = ("gone", "error", "closed")
@@ -66,6 +67,7 @@ class Metrics:
         self._add_scheduling(rejections)
         self._add_plugins(plugins)
         self._add_state()
+        self._add_preemption()
         self._add_watches()
         self._add_extender()
 
@@ -226,6 +228,31 @@ class Metrics:
         )
         self.scheduled_on_missing_pod = self._gauge(
             "berth_scheduled_on_missing_pod", "Runs in phase Scheduled whose Runtime Pod is gone."
+        )
+
+    def _add_preemption(self) -> None:
+        self.preemptions = self._counters(
+            "berth_preemptions_total",
+            "Finished preemptions, by result. `displaced` means that the freed capacity went to something else, and "
+            "`timed_out` that a victim did not terminate.",
+            "result",
+            PREEMPTION_RESULTS,
+        )
+        self.preemptions_limited = self._counters(
+            "berth_preemptions_limited_total",
+            "Preemptions that were put off by the limit on one preemptor's repeats or on the rate of evictions.",
+            "limit",
+            ("repeats", "rate"),
+        )
+        self.preemptions_ongoing = self._gauge(
+            "berth_preemptions_ongoing", "Preemptors for which capacity is being freed or held."
+        )
+        self.evictions = self._counter("berth_evictions_total", "Pods and Runs that preemption has evicted.")
+        self.eviction_errors = self._counter(
+            "berth_eviction_errors_total", "Writes of evictions that were refused or had an unknown outcome."
+        )
+        self.preemption_budget_violations = self._counter(
+            "berth_preemption_budget_violations_total", "Evictions beyond what a PodDisruptionBudget allowed."
         )
 
     def _add_watches(self) -> None:

@@ -18,6 +18,7 @@ from berth_server.api.requests import (
     ReserveRequest,
     ScoreRequest,
 )
+from berth_server.config.preemption import PreemptionConfig
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.engine import Engines
@@ -53,7 +54,9 @@ from berth_server.placement.groups.placer import GroupPlacer
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.rejections import HINTS
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.preemption.planner import PreemptionPlanner
+from berth_server.placement.preemption.default_preemption import DefaultPreemption
+from berth_server.placement.preemption.planner import Options, PreemptionPlanner
+from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.queueing.requeuer import Requeuer
@@ -93,6 +96,7 @@ class Dependencies:
     """How many seconds a group may stay bound below its minimum. 0 means no limit."""
     recorder: Recorder = field(default_factory=NoEvents)
     tracer: Tracer = field(default_factory=NoTracer)
+    preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
 
 
 class PlacementService:
@@ -130,8 +134,9 @@ class PlacementService:
         for source in (ingest, self.group_reporter, self.work):
             self.timers.add(source)
 
+        self.preemption_planner, self.preemption = self._preemption(given.preemption, notifier)
         self._reserver = Reserver(reader, held, attempts, decisions, telemetry)
-        self._planner = Planner(reader, held, attempts, decisions, telemetry, self._reserver)
+        self._planner = Planner(reader, held, attempts, decisions, telemetry, self._reserver, self.preemption)
         self.settler = Settler(reader, held, api, telemetry, given.jitter, self._bind_landed)
         changes = Changes(clock)
         self.claim_writer = writer = ClaimWriter(ingest, api, changes, given.log, given.jitter)
@@ -145,17 +150,39 @@ class PlacementService:
         self._group_holds = holds = GroupHolds(reader, held, telemetry, trees)
         committer, decided = GroupCommitter(reader, held, attempts, decisions, trees), self.group_reporter.decided
         self._group_placer = GroupPlacer(
-            reader, held, attempts, given.tracer, trees, planner, committer, holds, decided, keys.report_later
+            reader,
+            held,
+            attempts,
+            given.tracer,
+            trees,
+            planner,
+            committer,
+            holds,
+            decided,
+            keys.report_later,
+            self.preemption,
         )
         self._group_binder = GroupBinder(reader, held, attempts, trees, holds, self.binder, pre)
-
-        self.preemption_planner = PreemptionPlanner(reader)
 
         self.sweeper = Sweeper(reader, queue, telemetry)
         self.group_sweeper = GroupSweeper(reader, queue, telemetry, keys, self._group_placer.would_fit)
         self.standing = StandingKeeper(reader, queue, ingest, notifier, telemetry)
         self.rescuer = Rescuer(reader, api, telemetry)
         self.partial_groups = PartialGroups(reader, api, telemetry, keys, timeout=given.partial_timeout)
+
+    def _preemption(
+        self, config: PreemptionConfig, notifier: Notifier
+    ) -> tuple[PreemptionPlanner, DefaultPreemption | None]:
+        """Build the planner, which previews need too, and the PostFilter if preemption is enabled."""
+        planner = PreemptionPlanner(self.reader, Options(config.hard_budgets, config.min_run_time, config.runs))
+        if not config.enabled:
+            return planner, None
+        wakeups = Wakeups(self.queue, notifier, self.clock, self.timers.schedule_wakeup)
+        found = DefaultPreemption(
+            config, planner, self.ingest, self.api, self.telemetry, self.decisions, wakeups, self.timers
+        )
+        self.reporter.is_preempting = found.actuator.is_preempting
+        return planner, found
 
     def run_due_timers(self) -> None:
         """Run the timers that are due, and detect a jump of the wall clock, for which there is no timer."""
@@ -171,6 +198,8 @@ class PlacementService:
         await self.claim_writer.drain()
         await self._group_binder.drain()
         await self.binder.drain()
+        if self.preemption is not None:
+            await self.preemption.tasks.drain()
         await self.reporter.drain()
         await self.rescuer.drain()
         await self.group_reporter.drain()
@@ -182,6 +211,8 @@ class PlacementService:
 
     async def stop(self) -> None:
         """Stop watching the cluster, and abandon the binds that wait for claims."""
+        if self.preemption is not None:
+            self.preemption.tasks.cancel()
         await self._pre_binder.stop()
         await self.ingest.stop()
 
@@ -266,6 +297,10 @@ class PlacementService:
 
     def _signature(self, uid: str) -> Signature:
         """Return the values that determine whether a queued item or tree fits, or None if it must be tried alone."""
+        found = self._filter_signature(uid)
+        return found if found is None or self.preemption is None else (*found, self.preemption.class_key(uid))
+
+    def _filter_signature(self, uid: str) -> Signature:
         item = self.state.items.get(uid)
         try:
             if item is None:

@@ -15,6 +15,7 @@ from typing import Final
 
 import numpy as np
 
+from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.occupancy import Named
@@ -72,6 +73,10 @@ class Nominations:
                     if uid != item.uid and uid not in besides and self._priority(other) >= priority
                 ]
         return found
+
+    def on(self, candidate: Candidate) -> list[Item]:
+        """Return the items that are nominated to a candidate."""
+        return list(self._by_name.get((candidate.pool.kind, candidate.pool.namespace, candidate.name), {}).values())
 
     def where(self, uids: AbstractSet[str]) -> list[Named]:
         """Return the candidates that any of these items is nominated to."""

@@ -8,7 +8,7 @@ from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
 
 KNOWN_KEYS = (
-    "profiles, kinds, groups, queue, "
+    "profiles, kinds, groups, queue, preemption, "
     "certificateUsers, cluster, listen, metricsListen, driver, role, asOf, play, logFormat, "
     "reflection, kubeconfig, context, events, logDecisions, rescueScheduled, traces, "
     "leaderElect, leaseName, leaseNamespace, advertise, tlsCertFile, tlsKeyFile, tlsClientCaFile, healthListen, "

@@ -189,10 +189,10 @@ class Writer(Protocol):
     """
 
     async def write(self, item: Outgoing, what: Write) -> int:
-        """Write an assignment or a terminal status. This supersedes any queued status message.
+        """Write an assignment, an eviction or a terminal status. This supersedes any queued status message.
 
         The binding subresource returns no version, so after a binding this returns the sent version plus one. No other
-        write of this item can have produced that version.
+        write of this item can have produced that version. The same holds for a deletion.
         """
         ...
 

@@ -141,6 +141,7 @@ def _parts(header: Header, profiles: tuple[ProfileConfig, ...], clock: StoppedCl
         jitter=lambda: 0.0,
         replica=Replica(header.instance),
         standing_at=header.as_of or header.wall,
+        preemption=replace(config.preemption, enabled=False),
     )
     service = PlacementService(surroundings)
     inspector = Inspector(service, config, instant(header.as_of or header.wall), RECORDS)

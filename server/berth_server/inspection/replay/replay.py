@@ -14,10 +14,12 @@ from operator import itemgetter
 import msgspec
 import numpy as np
 
-from berth_server.api.decisions import Basis, Decision, Placement, Result
+from berth_server.api.decisions import Basis, Decision, Placement, Preempted, Result
 from berth_server.api.results import Diagnosis
+from berth_server.groups.algorithm.context import never
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.replay.dump import Dump
 from berth_server.inspection.replay.restore import Restored
 from berth_server.objects.clock import StoppedClock
@@ -27,6 +29,7 @@ from berth_server.placement.cycle.diagnosis import summarize
 from berth_server.placement.cycle.rows import chosen, rejection_at
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.preemption.validity import misfit
 from berth_server.placement.service import PlacementService
 from berth_server.state.journal import Table
 
@@ -37,9 +40,9 @@ class Comparison(Enum):
     IDENTICAL = "identical"
     DIFFERENT = "different"
     FEASIBLE = "feasible"
-    """The choice cannot be repeated (see Basis), but the filters still accept the recorded placements."""
+    """The choice is a preemption or cannot be repeated (see Basis), but the filters accept its placements."""
     SKIPPED = "skipped"
-    """The undo log does not reach back to the decision's state."""
+    """The undo log lacks the decision's state, or the state changed while a preemption was checked."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +67,9 @@ async def replay(
         progress(done, len(steps))
         restored.rewind(generation)
         clock.set(decision.wall, decision.monotonic)
-        if placement is not None:
+        if decision.result.preemption is not None:
+            found[decision.id] = await _check_preemption(service, decision, decision.result.preemption)
+        elif placement is not None:
             found[decision.id] = _rejected(service, placement, decision.profile) or found.get(
                 decision.id, decision.result
             )
@@ -102,7 +107,24 @@ def _compared(decision: Decision, result: Result | None) -> Replayed:
         return Replayed(decision, Comparison.SKIPPED)
     if msgspec.json.encode(result) != msgspec.json.encode(decision.result):
         return Replayed(decision, Comparison.DIFFERENT, result)
-    return Replayed(decision, Comparison.IDENTICAL if decision.basis is Basis.SNAPSHOT else Comparison.FEASIBLE, result)
+    is_repeated = decision.basis is Basis.SNAPSHOT and result.preemption is None
+    return Replayed(decision, Comparison.IDENTICAL if is_repeated else Comparison.FEASIBLE, result)
+
+
+async def _check_preemption(service: PlacementService, decision: Decision, found: Preempted) -> Result:
+    """Check that the victims have a lower priority, and that the members fit without them.
+
+    The choice itself is not repeated, because it depends on evictions in flight, which a dump does not have.
+    """
+    state = service.state
+    priority = (state.groups.get(decision.uid) or state.items[decision.uid]).priority
+    for each in found.victims:
+        if state.groups.priority_of(state.items[each.uid]) >= priority:
+            return _refused(f"{each.name} does not have a lower priority")
+    placed = [Placed(state.items[each.uid], each.candidate_uid) for each in found.nominations]
+    gone = [*found.ignored, *(each.uid for each in found.victims)]
+    why = await misfit(service.reader, decision.profile, placed, gone, never)
+    return _refused(why) if why else decision.result
 
 
 def _decide_item(service: PlacementService, decision: Decision) -> Result:

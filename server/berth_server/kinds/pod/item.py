@@ -8,6 +8,7 @@ from berth_server.kinds.pod.candidate import NODES
 from berth_server.kinds.pod.objects import POD, Pod, PodSpec, PodStatus, pod_scheduled
 from berth_server.kinds.pod.owners import owners_of
 from berth_server.kinds.pod.spec import PodNeeds, parse_pod
+from berth_server.kinds.pod.writes import eviction_mark
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.resources import ObjectMeta
 from berth_server.objects.timestamps import micros
@@ -44,7 +45,7 @@ def item_of(pod: Pod, *, before: Item | None = None) -> Item:
     needs = parse_pod(spec, metadata, status)
     node, phase = spec.node_name or "", status.phase or ""
     stage = _stage(phase, assigned=bool(node))
-    waits = stage is Stage.PENDING
+    waits, grouped = stage is Stage.PENDING, _group(spec)
     scheduled = pod_scheduled(status) if waits else None
     return Item(
         uid=metadata.uid,
@@ -64,7 +65,7 @@ def item_of(pod: Pod, *, before: Item | None = None) -> Item:
         arrival=micros(metadata.creation_timestamp) or 0,
         terminating=metadata.deletion_timestamp is not None,
         assigned_name=_shared_text(node),
-        group=_group(spec),
+        group=grouped,
         terms=needs.terms,
         nominated=_shared_text(status.nominated_node_name or ""),
         message=(scheduled.message or "") if scheduled is not None and scheduled.status == "False" else "",
@@ -73,6 +74,8 @@ def item_of(pod: Pod, *, before: Item | None = None) -> Item:
         max_run_time=_max_run_time(spec),
         started=micros(status.start_time),
         owners=owners_of(metadata),
+        gone_by=None if metadata.deletion_timestamp is None else micros(metadata.deletion_timestamp),
+        eviction_mark=eviction_mark(status.conditions) if grouped and node and status.conditions else "",
     )
 
 

@@ -32,7 +32,7 @@ from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
-from berth_server.objects.writes import StatusPatch, Write
+from berth_server.objects.writes import EvictionWrites, StatusPatch, Write
 from berth_server.state.view import Rows, View
 
 
@@ -44,6 +44,7 @@ class PodKind(Kind):
     follows: Sequence[Followed] = (*policies.FOLLOWS, DEVICE_CLASSES, *STORAGE, BUDGETS, *FOLLOWS)
     PLUGINS: ClassVar[Sequence[Factory]] = PLUGINS
     UNRESOLVABLE: ClassVar[frozenset[str]] = preemption.UNRESOLVABLE
+    LINGERING: ClassVar[frozenset[str]] = frozenset({"TooManyVolumes"})  # until the volumes are detached
 
     def __init__(self, claims: Ownership) -> None:
         """`claims` selects the Pods that this server schedules. All Pods are watched regardless."""
@@ -103,10 +104,6 @@ class PodKind(Kind):
         found = needs_of(item).fault
         return None if found is None else (found.reason, found.message)
 
-    def nominated(self, item: Item) -> str:
-        """See Kind. As in kube-scheduler, status.nominatedNodeName takes precedence over scores."""
-        return item.nominated
-
     def is_independent(self, item: Item) -> bool:
         """See Kind. A later Pod can invalidate this Pod's required affinity or topology spread.
 
@@ -165,6 +162,10 @@ class PodKind(Kind):
     def end(self, reason: str, message: str) -> StatusPatch:
         """See Kind."""
         return writes.end(reason, message)
+
+    def eviction(self, member: Item | None, preemptor: str, mark: str) -> EvictionWrites:
+        """See Kind."""
+        return writes.eviction("berth" if member is None else routing_of(member).scheduler, preemptor, mark)
 
     def invalidate(self, sent: int) -> StatusPatch:
         """See Kind."""

@@ -82,7 +82,7 @@ BUDGETS: Final = Followed(
     Api(BUDGET, "policy", "v1", "poddisruptionbudgets"),
     PodDisruptionBudget,
     Role.RELATED,
-    limitation="preemption ignores PodDisruptionBudgets",
+    limitation="Berth evicts no Pods, and previews ignore PodDisruptionBudgets",
 )
 
 

@@ -1,22 +1,29 @@
-"""Builds the writes for a Pod: the Binding and the PodScheduled condition.
+"""Builds the writes for a Pod: the Binding, the PodScheduled condition and the eviction.
 
 The API server merges conditions by type, so a patch can omit the other conditions. As with kube-scheduler, a Pod is
 never failed: it stays Pending, and the condition explains why. Autoscalers add Nodes for Pods with the reason
 `Unschedulable`, so that reason is only for Pods that the filters rejected.
 """
 
+import re
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
 
 from berth_server.kinds.pod.objects import PodCondition
 from berth_server.objects.candidate import Candidate
-from berth_server.objects.conditions import SCHEDULER_ERROR, OwnCondition
+from berth_server.objects.conditions import FALSE, SCHEDULER_ERROR, TRUE, OwnCondition
 from berth_server.objects.item import Item
-from berth_server.objects.writes import Binding, StatusPatch
+from berth_server.objects.writes import Binding, Deletion, EvictionWrites, StatusPatch
 
 POD_SCHEDULED: Final = "PodScheduled"
 UNSCHEDULABLE: Final = "Unschedulable"
+DISRUPTION_TARGET: Final = "DisruptionTarget"
+GROUP_EVICTION: Final = "berth.dev/GroupEviction"
+"""Carries the mark of an `all` unit. DisruptionTarget cannot, because Kubernetes resets it after two minutes."""
+_PREEMPTION: Final = "PreemptionByScheduler"
+_MARK: Final = re.compile(r".*\(([0-9]{1,12}-[0-9a-f]{16})\)")
 _CONDITIONS: Final = msgspec.json.Decoder(list[PodCondition])
 
 
@@ -48,3 +55,23 @@ def invalidate(sent: int) -> StatusPatch:
     Only a real change bumps the version. The message includes `sent`, so it differs from that of any earlier call.
     """
     return waiting(f"the outcome of a binding at version {sent} was unknown: scheduling again", SCHEDULER_ERROR)
+
+
+def eviction(scheduler: str, preemptor: str, mark: str) -> EvictionWrites:
+    """See Kind. As in kube-scheduler, the Pod is deleted, because the Eviction API would enforce its budgets."""
+    why = f"{scheduler}: preempting to accommodate a higher priority {preemptor}"
+    announced = [OwnCondition(DISRUPTION_TARGET, TRUE, _PREEMPTION, why, observes=True)]
+    if mark:
+        announced.append(OwnCondition(GROUP_EVICTION, TRUE, _PREEMPTION, f"its group is evicted as a whole ({mark})"))
+    # With the mark, the patch always changes the Pod, so an announcement of unknown outcome can no longer be applied.
+    called_off = f"the preemption was called off ({mark})" if mark else "the preemption was called off"
+    withdrawn = [OwnCondition(each.type, FALSE, "PreemptionCancelled", called_off) for each in announced]
+    return EvictionWrites(StatusPatch({}, announced), Deletion(), StatusPatch({}, withdrawn))
+
+
+def eviction_mark(conditions: Iterable[PodCondition]) -> str:
+    """Return the mark that `eviction` has written, or "" if there is none."""
+    for each in conditions:
+        if each.type == GROUP_EVICTION and each.status == TRUE and (found := _MARK.fullmatch(each.message or "")):
+            return found[1]
+    return ""

@@ -12,10 +12,12 @@ from math import inf
 from typing import Any, TypeVar
 
 from berth_server.api.errors import POSTPONED, PlacementError, Reason
+from berth_server.groups.algorithm.context import Pause
 from berth_server.objects.clock import Clock, ScheduleWakeup
 from berth_server.objects.heap import LazyHeap
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.notifier import Notifier
+from berth_server.placement.context.steps import ShortSteps
 from berth_server.queue.pending import PendingQueue
 
 T = TypeVar("T")
@@ -110,6 +112,18 @@ class Attempts:
         if attempt is not None and not attempt.is_retained:
             attempt.lease_until = now + attempt.lease
             self._leases.push(attempt.id, attempt.lease_until)
+
+    def steps(self, attempt_id: str) -> Pause:
+        """Return a Pause that also renews the attempt's lease, so that a long evaluation does not let it expire."""
+        steps = ShortSteps(self._clock)
+
+        async def pause() -> bool:
+            paused = await steps()
+            if paused:
+                self.extend(attempt_id, self._clock.monotonic())
+            return paused
+
+        return pause
 
     def retain(self, attempt_id: str) -> None:
         """Keep an attempt, if there is one, until `release`."""

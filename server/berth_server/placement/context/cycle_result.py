@@ -61,6 +61,8 @@ class CycleResult(Struct, Generic[T_co], frozen=True):
     decision_id: str = ""
     size: int = 1
     """The number of items that the cycle tried to place."""
+    shared: bool = True
+    """Whether an UNSCHEDULABLE result also applies to the keys that have the same signature."""
 
     def unwrap(self) -> T_co:
         """Return the answer, or raise it if it is an error."""

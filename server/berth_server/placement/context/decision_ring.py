@@ -98,16 +98,16 @@ class DecisionRing:
         elif seen < evicted:
             gap, seen = Gap(evicted - seen, self._id(evicted)), evicted
         found = [each for each in islice(self._kept, seen - evicted, None) if request.namespace in ("", each.namespace)]
-        return DecisionsResult(found, self._id(self._newest), gap)
+        return DecisionsResult(found, self._id(self._newest), gap, request.namespace)
 
     def _id(self, number: int) -> str:
         return f"{self._prefix}-{number}"
 
     def _keep(self, decision: Decision) -> None:
         kept = self._kept
-        self._placements += len(decision.result.placements)
+        self._placements += decision.result.size
         while kept and (len(kept) >= CAPACITY or self._placements > MAX_PLACEMENTS):
-            self._placements -= len(kept.popleft().result.placements)
+            self._placements -= kept.popleft().result.size
         kept.append(decision)
 
 

@@ -70,6 +70,8 @@ class Ingest:
         self._watches: dict[str, asyncio.Timeout] = {}
         self._listing: set[str] = set()
         self._publishing = False
+        self.amend: Callable[[Item], Item] = lambda item: item
+        """Gives an observed item the nomination that this process has decided, which its status may not show yet."""
 
     # --- following the store --------------------------------------------------------------------------------------
 
@@ -306,8 +308,8 @@ class Ingest:
         monotonic = self._clock.monotonic()
         before = self.state.items.get(metadata.uid) if role is Role.ITEM else None
         match kind.translate(resource, monotonic=monotonic, before=before):
-            case Item() as item:
-                self.state.put_item(item)
+            case Item() as observed:
+                self.state.put_item(item := self.amend(observed))
                 self._publish(before, item)
             case Candidate() as candidate:
                 self.state.put_candidate(candidate, monotonic=monotonic, wall=self._clock.wall())

@@ -1,11 +1,13 @@
 """The scheduling cycle of one item (a Pod or Run), which chooses a candidate (a Node or Runtime Pod) and reserves it.
 
-The cycle has no await, so the decision and its reservation are atomic.
+The cycle has no await, so the decision and its reservation are atomic. PostFilter runs after a cycle that has failed.
 """
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
+
+from msgspec.structs import replace
 
 from berth_server.api import results
 from berth_server.api.errors import PlacementError, plugin_failed
@@ -21,9 +23,10 @@ from berth_server.framework.eligibility import (
 )
 from berth_server.objects.item import Item
 from berth_server.placement.context import decision_results
-from berth_server.placement.context.attempts import Attempts
+from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.decision_ring import DecisionRing
+from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
@@ -59,6 +62,7 @@ class Planner:
     _decisions: DecisionRing
     _telemetry: Telemetry
     _reserver: Reserver
+    _post_filter: PostFilter | None
 
     async def plan(self, request: PlanRequest, trial: Trial | None = None) -> results.PlanResult:
         """See ports.Service. A dry run accounts for the items in `trial`, and adds its own item if it fits."""
@@ -69,8 +73,20 @@ class Planner:
         existing(request.item)
         item = await reader.locate(request.item, request.read)
         with self._telemetry.tracer.span("scheduling_cycle", run_uid=item.uid) as trace:
-            self._attempts.planning(request.attempt_id, item.uid, trace)
-            return self._attempts.record(request.attempt_id, self._cycle(item, request)).unwrap()
+            attempt = self._attempts.planning(request.attempt_id, item.uid, trace)
+            result = self._cycle(item, request)
+            if attempt is not None and result.status is CycleStatus.UNSCHEDULABLE:
+                result = await self._post_filtered(item, request, attempt, result)
+            return self._attempts.record(request.attempt_id, result).unwrap()
+
+    async def _post_filtered(self, item: Item, request: PlanRequest, attempt: Attempt, result: _Result) -> _Result:
+        if self._post_filter is None:
+            return result
+        pause = self._attempts.steps(attempt.id)
+        found = await self._post_filter.run(
+            PostFilterRequest(item, attempt, result.message, request.owner, request.read.profile, pause)
+        )
+        return replace(result, message=result.message + found.suffix, shared=found.shared)
 
     async def plan_batch(
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool

@@ -26,6 +26,7 @@ from berth_server.objects.group import Group
 from berth_server.observability.tracing import Tracer
 from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.descriptions import not_eligible, reservation_info
@@ -61,6 +62,7 @@ class GroupPlacer:
     """Called with the outcome of each tree, to update its conditions."""
     _report: Callable[[str, str, str], None]
     """Called with a tree's UID and a reason and message if it could not be evaluated, else empty strings."""
+    _post_filter: PostFilter | None
     _locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     """One lock per root UID, so that a second call on a tree sees either the first call's whole hold or none."""
 
@@ -92,7 +94,7 @@ class GroupPlacer:
         return outcome.fits and not await self._blocked(outcome, pause)
 
     async def _cycle(self, found: Group | IncompleteTree, request: ReserveGroupRequest) -> _Result:
-        reader, pause = self._reader, self._steps(request.attempt_id)
+        reader, pause = self._reader, self._attempts.steps(request.attempt_id)
         began, generation = (reader.clock.wall(), reader.clock.monotonic()), reader.state.generation
 
         # 1. Renew the hold, if the tree has one.
@@ -119,9 +121,9 @@ class GroupPlacer:
         plan = self._planner.evaluated(ready, outcome) if request.explained else self._planner.briefly(outcome)
         decision = GroupDecision(request, ready, outcome, generation, began)
 
-        # 4. Without a placement, the tree waits.
+        # 4. Without a placement, the tree waits. PostFilter may preempt for it.
         if not outcome.fits:
-            return self._failed(decision, plan, rejections)
+            return await self._failed(decision, plan, rejections, attempt)
 
         # 5. Reserve all placed members, or none if the cluster changed meanwhile.
         held = await self._commit(decision, pause)
@@ -146,18 +148,6 @@ class GroupPlacer:
         for each in taken or ():
             each.waived = waived.get(each.item.uid, ())
         return taken
-
-    def _steps(self, attempt_id: str) -> Pause:
-        """Return a Pause that also renews the attempt's lease, so that a long evaluation does not let it expire."""
-        steps = ShortSteps(self._reader.clock)
-
-        async def pause() -> bool:
-            paused = await steps()
-            if paused:
-                self._attempts.extend(attempt_id, self._reader.clock.monotonic())
-            return paused
-
-        return pause
 
     async def _renew(self, root: Group, request: ReserveGroupRequest, attempt: Attempt | None) -> _Result | None:
         """Renew the tree's hold and return the result, or return None if the tree has no hold."""
@@ -202,10 +192,11 @@ class GroupPlacer:
         error = PlacementError(Reason.NOT_ELIGIBLE, f"{message}. Its group is not placed.", metadata={"why": why})
         return CycleResult(CycleStatus.NOT_JUDGED, error, (why,), message, size=_size(ready))
 
-    def _failed(self, decision: GroupDecision, plan: PlanGroupResult, rejections: Rejections) -> _Result:
+    async def _failed(
+        self, decision: GroupDecision, plan: PlanGroupResult, rejections: Rejections, attempt: Attempt | None
+    ) -> _Result:
         ready, outcome, decision_id = decision.ready, decision.outcome, ""
         if plan.outcome is not GroupOutcome.SCHEDULED:
-            self._decided(ready, outcome)
             decision_id = self._committer.record(decision)
         status, reasons, message = CycleStatus.SELECTION_ERROR, tuple[str, ...](), outcome.message
         if outcome.verdict is Verdict.UNSCHEDULABLE:
@@ -217,8 +208,17 @@ class GroupPlacer:
         elif outcome.verdict is Verdict.UNRESOLVABLE:
             # Only a change of the members can help, and every such change reactivates the tree in the queue.
             status, reasons = CycleStatus.HELD, (GroupOutcome.UNRESOLVABLE.value,)
+        found, request = PostFilterResult(), decision.request
+        if status is CycleStatus.UNSCHEDULABLE and attempt is not None and self._post_filter is not None:
+            pause = self._attempts.steps(attempt.id)
+            found = await self._post_filter.run(
+                PostFilterRequest(ready, attempt, message, request.owner, request.read.profile, pause)
+            )
+        if plan.outcome is not GroupOutcome.SCHEDULED:
+            self._decided(ready, replace(outcome, message=outcome.message + found.suffix))
+        answer, message = ReserveGroupResult(plan), message + found.suffix
         return CycleResult(
-            status, ReserveGroupResult(plan), reasons, message, decision_id=decision_id, size=_size(ready)
+            status, answer, reasons, message, decision_id=decision_id, size=_size(ready), shared=found.shared
         )
 
     def _held_by(

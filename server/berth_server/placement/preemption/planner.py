@@ -19,7 +19,7 @@ from berth_server.groups.model.outcome import Outcome, Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.groups.preemption.choice import Choice, ClusterChangedError, choose
 from berth_server.groups.preemption.cost import Cost
-from berth_server.groups.preemption.units import Rules, Unit, Units
+from berth_server.groups.preemption.units import Rules, Unit, Units, disruption_root
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
@@ -51,6 +51,8 @@ class InFlight:
     evicting: AbstractSet[str] = frozenset()
     stuck: AbstractSet[str] = frozenset()
     spent: Mapping[tuple[str, int], int] = field(default_factory=dict)
+    protects: Callable[[Item], bool] = lambda _: False
+    """Whether an item must not be chosen, for example because the API server has refused to evict it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +183,11 @@ class PreemptionPlanner:
 
         def can_evict(item: Item) -> bool:
             is_young = options.min_run_time > 0 and (item.started or item.arrival) > latest_start
-            return not is_young and kinds.of(item).can_evict(item, unassign=options.runs)
+            kind = kinds.of(item)
+            if is_young or not kind.can_evict(item, unassign=options.runs) or flight.protects(item):
+                return False
+            # An unassignment fails if the item starts first, so a unit of such items could be split.
+            return not (item.group and kind.unassigned("", "") and disruption_root(self.reader.state, item))
 
         return Rules(
             blocking_keys=lambda placed, pending: kinds.of(pending).blocking_keys(placed, pending),

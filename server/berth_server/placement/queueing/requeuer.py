@@ -109,7 +109,8 @@ class Requeuer:
             case CycleStatus.BOUND:
                 return Left() if attempt.is_group else self._bound(attempt.uid)
             case CycleStatus.UNSCHEDULABLE | CycleStatus.NOT_JUDGED:
-                return Unschedulable(result.reasons, result.message, status is CycleStatus.UNSCHEDULABLE, size)
+                shared = status is CycleStatus.UNSCHEDULABLE and result.shared
+                return Unschedulable(result.reasons, result.message, shared, size)
             case CycleStatus.HELD:
                 return Held(result.reasons[0], result.message)
             case CycleStatus.RESERVED_BY_OTHER if attempt.is_group:

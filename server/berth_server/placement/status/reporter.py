@@ -81,7 +81,7 @@ class Reporter:
         self.members: Callable[[str], Iterable[Item]] = lambda _: ()
         """Returns the pending members of a group tree, given the UID of its root."""
         self.is_preempting: Callable[[Item], bool] = lambda _: False
-        """Whether evictions for an item are under way that the state does not show yet. It keeps its nomination."""
+        """Whether a preemption holds capacity for an item. The preemption then writes the item's status."""
         self._unreported: OrderedDict[str, _Waiting] = OrderedDict()
         """The messages of group members and declined items that have yet to be reported, by UID."""
 
@@ -125,13 +125,15 @@ class Reporter:
             self._drop(item.uid)
 
     def _is_news(self, item: Item, waiting: _Waiting) -> bool:
+        if self.is_preempting(item):
+            return False
         return not same_reasons(item.message, waiting.message) or self._is_urgent(item, waiting)
 
     def _is_urgent(self, item: Item, waiting: _Waiting) -> bool:
         return not self._reader.kind(item).shows_reason(item, waiting.reason) or self._ends_nomination(item, waiting)
 
     def _ends_nomination(self, item: Item, waiting: _Waiting) -> bool:
-        if not item.nominated or self.is_preempting(item):
+        if not item.nominated:
             return False
         if waiting.reason:
             return True

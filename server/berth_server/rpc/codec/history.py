@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from berth.v1 import history_pb2 as pb
-from berth_server.api.decisions import Decision, DecisionsRequest, DecisionsResult
+from berth_server.api.decisions import Decision, DecisionsRequest, DecisionsResult, Placement
 from berth_server.objects.timestamps import instant
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.encode import put_diagnosis
@@ -37,11 +37,11 @@ def decisions_responses(answer: DecisionsResult) -> Iterator[pb.WatchDecisionsRe
         batch = answer.decisions[start : start + BATCH]
         response = pb.WatchDecisionsResponse(type=pb.WATCH_EVENT_TYPE_DECISIONS, resume_id=batch[-1].id)
         for decision in batch:
-            _put_decision(response.decisions.add(), decision)
+            _put_decision(response.decisions.add(), decision, answer.namespace)
         yield response
 
 
-def _put_decision(into: pb.Decision, decision: Decision) -> None:
+def _put_decision(into: pb.Decision, decision: Decision, namespace: str) -> None:
     into.id, into.generation, into.kind = decision.id, decision.generation, decision.kind
     into.key.namespace, into.key.name, into.key.uid = decision.namespace, decision.name, decision.uid
     into.owner, into.profile = decision.owner, decision.profile
@@ -49,6 +49,19 @@ def _put_decision(into: pb.Decision, decision: Decision) -> None:
     result = decision.result
     into.outcome = pb.DECISION_OUTCOME_RESERVED if result.placements else pb.DECISION_OUTCOME_UNSCHEDULABLE
     put_diagnosis(into.diagnosis, result.diagnosis)
-    for each in result.placements:
-        placement = into.placements.add(kind=each.kind, name=each.name, uid=each.uid)
-        placement.candidate.name, placement.candidate.uid = each.candidate, each.candidate_uid
+    for placement in result.placements:
+        _put_placement(into.placements.add(), placement)
+    if (preemption := result.preemption) is not None:
+        into.outcome, into.victim_count = pb.DECISION_OUTCOME_PREEMPTING, len(preemption.victims)
+        for placement in preemption.nominations:
+            _put_placement(into.nominations.add(), placement)
+        for each in preemption.victims:
+            if namespace in ("", each.namespace):  # the caller's rights were checked only for `namespace`
+                into.victims.add(
+                    kind=each.kind, namespace=each.namespace, name=each.name, uid=each.uid, candidate=each.candidate
+                )
+
+
+def _put_placement(into: pb.DecidedPlacement, placement: Placement) -> None:
+    into.kind, into.name, into.uid = placement.kind, placement.name, placement.uid
+    into.candidate.name, into.candidate.uid = placement.candidate, placement.candidate_uid

@@ -69,6 +69,8 @@ class RuntimePodAvailability:
         for index, (_, needs) in zip(prepared.indexes, prepared.requests, strict=True):
             # A resource that is not advertised has capacity -1, so it is also insufficient.
             free = capacity[index] - used[index]
+            if view.nominated is not None:
+                free = free - view.nominated[index, rows]
             if len(free) and free.item(free.argmin()) < needs:
                 shorts.append((free < needs, capacity[index] < 0))
         if not shorts:
@@ -88,7 +90,8 @@ class RuntimePodAvailability:
             there = capacity.item(index, row)
             if there < 0:
                 return _NOT_ADVERTISED
-            if there - used.item(index, row) < needs:
+            held = 0 if view.nominated is None else view.nominated.item(index, row)
+            if there - used.item(index, row) - held < needs:
                 verdict = _INSUFFICIENT
         return verdict
 
@@ -129,4 +132,6 @@ def _capacity(view: View, resource: str, row: int) -> int:
 
 
 def _free(view: View, resource: str, row: int) -> int:
-    return _capacity(view, resource, row) - int(view.used[view.columns.resources[resource], row])
+    index = view.columns.resources[resource]
+    held = 0 if view.nominated is None else view.nominated.item(index, row)
+    return _capacity(view, resource, row) - view.used.item(index, row) - held

@@ -1,0 +1,24 @@
+"""`preemption` in the configuration file."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class PreemptionConfig:
+    """Durations are in seconds. Previews use `hard_budgets`, `min_run_time` and `runs` even if preemption is off."""
+
+    enabled: bool | None = None
+    """Whether Berth evicts. None means only in a simulated cluster (`--play`)."""
+    hard_budgets: bool = False
+    """Whether no eviction may exceed a PodDisruptionBudget."""
+    min_run_time: float = 0.0
+    """How long after its start a Pod is protected."""
+    runs: bool = False
+    """Whether a Run that is scheduled and not yet claimed can be a victim."""
+    termination_timeout: float = 120.0
+    """How long after the end of its grace period a terminating Pod is still expected to go."""
+    max_repeats: int = 3
+    """How often one preemptor may evict without being scheduled, before it has to pause."""
+    repeat_pause: float = 600.0
+    """The first such pause. Each further one is twice as long."""
+    evictions_per_minute: int = 1000

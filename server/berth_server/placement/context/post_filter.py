@@ -1,0 +1,47 @@
+"""The PostFilter extension point, which runs when a scheduling attempt finds no place for an item or a tree of groups.
+
+It runs only for a key that a driver has popped. Dry runs, and Plan or ReserveGroup without an attempt, never reach it.
+"""
+
+from collections.abc import Hashable
+from dataclasses import dataclass
+from typing import Protocol
+
+from berth_server.groups.algorithm.context import Pause
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.objects.item import Item
+from berth_server.placement.context.attempts import Attempt
+
+
+@dataclass(frozen=True, slots=True)
+class PostFilterRequest:
+    """An attempt whose filters found no place. `message` says why."""
+
+    preemptor: Item | ReadyTree
+    attempt: Attempt
+    message: str
+    owner: str
+    profile: str
+    pause: Pause
+
+
+@dataclass(frozen=True, slots=True)
+class PostFilterResult:
+    """The key stays unschedulable in any case."""
+
+    suffix: str = ""
+    """The text to append to the message."""
+    shared: bool = True
+    """Whether the result also applies to the keys that have the same signature and class key."""
+
+
+class PostFilter(Protocol):
+    """Tries to make an unschedulable item or tree fit in a later attempt."""
+
+    async def run(self, request: PostFilterRequest) -> PostFilterResult:
+        """Handle one failed attempt."""
+        ...
+
+    def class_key(self, uid: str) -> Hashable:
+        """Return what `run` reads of the queued item or tree with this UID, besides the inputs of the filters."""
+        ...

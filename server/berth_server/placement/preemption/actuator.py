@@ -1,0 +1,321 @@
+"""Carries out preemptions, and holds the freed capacity until the preemptor is scheduled.
+
+    decide -> write the nominations -> announce the evictions -> check the plan again -> remove the victims -> wait
+
+No victim is removed unless all the earlier steps have succeeded for all victims. A step that fails is retried a few
+times. If it keeps failing, or the plan no longer holds, the remaining evictions are called off.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from math import inf
+from typing import Final
+
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.outcome import Placed
+from berth_server.groups.preemption.units import Unit
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.clock import ScheduleWakeup
+from berth_server.objects.group import Group
+from berth_server.objects.heap import LazyHeap
+from berth_server.objects.item import Item
+from berth_server.placement.context.ingest import Update
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.preemption.departures import BudgetCharge, Departures
+from berth_server.placement.preemption.evictor import Cause, Eviction, Evictor
+from berth_server.placement.preemption.limits import Limits
+from berth_server.placement.preemption.marks import mark_of
+from berth_server.placement.preemption.nominator import Nominator, is_waiting
+from berth_server.placement.preemption.planner import Preemption
+from berth_server.placement.preemption.validity import Validator, pending_of
+from berth_server.placement.preemption.wakeups import Wakeups
+from berth_server.placement.preemption.writes import WriteTasks, for_each
+
+RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
+"""The pauses after a failed write. After the last, the preemptor gets a new plan instead."""
+HOLD_SECONDS: Final = 60.0
+"""How long capacity stays held after the last victim has gone, if the preemptor is not tried."""
+
+
+def subject_of(preemptor: Item | ReadyTree) -> Item | Group:
+    """Return the item, or the root of the tree. Its UID is that of the queue key."""
+    return preemptor if isinstance(preemptor, Item) else preemptor.objects[preemptor.tree.uid]
+
+
+@dataclass(eq=False, slots=True)
+class Ongoing:
+    """A preemption, from its decision until its members are scheduled or it is given up. The sets hold UIDs."""
+
+    preemptor: Item | ReadyTree
+    plan: Preemption
+    profile: str
+    waiting: set[str]
+    """The nominated members that are still pending."""
+    awaited: set[str]
+    """The victims and other items that are still leaving."""
+    had_to_wait: bool
+    evictions: list[Eviction] = field(default_factory=list)
+    is_writing: bool = False
+    """Whether the writes are under way, or will be retried."""
+    failures: int = 0
+    has_progress: bool = False
+    """Whether a member was scheduled."""
+    is_counted: bool = False
+    """Whether it has been counted against the limit on repeats."""
+    result: str = "displaced"
+    """The metric's label, if it ends with no member scheduled."""
+
+    @property
+    def uid(self) -> str:
+        """The UID of the preemptor's queue key."""
+        return subject_of(self.preemptor).uid
+
+
+@dataclass(eq=False)
+class Actuator:
+    """Subscribe `updated` to `Ingest`, and set `Departures.left` to `left`. Not thread-safe."""
+
+    _reader: Reader
+    _telemetry: Telemetry
+    _tasks: WriteTasks
+    _nominator: Nominator
+    _evictor: Evictor
+    _departures: Departures
+    _validator: Validator
+    _limits: Limits
+    _wakeups: Wakeups
+    _schedule_wakeup: ScheduleWakeup
+    ongoing: dict[str, Ongoing] = field(default_factory=dict)
+    """By the UID of the preemptor's queue key."""
+    _of_member: dict[str, Ongoing] = field(default_factory=dict)
+    _awaiting: dict[str, list[Ongoing]] = field(default_factory=dict)
+    _timers: LazyHeap[str, float] = field(default_factory=LazyHeap)
+    """When each preemption retries its writes, or else stops holding capacity."""
+
+    def is_preempting(self, item: Item) -> bool:
+        """Whether the item is nominated by an ongoing preemption."""
+        return item.uid in self._of_member
+
+    def start(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, message: str, cause: Cause) -> None:
+        """Hold the capacity and condemn the victims at once, and start the writes. `message` is for the members."""
+        state, pending = self._reader.state, pending_of(preemptor)
+        names = {each.item.uid: state.candidates[each.candidate].name for each in plan.placed}
+        for other in {self._of_member[each.uid]: None for each in pending if each.uid in self._of_member}:
+            self.end(other, "its group has changed")
+        for item in pending:
+            if item.uid in names:
+                self._nominator.nominate(item.uid, names[item.uid], message)
+            else:
+                self._nominator.clear(item.uid, message)
+        evictions = [self._eviction(unit, preemptor, plan, cause) for unit in plan.victims]
+        for each in evictions:
+            self._evictor.begin(each)
+        self._limits.take(len(plan.items), self._reader.clock.monotonic())
+        ongoing = self.follow(preemptor, plan, profile)
+        ongoing.evictions, ongoing.is_writing = evictions, True
+        self._tasks.start(self._write(ongoing), f"preempt for {ongoing.uid}")
+
+    def follow(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
+        """Wait for the victims and the awaited items of a plan whose members are nominated."""
+        awaited = set(filter(self._departures.is_leaving, (each.uid for each in (*plan.items, *plan.awaited))))
+        ongoing = Ongoing(preemptor, plan, profile, {each.item.uid for each in plan.placed}, awaited, bool(awaited))
+        self.ongoing[ongoing.uid] = ongoing
+        self._of_member.update(dict.fromkeys(ongoing.waiting, ongoing))
+        for uid in awaited:
+            self._awaiting.setdefault(uid, []).append(ongoing)
+        return ongoing
+
+    def end(self, ongoing: Ongoing, why: str, result: str = "") -> None:
+        """Stop holding capacity for a preemption. Its remaining evictions are called off."""
+        if not self._is_current(ongoing):
+            return
+        del self.ongoing[ongoing.uid]
+        for uid in ongoing.awaited:
+            self._awaiting[uid].remove(ongoing)
+            if not self._awaiting[uid]:
+                del self._awaiting[uid]
+        if ongoing.uid in self._timers:  # no task is running, so nothing else would conclude the evictions
+            self._timers.discard(ongoing.uid)
+            self._conclude(ongoing)
+        for uid in sorted(ongoing.waiting):
+            del self._of_member[uid]
+            self._nominator.clear(uid, f"preemption: {why}")
+        if ongoing.has_progress:
+            self._limits.forget(ongoing.uid)
+        if ongoing.plan.victims:
+            label = "scheduled" if ongoing.has_progress else result or ongoing.result
+            self._telemetry.metrics.preemptions[label].inc()
+
+    def _is_current(self, ongoing: Ongoing) -> bool:
+        return self.ongoing.get(ongoing.uid) is ongoing
+
+    def _eviction(self, unit: Unit, preemptor: Item | ReadyTree, plan: Preemption, cause: Cause) -> Eviction:
+        kind, is_unit = self._reader.kind(unit.items[0]), len(unit.items) > 1
+        member = next((each.item for each in plan.placed if each.item.kind == kind.NAME), None)
+        mark = mark_of(unit.items, self._reader.clock.wall()) if is_unit else ""
+        counts = Counter(key for keys in unit.budgets for key in keys)
+        versions = {use.budget.key: use.budget.version for use in plan.budgets} if counts else {}
+        charge = BudgetCharge({key: (versions[key], count) for key, count in counts.items()})
+        writes = kind.eviction(member, subject_of(preemptor).kind.lower(), mark)
+        return Eviction({each.uid: each for each in unit.items}, writes, cause, charge, is_unit)
+
+    # --- the writes -----------------------------------------------------------------------------------------------
+
+    async def _write(self, ongoing: Ongoing) -> None:
+        try:
+            why = await self._try_writes(ongoing)
+        except Exception:
+            self._written(ongoing, "internal error")
+            raise
+        self._written(ongoing, why)
+
+    async def _try_writes(self, ongoing: Ongoing) -> str | None:
+        """Return "" if all writes have succeeded, None if one has failed, or else why the plan no longer holds."""
+        evictions = ongoing.evictions
+        if ongoing.failures and (why := await self._objection(ongoing)):
+            return why
+        if not await for_each(sorted(ongoing.waiting), self._nominator.write) or not self._is_current(ongoing):
+            return None
+        if not await for_each(evictions, self._evictor.announce):
+            return None
+        if evictions and (why := await self._objection(ongoing)):
+            return why
+        size = len(ongoing.waiting)
+
+        def is_wanted() -> bool:
+            is_refused = ongoing.result == "failed"
+            return self._is_current(ongoing) and len(ongoing.waiting) == size and not is_refused
+
+        async def remove(eviction: Eviction) -> bool:
+            is_done = await self._evictor.remove(eviction, is_wanted)
+            if eviction.is_refused:
+                ongoing.result = "failed"
+            return is_done
+
+        return "" if await for_each(evictions, remove) else None
+
+    async def _objection(self, ongoing: Ongoing) -> str:
+        pause = ShortSteps(self._reader.clock)
+        is_begun = not ongoing.is_writing or any(each.is_committed for each in ongoing.evictions)
+        return await self._validator.objection(
+            ongoing.preemptor, ongoing.plan, ongoing.profile, pause, is_begun=is_begun
+        )
+
+    def _written(self, ongoing: Ongoing, why: str | None) -> None:
+        is_refused = any(each.is_refused for each in ongoing.evictions)
+        has_evicted = any(each.is_committed for each in ongoing.evictions)
+        if (is_refused or has_evicted) and not (ongoing.is_counted or ongoing.has_progress):
+            ongoing.is_counted = True
+            if ongoing.uid in self._reader.state.items or self._reader.state.groups.get(ongoing.uid):
+                self._limits.count_repeat(ongoing.uid, self._reader.clock.monotonic())
+        if why is None and self._is_current(ongoing) and not is_refused and ongoing.failures < len(RETRY_SECONDS):
+            self._set_timer(ongoing, RETRY_SECONDS[ongoing.failures])
+            ongoing.failures += 1
+            return
+        self._conclude(ongoing)
+        if not self._is_current(ongoing):
+            return
+        if why != "":
+            ongoing.result = "cancelled" if why else "failed"
+            why = why or "a write failed"
+            title = subject_of(ongoing.preemptor).title
+            self._telemetry.log.warning("called off a preemption", preemptor=title, reason=why)
+            if not has_evicted:
+                self.end(ongoing, f"called off: {why}")
+                self._wakeups.now(ongoing.uid)
+                return
+        if has_evicted:
+            self._telemetry.metrics.preemption_budget_violations.inc(ongoing.plan.cost.violations)
+        self._displace(ongoing)
+        self._wake_if_drained(ongoing)
+
+    def _conclude(self, ongoing: Ongoing) -> None:
+        evictions, ongoing.evictions = ongoing.evictions, []
+        self._limits.give_back(sum(map(self._evictor.conclude, evictions)))
+        ongoing.is_writing = False
+
+    def _displace(self, ongoing: Ongoing) -> None:
+        """Take the preemptor's candidates from nominees of lower priority that no longer fit beside it."""
+        state, placed = self._reader.state, ongoing.plan.placed
+        lower = [each for each in self._nominees(placed) if state.groups.priority_of(each) < ongoing.plan.priority]
+        for item in lower:
+            if item.uid not in self._of_member and self._reader.kind(item).is_ours(item):
+                self._nominator.clear(item.uid, "preemption: a higher priority took its nominated place")
+                self._wakeups.now(item.uid)
+        for other in {self._of_member[each.uid]: None for each in lower if each.uid in self._of_member}:
+            self._tasks.start(self._end_if_displaced(other), f"check {other.uid}")
+
+    def _nominees(self, placed: Sequence[Placed]) -> Iterable[Item]:
+        state = self._reader.state
+        candidates = filter(None, map(state.candidates.get, {each.candidate for each in placed}))
+        return [item for each in candidates for item in state.nominations.on(each)]
+
+    async def _end_if_displaced(self, ongoing: Ongoing) -> None:
+        if await self._objection(ongoing) and self._is_current(ongoing):
+            self.end(ongoing, "a higher priority took its nominated place")
+            self._wakeups.now(ongoing.uid)
+
+    # --- events ---------------------------------------------------------------------------------------------------
+
+    def updated(self, change: Update) -> None:
+        """Follow the members, groups and candidates of the ongoing preemptions."""
+        if change.before is not None and not is_waiting(change.after):
+            self._stopped_waiting(change.before.uid, change.after)
+        if change.group and self._reader.state.groups.get(change.group) is None:
+            self._limits.forget(change.group)
+            if ongoing := self.ongoing.get(change.group):
+                self.end(ongoing, "its group was deleted", "cancelled")
+        removed = {each.subject for each in change.events if each.change is ChangeKind.CANDIDATE_REMOVED}
+        for ongoing in list(self.ongoing.values()) if removed else ():
+            if any(each.candidate in removed and each.item.uid in ongoing.waiting for each in ongoing.plan.placed):
+                self.end(ongoing, "its nominated place is gone", "cancelled")
+                self._wakeups.now(ongoing.uid)
+
+    def _stopped_waiting(self, uid: str, item: Item | None) -> None:
+        self._nominator.forget(uid)
+        self._limits.forget(uid)
+        ongoing = self._of_member.pop(uid, None)
+        if ongoing is not None:
+            ongoing.waiting.discard(uid)
+            ongoing.has_progress |= item is not None and item.assigned
+            if not ongoing.waiting:
+                self.end(ongoing, "", "cancelled")
+
+    def left(self, uid: str) -> None:
+        """Stop waiting for an item that is gone, stuck or spared."""
+        for ongoing in self._awaiting.pop(uid, ()):
+            ongoing.awaited.discard(uid)
+            if uid in self._departures.stuck:
+                ongoing.result = "timed_out"
+            self._wake_if_drained(ongoing)
+
+    def _wake_if_drained(self, ongoing: Ongoing) -> None:
+        if not ongoing.awaited and not ongoing.is_writing:
+            self._set_timer(ongoing, HOLD_SECONDS)
+            if ongoing.had_to_wait:
+                self._wakeups.now(ongoing.uid, skip_backoff=True)
+            else:  # the pause keeps the key from spinning if the next attempt fails again
+                self._wakeups.at(ongoing.uid, self._reader.clock.monotonic() + RETRY_SECONDS[1])
+
+    def _set_timer(self, ongoing: Ongoing, seconds: float) -> None:
+        self._timers.push(ongoing.uid, self._reader.clock.monotonic() + seconds)
+        self._schedule_wakeup(self._timers[ongoing.uid])
+
+    def next_due(self) -> float:
+        """See Timed."""
+        head = self._timers.head()
+        return inf if head is None else head[0]
+
+    def pass_time(self, now: float) -> None:
+        """See Timed."""
+        while (head := self._timers.head()) is not None and head[0] <= now:
+            self._timers.discard(head[1])
+            ongoing = self.ongoing[head[1]]
+            if ongoing.is_writing:
+                self._tasks.start(self._write(ongoing), f"preempt for {ongoing.uid}")
+            else:
+                self.end(ongoing, "it did not use the freed capacity in time")
+                self._wakeups.now(ongoing.uid)

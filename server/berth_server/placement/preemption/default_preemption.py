@@ -1,0 +1,296 @@
+"""The PostFilter that preempts: decides whether an unschedulable item or tree may evict now, and whom.
+
+The rules of eligibility and the messages are those of kube-scheduler 1.38. `planner` chooses the victims, and
+`actuator` evicts them. It exists only if preemption is enabled.
+"""
+
+import asyncio
+from collections.abc import Hashable
+from dataclasses import dataclass
+from typing import Final
+
+from berth_server.api.decisions import Basis, Placement, Preempted, Result, Victim
+from berth_server.api.ports import ObjectRef
+from berth_server.api.results import Diagnosis
+from berth_server.config.preemption import PreemptionConfig
+from berth_server.framework.contracts import PluginError
+from berth_server.groups.model.assembly import MAX_DEPTH, ReadyTree, members_below
+from berth_server.groups.model.outcome import Placed
+from berth_server.groups.preemption.cost import NO_PRIORITY, Cost
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.objects.item import Item
+from berth_server.placement.context.api_client import ApiClient
+from berth_server.placement.context.decision_ring import DecisionRing
+from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.post_filter import PostFilterRequest, PostFilterResult
+from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.context.timekeeper import Timekeeper
+from berth_server.placement.preemption.actuator import Actuator, subject_of
+from berth_server.placement.preemption.departures import Departures
+from berth_server.placement.preemption.evictor import Cause, Evictor
+from berth_server.placement.preemption.limits import Limits
+from berth_server.placement.preemption.nominator import Nominator, is_waiting
+from berth_server.placement.preemption.planner import InFlight, NoPreemption, Obstacle, Preemption, PreemptionPlanner
+from berth_server.placement.preemption.validity import Validator, pending_of
+from berth_server.placement.preemption.wakeups import Wakeups
+from berth_server.placement.preemption.writes import WriteTasks
+
+MAX_VIEW_AGE_SECONDS: Final = 60.0
+"""Nothing is evicted on an older view of the cluster. An idle watch is renewed about every 30 s."""
+SOON_SECONDS: Final = 1.0
+RECHECK_SECONDS: Final = 15.0
+"""When to plan again if time or a budget's status can make a victim available."""
+LATER_SECONDS: Final = 300.0
+"""When to plan again otherwise. Queueing hints cover only the first filter that rejects each candidate."""
+_FREED: Final = frozenset({ChangeKind.CAPACITY_RELEASED, ChangeKind.TARGET_REMOVED})
+_NEVER: Final = "not eligible due to preemptionPolicy=Never."
+
+
+@dataclass(frozen=True, slots=True)
+class _Verdict:
+    """The end of a message, and whether it applies to this preemptor alone."""
+
+    text: str
+    own: bool = False
+
+
+class DefaultPreemption:
+    """Implements `PostFilter`, and builds the parts that evict. Not thread-safe."""
+
+    def __init__(
+        self,
+        config: PreemptionConfig,
+        planner: PreemptionPlanner,
+        ingest: Ingest,
+        api: ApiClient,
+        telemetry: Telemetry,
+        decisions: DecisionRing,
+        wakeups: Wakeups,
+        timers: Timekeeper,
+    ) -> None:
+        self._config = config
+        self._planner = planner
+        self._reader = reader = planner.reader
+        self._ingest = ingest
+        self._telemetry = telemetry
+        self._decisions = decisions
+        self._wakeups = wakeups
+        self._lock = asyncio.Lock()
+        """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
+        wakeup = timers.schedule_wakeup
+        self.tasks = tasks = WriteTasks(telemetry.log)
+        self._limits = limits = Limits(config)
+        self._departures = departures = Departures(reader, config.termination_timeout, wakeup)
+        self._validator = validator = Validator(reader, departures, config.hard_budgets)
+        self._evictor = evictor = Evictor(reader, api, telemetry, departures, tasks, wakeup)
+        nominator = Nominator(reader, ingest, api, tasks, telemetry.log, wakeup)
+        self.actuator = Actuator(
+            reader, telemetry, tasks, nominator, evictor, departures, validator, limits, wakeups, wakeup
+        )
+        departures.left = self.actuator.left
+        planner.in_flight = lambda: InFlight(departures.evicting, departures.stuck, departures.spent(), self._protects)
+        ingest.subscribe(departures.updated)
+        ingest.subscribe(self.actuator.updated)
+        for source in (departures, self.actuator, evictor, nominator, wakeups):
+            timers.add(source)
+
+    @property
+    def open_writes(self) -> int:
+        """Nonzero while a write may still be applied, so that no other replica may lead yet."""
+        return len(self.tasks) + (self._evictor.uncertain_until > self._reader.clock.monotonic())
+
+    def resume(self) -> None:
+        """Take over the evictions that the previous leader left, once this replica leads."""
+        if self._reader.replica.leader and self._ingest.synced:
+            self._evictor.resume()
+
+    def class_key(self, uid: str) -> Hashable:
+        """See PostFilter. The signature of a tree has its priority already."""
+        state, kind = self._reader.state, self._reader.kind
+        if (item := state.items.get(uid)) is not None:
+            return item.priority, kind(item).preempts(item)
+        root = state.groups.by_uid(uid)
+        members = map(state.items.__getitem__, members_below(state, root))
+        return root.preemption_policy or all(kind(each).preempts(each) for each in members)
+
+    async def run(self, request: PostFilterRequest) -> PostFilterResult:
+        """See PostFilter."""
+        async with self._lock:
+            self.resume()
+            verdict = self._waits(request) or await self._preempt(request)
+        return PostFilterResult() if verdict is None else PostFilterResult(_suffix(request, verdict), not verdict.own)
+
+    # --- eligibility ----------------------------------------------------------------------------------------------
+
+    def _waits(self, request: PostFilterRequest) -> _Verdict | None:
+        """Return a verdict if the preemptor must wait for earlier victims. Otherwise end its earlier preemption."""
+        preemptor = request.preemptor
+        ongoing = self.actuator.ongoing.get(subject_of(preemptor).uid)
+        if ongoing is None and (plan := self._inherited(preemptor)) is not None:
+            ongoing = self.actuator.follow(preemptor, plan, request.profile)
+        if ongoing is None:
+            return None
+        waiting = [each for each in ongoing.plan.placed if each.item.uid in ongoing.waiting]
+        reason, kind = self._rejection(waiting[0], request.profile), self._reader.kind(waiting[0].item)
+        if isinstance(preemptor, Item) and reason and self._is_unresolvable(preemptor, reason, request.profile):
+            self.actuator.end(ongoing, "its nominated place no longer accepts it", "cancelled")
+        elif not (ongoing.is_writing or ongoing.awaited or reason in kind.LINGERING):
+            self.actuator.end(ongoing, "the freed capacity did not make it fit")
+        elif isinstance(preemptor, Item):
+            return _Verdict("not eligible due to a terminating pod on the nominated node.", own=True)
+        else:
+            return _Verdict("ongoing preemption on nominated nodes", own=True)
+        return None
+
+    def _inherited(self, preemptor: Item | ReadyTree) -> Preemption | None:
+        """Reconstruct a preemption of an earlier leader from nominations on candidates that lower priorities leave."""
+        state, priority = self._reader.state, subject_of(preemptor).priority
+        members = (state.items.get(each.uid) for each in pending_of(preemptor))
+        placed = tuple(
+            Placed(item, candidate.uid)
+            for item in members
+            if item and item.nominated and is_waiting(item) and not self.actuator.is_preempting(item)
+            if (candidate := state.candidate_named(item.pool, item.nominated))
+        )
+        leaving = (state.items[uid] for uid in sorted(self._departures.on(each.candidate for each in placed)))
+        awaited = tuple(each for each in leaving if state.groups.priority_of(each) < priority)
+        return Preemption(priority, placed, (), awaited, Cost(0, NO_PRIORITY, 0), ()) if awaited else None
+
+    def _rejection(self, placed: Placed, profile: str) -> str:
+        """Return the reason for which a member's nominated candidate rejects it now, or ""."""
+        cycle = self._reader.new_cycle(self._reader.state.items.get(placed.item.uid, placed.item), profile)
+        row = cycle.view.columns.row_of_uid.get(placed.candidate)
+        try:
+            code = 0 if row is None else cycle.filter_one(row)
+        except PluginError:
+            return ""
+        return cycle.profile.reasons[code - 1][1] if code else ""
+
+    def _is_unresolvable(self, item: Item, reason: str, profile: str) -> bool:
+        """Whether no eviction removes a reason for rejection."""
+        hints = self._reader.engine(profile, item.kind).profile.hints[reason]
+        return reason in self._reader.kind(item).UNRESOLVABLE or all(hint.kind not in _FREED for hint in hints)
+
+    def _has_lower_priority(self, request: PostFilterRequest) -> bool:
+        """Whether a victim may exist at all. Most failed attempts end here, without a search and without a message."""
+        state, priority = self._reader.state, subject_of(request.preemptor).priority
+        kinds = {each.kind for each in pending_of(request.preemptor)}
+        kinds = {name for name in kinds if self._config.runs or self._reader.kinds[name].unassigned("", "") is None}
+        if any(kind in kinds and other < priority for kind, other in state.occupancy.priorities):
+            return True
+        return bool(kinds) and any(group.priority < priority for group in state.groups)
+
+    def _protects(self, item: Item) -> bool:
+        """Whether an item cannot be evicted: that was refused before, or it may be in an `all` unit that is unknown."""
+        if self._evictor.is_protected(item.uid):
+            return True
+        kind, name = POD_GROUP, item.group
+        for _ in range(MAX_DEPTH if name else 0):
+            group = self._reader.state.groups.named(kind, item.namespace, name or "")
+            if group is None:
+                return kind not in self._ingest.views or self._ingest.views[kind].absent is not None
+            kind, name = COMPOSITE_POD_GROUP, group.parent
+            if not name:
+                break
+        return False
+
+    # --- the decision ---------------------------------------------------------------------------------------------
+
+    async def _preempt(self, request: PostFilterRequest) -> _Verdict | None:
+        if not self._has_lower_priority(request):
+            return None
+        preemptor, planner, profile, pause = request.preemptor, self._planner, request.profile, request.pause
+        if self._reader.view_age() > MAX_VIEW_AGE_SECONDS:
+            return self._again(request, RECHECK_SECONDS, "the view of the cluster is too old")
+        if not all(map(planner.knows_budgets, {each.kind for each in pending_of(preemptor)})):
+            return self._again(request, LATER_SECONDS, "Berth may not list poddisruptionbudgets")
+        if isinstance(preemptor, Item):
+            plan = await planner.for_item(preemptor, profile=profile, pause=pause)
+        else:
+            plan = await planner.for_tree(preemptor, profile=profile, pause=pause)
+        if isinstance(plan, NoPreemption):
+            return self._no_plan(request, plan)
+        if plan.victims and (limited := self._limited(request)):
+            return limited
+        generation = self._reader.state.generation
+        why = await self._validator.objection(preemptor, plan, profile, pause)
+        if why or not self._reader.replica.leader or not self._is_available(plan):
+            return self._again(request, SOON_SECONDS, why or "the cluster has changed", own=True)
+        return self._start(request, plan, is_exact=generation == self._reader.state.generation)
+
+    def _is_available(self, plan: Preemption) -> bool:
+        """Whether all members still wait and can be nominated."""
+        state = self._reader.state
+        return all(
+            each.candidate in state.candidates
+            and each.item.uid not in state.holds
+            and is_waiting(state.items.get(each.item.uid))
+            for each in plan.placed
+        )
+
+    def _no_plan(self, request: PostFilterRequest, plan: NoPreemption) -> _Verdict:
+        if plan.reason is Obstacle.NEVER:
+            return _Verdict(_NEVER)
+        if plan.reason is Obstacle.CLUSTER_CHANGED:
+            return self._again(request, SOON_SECONDS, plan.message, own=True)
+        state, priority = self._reader.state, subject_of(request.preemptor).priority
+        seconds = RECHECK_SECONDS if self._config.hard_budgets or self._config.min_run_time else LATER_SECONDS
+        if any(state.groups.priority_of(state.items[uid]) < priority for uid in state.holds if uid in state.items):
+            seconds = SOON_SECONDS  # an item that is being bound is no candidate yet, and its bind wakes nobody
+        what = "pod" if isinstance(request.preemptor, Item) else "preemptor"
+        return self._again(request, seconds, f"No preemption victims found for incoming {what}: {plan.message}")
+
+    def _limited(self, request: PostFilterRequest) -> _Verdict | None:
+        uid, now = subject_of(request.preemptor).uid, self._reader.clock.monotonic()
+        if (at := self._limits.repeat_allowed_at(uid)) > now:
+            self._telemetry.metrics.preemptions_limited["repeats"].inc()
+            text = f"paused, because it has preempted {self._limits.repeats(uid)} times and was not scheduled"
+            return self._again(request, at - now, text, own=True)
+        if (at := self._limits.rate_allows_at()) > now:
+            self._telemetry.metrics.preemptions_limited["rate"].inc()
+            text = f"delayed by the limit of {self._config.evictions_per_minute} evictions a minute"
+            return self._again(request, at - now, text)
+        return None
+
+    def _again(self, request: PostFilterRequest, seconds: float, text: str, *, own: bool = False) -> _Verdict:
+        self._wakeups.at(subject_of(request.preemptor).uid, self._reader.clock.monotonic() + seconds)
+        return _Verdict(text, own)
+
+    def _start(self, request: PostFilterRequest, plan: Preemption, *, is_exact: bool) -> _Verdict:
+        subject, state = subject_of(request.preemptor), self._reader.state
+        what, victims = subject.kind.lower(), f"preempting {len(plan.items)} victims"
+        if isinstance(subject, Item):
+            place, related = state.candidates[plan.placed[0].candidate].name, None
+            verdict = _Verdict(f"found a potential placement for {what} on node {place}, {victims}", own=True)
+        else:
+            place, related = "cluster", ObjectRef(subject.kind, subject.namespace, subject.name, subject.uid)
+            verdict = _Verdict(f"found a placement for podgroup, {victims}", own=True)
+        message = request.message + _suffix(request, verdict)
+        result = Result((), Diagnosis(0, 0, (), message), self._described(request, plan))
+        basis = Basis.SNAPSHOT if is_exact else Basis.INTERLEAVED
+        decision_id = self._decisions.record(subject, result, request.owner, request.profile, basis)
+        cause = Cause(f"Preempted by {what} {subject.uid} on node {place}", related, decision_id)
+        self.actuator.start(request.preemptor, plan, request.profile, message, cause)
+        self._wakeups.next_of_class(request.attempt)
+        if plan.victims:
+            self._telemetry.log.info(
+                "preempting", preemptor=subject.title, victims=len(plan.items), decision_id=decision_id
+            )
+        return verdict
+
+    def _described(self, request: PostFilterRequest, plan: Preemption) -> Preempted:
+        candidates = self._reader.state.candidates
+        nominations = tuple(
+            Placement(each.item.kind, each.item.name, each.item.uid, candidates[each.candidate].name, each.candidate)
+            for each in plan.placed
+        )
+        victims = tuple(
+            Victim(each.kind, each.namespace, each.name, each.uid, each.assigned_name) for each in plan.items
+        )
+        others = self._validator.gone(request.preemptor, plan) - {each.uid for each in victims}
+        return Preempted(nominations, victims, tuple(sorted(others)))
+
+
+def _suffix(request: PostFilterRequest, verdict: _Verdict) -> str:
+    return (". preemption: " if isinstance(request.preemptor, Item) else ", pod group preemption: ") + verdict.text

@@ -1,0 +1,129 @@
+"""Tracks the items whose capacity is about to become free: victims that are being evicted, and terminating items.
+
+An item is *leaving* from the moment that it is chosen as a victim, or is seen to terminate, until it holds no capacity.
+A terminating item becomes *stuck* instead if it outlasts its grace period by the termination timeout. Times are
+monotonic seconds.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from math import inf
+from typing import Final
+
+from berth_server.objects.clock import SECOND, ScheduleWakeup
+from berth_server.objects.heap import LazyHeap
+from berth_server.objects.related import RelatedKey
+from berth_server.placement.context.ingest import Update
+from berth_server.placement.context.reader import Reader
+
+BUDGET_LAG_SECONDS: Final = 5.0
+"""For this long after an eviction, even a new version of a budget's status may not count it yet."""
+BUDGET_MEMORY_SECONDS: Final = 120.0
+"""For this long after an eviction, it counts against a budget whose status has not changed."""
+
+
+@dataclass(eq=False, slots=True)
+class BudgetCharge:
+    """The evictions of one victim unit, which the status of its budgets may not show yet."""
+
+    budgets: Mapping[RelatedKey, tuple[int, int]]
+    """For each budget, its version when the victims were chosen and the number of evictions."""
+    evicted_at: float = inf
+
+
+class Departures:
+    """Subscribe `updated` to `Ingest`. Not thread-safe."""
+
+    def __init__(self, reader: Reader, timeout: float, schedule_wakeup: ScheduleWakeup) -> None:
+        self._reader = reader
+        self._timeout = timeout
+        self._schedule_wakeup = schedule_wakeup
+        self.evicting: set[str] = set()
+        """The UIDs of the victims that the watch does not show as terminating or gone yet."""
+        self.stuck: set[str] = set()
+        self._deadlines: LazyHeap[str, float] = LazyHeap()
+        """When each evicted or terminating item is no longer expected to go."""
+        self._charges: dict[BudgetCharge, None] = {}
+        self.left: Callable[[str], None] = lambda _: None
+        """Called with the UID of an item that is no longer leaving, because it is gone, stuck or spared."""
+
+    def is_leaving(self, uid: str) -> bool:
+        """Whether the item's capacity is expected to become free without a further decision."""
+        return uid in self.evicting or uid in self._deadlines
+
+    def on(self, candidates: Iterable[str]) -> set[str]:
+        """Return the UIDs of the items that are leaving these candidates."""
+        ledger = self._reader.state.occupancy.ledger
+        return {uid for each in set(candidates) for uid in ledger.items_on(each) if self.is_leaving(uid)}
+
+    def evicted(self, uid: str) -> None:
+        """Record that the API server has accepted an eviction. The watch has until the timeout to show it."""
+        if uid in self.evicting:
+            self._expect(uid, 0.0)
+
+    def spare(self, uid: str) -> None:
+        """Record that a victim will not be evicted after all."""
+        if uid in self.evicting:
+            self._forget(uid)
+
+    def updated(self, change: Update) -> None:
+        """Follow the items that start to terminate or free their capacity."""
+        before, after = change.before, change.after
+        if after is not None and after.terminating and after.holds_capacity:
+            if before is None or not before.terminating or before.gone_by != after.gone_by:
+                self.evicting.discard(after.uid)
+                self.stuck.discard(after.uid)
+                self._expect(after.uid, max((after.gone_by or 0) - self._reader.clock.wall(), 0) / SECOND)
+        elif before is not None and (self.is_leaving(before.uid) or before.uid in self.stuck):
+            stays = after is not None and after.holds_capacity and after.assigned_name == before.assigned_name
+            if not stays or before.terminating:
+                self._forget(before.uid)
+
+    def _expect(self, uid: str, grace: float) -> None:
+        self._deadlines.push(uid, self._reader.clock.monotonic() + grace + self._timeout)
+        self._schedule_wakeup(self._deadlines[uid])
+
+    def _forget(self, uid: str) -> None:
+        self.evicting.discard(uid)
+        self.stuck.discard(uid)
+        self._deadlines.discard(uid)
+        self.left(uid)
+
+    def next_due(self) -> float:
+        """See Timed."""
+        head = self._deadlines.head()
+        return inf if head is None else head[0]
+
+    def pass_time(self, now: float) -> None:
+        """See Timed."""
+        while (head := self._deadlines.head()) is not None and head[0] <= now:
+            uid = head[1]
+            self._deadlines.discard(uid)
+            if uid in self.evicting:
+                self.evicting.discard(uid)  # the eviction was undone, for example by a restore of etcd
+            else:
+                self.stuck.add(uid)
+            self.left(uid)
+
+    # --- budgets --------------------------------------------------------------------------------------------------
+
+    def charge(self, charge: BudgetCharge) -> None:
+        """Count evictions against their budgets, until the status of the budgets shows them."""
+        if charge.budgets:
+            self._charges[charge] = None
+
+    def refund(self, charge: BudgetCharge) -> None:
+        """Undo `charge`."""
+        self._charges.pop(charge, None)
+
+    def spent(self) -> Mapping[tuple[str, int], int]:
+        """Return the evictions that a budget's status may not show yet, by the budget's UID and current version."""
+        now, spent = self._reader.clock.monotonic(), Counter[tuple[str, int]]()
+        self._charges = {each: None for each in self._charges if now < each.evicted_at + BUDGET_MEMORY_SECONDS}
+        for each in self._charges:
+            for key, (version, count) in each.budgets.items():
+                budget = self._reader.state.related.get(key)
+                if budget is not None and (budget.version == version or now < each.evicted_at + BUDGET_LAG_SECONDS):
+                    spent[budget.uid, budget.version] += count
+        return spent

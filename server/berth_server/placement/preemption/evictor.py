@@ -1,0 +1,267 @@
+"""Evicts victim units in two steps: it announces the eviction in each victim's status, then removes the victims.
+
+An eviction can be called off until its first removal may have been applied. From then on it is *committed*: the other
+members of a unit of mode `all` follow, whatever happens to the preemptor. `marks` carries that across a failover.
+"""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from functools import partial
+from math import inf
+from typing import Final
+
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, OutcomeUnknownError, RefusedError
+from berth_server.objects.clock import ScheduleWakeup
+from berth_server.objects.item import Item
+from berth_server.objects.writes import Deletion, EvictionWrites, Write
+from berth_server.placement.context.api_client import ApiClient, outgoing
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.preemption import marks
+from berth_server.placement.preemption.departures import BudgetCharge, Departures
+from berth_server.placement.preemption.writes import WriteTasks, for_each
+from berth_server.queue.backoff import backoff
+
+PROTECTION_SECONDS: Final = 600.0
+"""An item whose eviction the API server has refused is not chosen again for this long."""
+_RETRY_LIMIT: Final = 60.0
+_LATE_SECONDS: Final = 10.0
+_UNAUTHORIZED: Final = 401
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """The content of the victims' Events."""
+
+    note: str
+    related: ObjectRef | None = None
+    decision_id: str = ""
+
+
+@dataclass(eq=False, slots=True)
+class Eviction:
+    """The eviction of one victim unit. The sets hold UIDs."""
+
+    left: dict[str, Item]
+    """The items that have yet to be removed, as they were when they were chosen."""
+    writes: EvictionWrites
+    cause: Cause
+    charge: BudgetCharge
+    is_unit: bool
+    """Whether the items must all go once one has gone."""
+    announced: set[str] = field(default_factory=set)
+    touched: set[str] = field(default_factory=set)
+    """The items on which the announcement may have been written."""
+    unsure: set[str] = field(default_factory=set)
+    """The items whose removal had an unknown outcome."""
+    is_committed: bool = False
+    is_refused: bool = False
+
+
+class Evictor:
+    """Sends the writes of evictions. Not thread-safe."""
+
+    def __init__(
+        self,
+        reader: Reader,
+        api: ApiClient,
+        telemetry: Telemetry,
+        departures: Departures,
+        tasks: WriteTasks,
+        schedule_wakeup: ScheduleWakeup,
+    ) -> None:
+        self._reader = reader
+        self._api = api
+        self._telemetry = telemetry
+        self._departures = departures
+        self._tasks = tasks
+        self._schedule_wakeup = schedule_wakeup
+        self._owners: dict[str, Eviction] = {}
+        """The latest eviction of each item. Only that one writes to it."""
+        self._refused: dict[str, float] = {}
+        """When the protection of each item ends, in the order in which it does."""
+        self._retries: list[tuple[float, Callable[[], None]]] = []
+        self._has_resumed = False
+        self.uncertain_until = -inf
+        """Until when a write of unknown outcome may still be applied."""
+
+    def is_protected(self, uid: str) -> bool:
+        """Whether the API server has recently refused to evict the item."""
+        return self._refused.get(uid, -inf) > self._reader.clock.monotonic()
+
+    def begin(self, eviction: Eviction) -> None:
+        """Treat the victims as leaving. The caller must `conclude` the eviction."""
+        self._owners.update(dict.fromkeys(eviction.left, eviction))
+        self._departures.evicting.update(eviction.left)
+        self._departures.charge(eviction.charge)
+
+    async def announce(self, eviction: Eviction) -> bool:
+        """Write the announcement to the victims that lack it. Return whether all have it now."""
+        return await for_each(eviction.left.keys() - eviction.announced, partial(self._announce, eviction))
+
+    async def remove(self, eviction: Eviction, is_wanted: Callable[[], bool]) -> bool:
+        """Remove the victims, and return whether all are gone. `is_wanted` is asked just before the first write."""
+        # The first removal goes alone: if it is refused, the unit is still whole.
+        while eviction.left and not eviction.is_committed:
+            if not await self._remove(eviction, min(eviction.left), is_wanted):
+                return False
+        return await for_each(eviction.left, partial(self._remove, eviction))
+
+    def conclude(self, eviction: Eviction) -> int:
+        """Complete a committed unit in the background, and call off anything else. Return how many items are spared."""
+        now = self._reader.clock.monotonic()
+        completes = eviction.is_committed and eviction.is_unit
+        spared = 0 if completes else self._spare(eviction)
+        if eviction.left:
+            self._clean_up(eviction, completes=completes, failures=0, until=now + marks.LIFETIME_SECONDS)
+        return spared
+
+    def resume(self) -> None:
+        """Complete or call off the evictions that the previous leader left. Only the first call has an effect."""
+        if self._has_resumed:
+            return
+        self._has_resumed = True
+        for each in marks.interrupted(self._reader.state, self._reader.clock.wall()):
+            writes = self._reader.kind(each.items[0]).eviction(None, "preemptor", each.mark)
+            cause = Cause("Preempted with the other members of its group")
+            eviction = Eviction({item.uid: item for item in each.items}, writes, cause, BudgetCharge({}), is_unit=True)
+            eviction.announced = {item.uid for item in each.items if item.eviction_mark}
+            eviction.touched, eviction.is_committed = set(eviction.announced), each.is_split
+            self._telemetry.log.warning(
+                "found an interrupted eviction of a group",
+                item=each.items[0].title,
+                members=len(each.items),
+                action="complete" if each.is_split else "call off",
+            )
+            self.begin(eviction)
+            self.conclude(eviction)
+
+    # --- one write ------------------------------------------------------------------------------------------------
+
+    async def _announce(self, eviction: Eviction, uid: str) -> bool:
+        async with self._tasks.slots:
+            item, patch = self._victim(eviction, uid), eviction.writes.announce
+            error = None if item is None or patch is None else await self._send(eviction, item, patch)
+        if item is not None and patch is not None and (error is None or isinstance(error, OutcomeUnknownError)):
+            eviction.touched.add(uid)
+        if error is None:
+            eviction.announced.add(uid)
+        return error is None
+
+    async def _remove(self, eviction: Eviction, uid: str, is_wanted: Callable[[], bool] = lambda: True) -> bool:
+        write = eviction.writes.remove
+        async with self._tasks.slots:
+            item = self._victim(eviction, uid)
+            if item is not None and not (is_wanted() and self._reader.kind(item).can_evict(item, unassign=True)):
+                return False
+            error = None if item is None else await self._send(eviction, item, write)
+        if isinstance(error, OutcomeUnknownError):
+            eviction.unsure.add(uid)
+            self._commit(eviction)
+        # A deletion conflicts only if the name now belongs to another object.
+        is_gone = isinstance(error, NotFoundError) or (isinstance(error, ConflictError) and isinstance(write, Deletion))
+        if error is not None and not is_gone:
+            return False
+        victim = eviction.left.pop(uid)
+        self._disown(eviction, [uid])
+        self._departures.evicted(uid)
+        if (item is not None and error is None) or uid in eviction.unsure:
+            self._commit(eviction)
+            self._report(victim, eviction.cause)
+        return True
+
+    async def _withdraw(self, eviction: Eviction, uid: str) -> bool:
+        async with self._tasks.slots:
+            item, patch = self._victim(eviction, uid), eviction.writes.withdraw
+            is_needed = uid in eviction.touched and self._owners.get(uid) is eviction
+            if item is not None and patch is not None and is_needed and await self._send(eviction, item, patch):
+                return False
+        del eviction.left[uid]
+        self._disown(eviction, [uid])
+        return True
+
+    def _victim(self, eviction: Eviction, uid: str) -> Item | None:
+        """Return the current version of a victim, or None if it no longer needs to be evicted."""
+        item = self._reader.state.items.get(uid)
+        is_there = item is not None and item.holds_capacity and not item.terminating
+        return item if item and is_there and item.assigned_name == eviction.left[uid].assigned_name else None
+
+    async def _send(self, eviction: Eviction, item: Item, write: Write) -> KubeError | None:
+        try:
+            await self._api.write(item, write)
+        except (ConflictError, NotFoundError) as error:
+            return error
+        except KubeError as error:
+            self._telemetry.metrics.eviction_errors.inc()
+            self._telemetry.log.warning("a write of an eviction failed", item=item.title, reason=str(error))
+            if isinstance(error, OutcomeUnknownError):
+                self.uncertain_until = self._reader.clock.monotonic() + _LATE_SECONDS
+            elif isinstance(error, RefusedError) and error.code not in (0, _UNAUTHORIZED):
+                eviction.is_refused = True
+                self._protect(item.uid)
+            return error
+        return None
+
+    def _protect(self, uid: str) -> None:
+        self._refused.pop(uid, None)
+        self._refused[uid] = self._reader.clock.monotonic() + PROTECTION_SECONDS
+        while not self.is_protected(oldest := next(iter(self._refused))):
+            del self._refused[oldest]
+
+    def _commit(self, eviction: Eviction) -> None:
+        eviction.is_committed = True
+        eviction.charge.evicted_at = self._reader.clock.monotonic()
+
+    def _report(self, item: Item, cause: Cause) -> None:
+        self._telemetry.metrics.evictions.inc()
+        self._telemetry.log.info("evicted", item=item.title, run_uid=item.uid, decision_id=cause.decision_id)
+        self._telemetry.recorder.record(
+            outgoing(item).ref, "Preempted", cause.note, related=cause.related, decision_id=cause.decision_id
+        )
+
+    # --- after the preemption -------------------------------------------------------------------------------------
+
+    def _spare(self, eviction: Eviction) -> int:
+        if not eviction.is_committed:
+            self._departures.refund(eviction.charge)
+        for uid in eviction.left:
+            if self._owners.get(uid) is eviction:
+                self._departures.spare(uid)
+        return len(eviction.left.keys() - eviction.unsure)
+
+    def _disown(self, eviction: Eviction, uids: Iterable[str]) -> None:
+        for uid in uids:
+            if self._owners.get(uid) is eviction:
+                del self._owners[uid]
+
+    def _clean_up(self, eviction: Eviction, *, completes: bool, failures: int, until: float) -> None:
+        """Remove the remaining victims or withdraw their announcement. Retry until the mark expires."""
+
+        async def work() -> None:
+            if completes:
+                await self.announce(eviction)  # one member that refuses it must not keep the others running
+                await self.remove(eviction, lambda: True)
+            else:
+                await for_each(eviction.left, partial(self._withdraw, eviction))
+            at = self._reader.clock.monotonic() + backoff(failures + 1, lambda: 0.0, _RETRY_LIMIT)
+            if eviction.left and at < until:
+                again = partial(self._clean_up, eviction, completes=completes, failures=failures + 1, until=until)
+                self._retries.append((at, again))
+                self._schedule_wakeup(at)
+            elif eviction.left:
+                self._telemetry.log.error("gave up on an eviction", item=next(iter(eviction.left.values())).title)
+                self._spare(eviction)
+                self._disown(eviction, eviction.left)
+
+        self._tasks.start(work(), "clean up an eviction")
+
+    def next_due(self) -> float:
+        """See Timed."""
+        return min((at for at, _ in self._retries), default=inf)
+
+    def pass_time(self, now: float) -> None:
+        """See Timed."""
+        retries, self._retries = self._retries, [each for each in self._retries if each[0] > now]
+        for at, again in retries:
+            if at <= now:
+                again()

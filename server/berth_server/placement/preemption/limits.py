@@ -1,0 +1,59 @@
+"""Limits how often one preemptor evicts without being scheduled, and how many items all preemptors evict in a minute.
+
+The counts are in memory, so a new leader starts from zero. Times are monotonic seconds.
+"""
+
+from math import inf
+from typing import Final
+
+from berth_server.config.preemption import PreemptionConfig
+
+_MINUTE: Final = 60.0
+_MAX_DOUBLINGS: Final = 10
+
+
+class Limits:
+    """The rate limit is a token bucket that holds one minute's evictions.
+
+    A preemption may start while one token is left, and overdraws the bucket if it needs more. So a large preemption is
+    neither cut short nor starved by small ones.
+    """
+
+    def __init__(self, config: PreemptionConfig) -> None:
+        self._config = config
+        self._seconds_per_eviction = _MINUTE / config.evictions_per_minute
+        self._full_at = -inf
+        """When the bucket is full again."""
+        self._repeats: dict[str, tuple[int, float]] = {}
+        """By the preemptor's UID: its preemptions since it was last scheduled, and the time of the latest."""
+
+    def rate_allows_at(self) -> float:
+        """Return when the rate limit allows the next preemption."""
+        return self._full_at - _MINUTE + self._seconds_per_eviction
+
+    def take(self, evictions: int, now: float) -> None:
+        """Charge evictions to the rate limit."""
+        self._full_at = max(self._full_at, now) + evictions * self._seconds_per_eviction
+
+    def give_back(self, evictions: int) -> None:
+        """Undo `take` for evictions that did not happen."""
+        self._full_at -= evictions * self._seconds_per_eviction
+
+    def repeats(self, uid: str) -> int:
+        """Count the preemptions by a preemptor since it was last scheduled."""
+        return self._repeats.get(uid, (0, 0.0))[0]
+
+    def repeat_allowed_at(self, uid: str) -> float:
+        """Return when a preemptor may evict again."""
+        beyond = self.repeats(uid) - self._config.max_repeats
+        if beyond < 0:
+            return -inf
+        return self._repeats[uid][1] + self._config.repeat_pause * 2.0 ** min(beyond, _MAX_DOUBLINGS)
+
+    def count_repeat(self, uid: str, now: float) -> None:
+        """Count one preemption by a preemptor."""
+        self._repeats[uid] = self.repeats(uid) + 1, now
+
+    def forget(self, uid: str) -> None:
+        """Forget a preemptor that was scheduled or deleted."""
+        self._repeats.pop(uid, None)

@@ -1,0 +1,64 @@
+"""The marks from which a new leader learns that the eviction of a unit of mode `all` was interrupted.
+
+Every member gets a mark before the first is deleted. The mark has the time and a digest of all members' UIDs. If the
+members that are left have another digest, the unit has lost one, and the others must follow.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import Final
+
+from berth_server.groups.model.assembly import members_below
+from berth_server.groups.preemption.units import disruption_root
+from berth_server.objects.clock import SECOND
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.state.cluster import ClusterState
+
+LIFETIME_SECONDS: Final = 3600
+"""After this time, an interrupted eviction is no longer completed: the group has probably recovered."""
+
+
+@dataclass(frozen=True, slots=True)
+class Interrupted:
+    """The items to evict if `is_split`, and otherwise the items whose mark must be withdrawn."""
+
+    items: list[Item]
+    mark: str
+    is_split: bool
+
+
+def mark_of(items: Iterable[Item], wall: int) -> str:
+    """Return the mark for the members of a unit."""
+    return f"{wall // SECOND}-{_digest(items)}"
+
+
+def running_members(state: ClusterState, group: Group) -> list[Item]:
+    """Return the members below a group that hold capacity and are not terminating."""
+    members = map(state.items.__getitem__, sorted(members_below(state, group)))
+    return [each for each in members if each.holds_capacity and not each.terminating]
+
+
+def interrupted(state: ClusterState, wall: int) -> Iterator[Interrupted]:
+    """Yield each unit that has a running member with a mark."""
+    by_group: dict[str, list[Item]] = defaultdict(list)
+    for item in state.items.values():
+        if item.eviction_mark and item.holds_capacity and not item.terminating:
+            group = disruption_root(state, item)
+            by_group["" if group is None else group.uid].append(item)
+    for uid, marked in by_group.items():
+        mark = max(each.eviction_mark for each in marked)
+        group, (seconds, _, digest) = state.groups.get(uid), mark.partition("-")
+        if group is None or abs(wall // SECOND - int(seconds)) > LIFETIME_SECONDS:
+            yield Interrupted(marked, mark, is_split=False)
+            continue
+        members = running_members(state, group)
+        # The second digest leaves out the members that have joined since.
+        is_whole = digest in (_digest(members), _digest(each for each in marked if each.eviction_mark == mark))
+        yield Interrupted(marked if is_whole else members, mark, is_split=not is_whole)
+
+
+def _digest(items: Iterable[Item]) -> str:
+    return sha256(" ".join(sorted(each.uid for each in items)).encode()).hexdigest()[:16]

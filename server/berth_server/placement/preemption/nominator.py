@@ -1,0 +1,125 @@
+"""Sets and clears the nominations of preemptors.
+
+A nomination takes effect in the state at once, so the very next decision leaves its capacity alone. It is also written
+to the item's status, where other schedulers and the next leader see it. A Run has no such field, so its nomination
+exists only in memory.
+"""
+
+from dataclasses import dataclass, replace
+from math import inf
+from typing import Final
+
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError
+from berth_server.objects.clock import ScheduleWakeup
+from berth_server.objects.item import Item, Stage
+from berth_server.observability.logging import Log
+from berth_server.placement.context.api_client import ApiClient, outgoing
+from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.preemption.writes import WriteTasks, for_each
+
+RETRY_SECONDS: Final = 2.0
+
+
+@dataclass(slots=True)
+class _Nomination:
+    name: str
+    """The candidate's name, or "" to clear the nomination."""
+    message: str
+    version: int = 0
+    """The item's version after the write, or 0 until the write has succeeded."""
+
+
+def is_waiting(item: Item | None) -> bool:
+    """Whether an item exists and waits for a candidate."""
+    return (
+        item is not None and item.stage is Stage.PENDING and not (item.assigned or item.terminating or item.cancelled)
+    )
+
+
+class Nominator:
+    """Not thread-safe."""
+
+    def __init__(
+        self, reader: Reader, ingest: Ingest, api: ApiClient, tasks: WriteTasks, log: Log, wakeup: ScheduleWakeup
+    ) -> None:
+        self._reader = reader
+        self._ingest = ingest
+        self._api = api
+        self._tasks = tasks
+        self._log = log
+        self._schedule_wakeup = wakeup
+        self._wanted: dict[str, _Nomination] = {}
+        self._clear_at = inf
+        ingest.amend = self._amended
+
+    def nominate(self, uid: str, name: str, message: str) -> None:
+        """Nominate a waiting item in the state. The caller must `write` it, and `clear` it if it does not come true."""
+        item = self._reader.state.items.get(uid)
+        if item is not None and is_waiting(item):
+            self._wanted[uid] = _Nomination(name, message)
+            self._reader.state.put_item(replace(item, nominated=name))
+            self._ingest.flush_events()
+
+    def clear(self, uid: str, message: str) -> None:
+        """Clear an item's nomination in the state, and write that in the background."""
+        item = self._reader.state.items.get(uid)
+        if item is not None and item.nominated:
+            self.nominate(uid, "", message)
+            self._clear_in(0.0)
+
+    def forget(self, uid: str) -> None:
+        """Forget a deleted item."""
+        self._wanted.pop(uid, None)
+
+    async def write(self, uid: str) -> bool:
+        """Write an item's nomination, unless it is written already. Return False if that must be tried again.
+
+        The write is conditional, so its success proves that the item still exists as the state shows it.
+        """
+        async with self._tasks.slots:
+            wanted, item = self._wanted.get(uid), self._reader.state.items.get(uid)
+            if wanted is None or item is None or wanted.version:
+                return True
+            if uid in self._reader.state.holds:
+                return bool(wanted.name)  # it is being bound, and needs no nomination unless that fails
+            patch = self._reader.kind(item).waiting(wanted.message, nominated=wanted.name)
+            self._api.budget.record_write(self._reader.clock.monotonic())
+            try:
+                wanted.version = await self._api.writer.note(outgoing(item), patch) or 0
+            except (ConflictError, NotFoundError):
+                return False
+            except KubeError as error:
+                self._log.warning("failed to write a nomination", item=item.title, reason=str(error))
+                return False
+        if uid in self._reader.state.items:
+            self._amended(self._reader.state.items[uid])  # the watch may have shown the write before its response
+        return bool(wanted.version)
+
+    def _amended(self, item: Item) -> Item:
+        """Return an observed item with the nomination that it is meant to have."""
+        wanted = self._wanted.get(item.uid)
+        if wanted is None:
+            return item
+        if not is_waiting(item) or (not wanted.name and 0 < wanted.version <= item.version):
+            del self._wanted[item.uid]
+            return item
+        return replace(item, nominated=wanted.name)
+
+    def next_due(self) -> float:
+        """See Timed."""
+        return self._clear_at
+
+    def pass_time(self, now: float) -> None:
+        """See Timed. Writes the nominations that were cleared."""
+        if self._clear_at <= now:
+            self._clear_at = inf
+            self._tasks.start(self._write_cleared(), "clear nominations")
+
+    async def _write_cleared(self) -> None:
+        if not await for_each([uid for uid, each in self._wanted.items() if not each.name], self.write):
+            self._clear_in(RETRY_SECONDS)
+
+    def _clear_in(self, seconds: float) -> None:
+        self._clear_at = min(self._clear_at, self._reader.clock.monotonic() + seconds)
+        self._schedule_wakeup(self._clear_at)

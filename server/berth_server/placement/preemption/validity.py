@@ -1,0 +1,150 @@
+"""Checks that a plan still holds: its victims may be evicted, and the preemptor then fits.
+
+The check runs when the plan is adopted, and again just before the victims are removed.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+
+from berth_server.framework.contracts import PluginError
+from berth_server.groups.algorithm.context import Pause, chunks
+from berth_server.groups.model.assembly import ReadyTree, seat_of
+from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.tree import leaves
+from berth_server.groups.preemption.units import Unit, disruption_root
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.groups.trees import Trees
+from berth_server.placement.preemption.departures import Departures
+from berth_server.placement.preemption.marks import running_members
+from berth_server.placement.preemption.nominator import is_waiting
+from berth_server.placement.preemption.planner import Preemption
+from berth_server.state.trial import Trial
+
+
+def pending_of(preemptor: Item | ReadyTree) -> list[Item]:
+    """Return the items that a preemptor wants to place."""
+    if isinstance(preemptor, Item):
+        return [preemptor]
+    return [item for leaf in leaves(preemptor.tree) for item in leaf.pending]
+
+
+async def misfit(reader: Reader, profile: str, placed: Sequence[Placed], gone: Iterable[str], pause: Pause) -> str:
+    """Describe the first member that a filter rejects once the items with the UIDs `gone` are gone, or return ""."""
+    trial = Trial(reader.state)
+    for some in chunks(list(gone)):
+        await pause()
+        for uid in some:
+            trial.remove(uid)
+    for each in placed:
+        await pause()
+        try:
+            cycle = reader.new_cycle(each.item, profile, trial)
+            row = cycle.view.columns.row_of_uid.get(each.candidate)
+            if row is None or cycle.filter_one(row):
+                return f"{each.item.title} no longer fits where it was to go"
+            if blockers := reader.kind(each.item).blockers(each.item, cycle.view):
+                return f"{each.item.title} has constraints that Berth does not evaluate: {', '.join(blockers)}"
+            trial.place(each.item, each.candidate, cycle.reserve(row))
+        except PluginError as error:
+            return str(error)
+    return ""
+
+
+@dataclass(frozen=True, slots=True)
+class Validator:
+    """Compares plans with the current state. Changes nothing."""
+
+    reader: Reader
+    departures: Departures
+    hard_budgets: bool
+
+    def gone(self, preemptor: Item | ReadyTree, plan: Preemption) -> set[str]:
+        """Return the UIDs of the items that do not count when the plan's placement is checked."""
+        state = self.reader.state
+        # Another preemptor may have been nominated to the same candidates since, together with victims of its own.
+        leaving = self.departures.on(each.candidate for each in plan.placed)
+        leaving.update(filter(self.departures.is_leaving, (each.uid for each in plan.awaited)))
+        own = (each.uid for each in pending_of(preemptor) if each.uid not in state.holds)
+        return {*leaving, *(each.uid for each in plan.items), *(uid for uid in own if is_waiting(state.items.get(uid)))}
+
+    async def objection(
+        self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause, *, is_begun: bool = False
+    ) -> str:
+        """Return why the plan must not be carried out, or "" if it holds.
+
+        Unless the removal of victims `is_begun`, it is also an objection that another plan may be cheaper by now.
+        """
+        if isinstance(preemptor, ReadyTree) and not await self._has_same_needs(preemptor, plan, pause):
+            return "the group has changed"
+        state = self.reader.state
+        waiting = [each for each in plan.placed if seat_of(state, state.items.get(each.item.uid, each.item)) is None]
+        gone, victims = self.gone(preemptor, plan), {each.uid for each in plan.items}
+        if victims and not is_begun and not await misfit(self.reader, profile, waiting, gone - victims, pause):
+            return "the victims are no longer in the way"
+        found = await misfit(self.reader, profile, waiting, gone, pause)
+        # Nothing below pauses, so these answers are still true when the caller acts.
+        found = found or self._changed_member(plan) or self._changed_victim(plan, is_begun=is_begun)
+        return found or ("" if is_begun else self._exceeded_budget(plan))
+
+    async def _has_same_needs(self, then: ReadyTree, plan: Preemption, pause: Pause) -> bool:
+        """Whether the plan's members still bring each group as close to its minimum as they did."""
+        now = await Trees(self.reader).assembled_in_steps(then.objects[then.tree.uid], pause)
+        if not isinstance(now, ReadyTree) or _specs(now) != _specs(then):
+            return False
+        placed = {each.item.uid for each in plan.placed}
+
+        def lacking(ready: ReadyTree) -> Counter[str]:
+            return Counter(
+                {
+                    leaf.uid: leaf.needed - sum(each.uid in placed for each in leaf.pending)
+                    for leaf in leaves(ready.tree)
+                }
+            )
+
+        return not +lacking(now) - +lacking(then)
+
+    def _changed_member(self, plan: Preemption) -> str:
+        state = self.reader.state
+        for each in plan.placed:
+            item = state.items.get(each.item.uid)
+            if item is None or (item.spec, item.labels) != (each.item.spec, each.item.labels):
+                return f"{each.item.title} has changed or is gone"
+            seat = seat_of(state, item)
+            if not (is_waiting(item) if seat is None else seat == each.candidate and not item.terminating):
+                return f"{each.item.title} no longer waits"
+        return ""
+
+    def _changed_victim(self, plan: Preemption, *, is_begun: bool) -> str:
+        is_same = all(self._is_same(unit, plan.priority, is_begun=is_begun) for unit in plan.victims)
+        return "" if is_same else "a victim has changed"
+
+    def _is_same(self, unit: Unit, priority: int, *, is_begun: bool) -> bool:
+        state = self.reader.state
+        for chosen in unit.items:
+            item = state.items.get(chosen.uid)
+            if item is None or not item.holds_capacity or item.terminating:
+                if is_begun:
+                    continue
+                return False
+            root = disruption_root(state, item)
+            if (root and root.uid) != (unit.group and unit.group.uid) or item.assigned_name != chosen.assigned_name:
+                return False
+            if state.groups.priority_of(item) >= priority or not self.reader.kind(item).can_evict(item, unassign=True):
+                return False
+        if unit.group is None:
+            return True
+        others = {each.uid for each in running_members(state, unit.group)} - {each.uid for each in unit.items}
+        return all(map(self.departures.is_leaving, others))
+
+    def _exceeded_budget(self, plan: Preemption) -> str:
+        for use in plan.budgets if self.hard_budgets else ():
+            now = self.reader.state.related.get(use.budget.key)
+            if now is not None and now.value.allowed < use.evictions:
+                return "a PodDisruptionBudget no longer allows the evictions"
+        return ""
+
+
+def _specs(ready: ReadyTree) -> object:
+    return {uid: replace(group, version=0) for uid, group in ready.objects.items()}

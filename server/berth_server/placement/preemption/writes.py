@@ -1,0 +1,61 @@
+"""Runs the writes of preemptions as background tasks, and limits how many are in flight."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from contextvars import Context
+from typing import Any, Final, TypeVar
+
+from berth_server.observability.logging import Log
+
+T = TypeVar("T")
+MOST_AT_ONCE: Final = 32
+
+
+class WriteTasks:
+    """No task sleeps: a write that must be retried later sets a timer. So `drain` waits only for requests."""
+
+    def __init__(self, log: Log) -> None:
+        self._log = log
+        self._tasks: set[asyncio.Task[None]] = set()
+        self.slots = asyncio.Semaphore(MOST_AT_ONCE)
+        """Must be held during each write."""
+
+    def __len__(self) -> int:
+        return len(self._tasks)
+
+    def start(self, work: Coroutine[Any, Any, None], name: str) -> None:
+        """Run `work` in the background, outside the trace of the current call."""
+        task = asyncio.create_task(work, name=name, context=Context())
+        self._tasks.add(task)
+        task.add_done_callback(self._finished)
+
+    async def drain(self) -> None:
+        """Wait until no task is left."""
+        while self._tasks:
+            await asyncio.wait(list(self._tasks))
+
+    def cancel(self) -> None:
+        """Abandon all writes, because the process ends."""
+        for task in self._tasks:
+            task.cancel()
+
+    def _finished(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        try:
+            if not task.cancelled():
+                task.result()
+        except Exception:  # noqa: BLE001 -- a bug: this preemption stops, and the others go on
+            self._log.exception("internal error during a preemption")
+
+
+async def for_each(values: Iterable[T], write: Callable[[T], Awaitable[bool]]) -> bool:
+    """Call `write` for all values, up to MOST_AT_ONCE at a time. Return whether every call returned True."""
+    every = list(values)
+    left = iter(every)
+
+    async def worker() -> bool:
+        return False not in [await write(each) for each in left]
+
+    if len(every) <= 1:
+        return await worker()
+    return all(await asyncio.gather(*(worker() for _ in every[:MOST_AT_ONCE])))

@@ -1,0 +1,95 @@
+"""Preemption on a real API server. The tests act as the kubelet, which ends a Pod's termination."""
+
+from dataclasses import replace
+
+import pytest
+
+from berth_server.api.ports import ConflictError, ObjectRef, Outgoing
+from berth_server.config.preemption import PreemptionConfig
+from berth_server.objects.writes import Deletion
+from testkit.cluster.api import admin, path_of
+from testkit.cluster.berth import serving
+from testkit.cluster.binaries import RELEASE
+from testkit.cluster.gates import workload_flags
+from tests.cluster.test_gang_lifecycle import CONFIG, bound, create_node, eventually
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+PREEMPTS = replace(CONFIG, preemption=PreemptionConfig(enabled=True))
+HIGH = {"priorityClassName": "high"}
+
+
+def pod(namespace, name, group="", **spec):
+    main = {"name": "main", "image": "main", "resources": {"requests": {"cpu": "1"}}}
+    spec |= {"schedulerName": "berth", "containers": [main]} | (
+        {"schedulingGroup": {"podGroupName": group}} if group else {}
+    )
+    metadata = {"namespace": namespace, "name": name, "labels": {"app": name}}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+
+
+async def create_gang(api, namespace, name, **spec):
+    group = {"metadata": {"name": name}, "spec": {"schedulingPolicy": {"gang": {"minCount": 2}}, **spec}}
+    await api.send("POST", f"/apis/scheduling.k8s.io/v1beta1/namespaces/{namespace}/podgroups", group)
+
+
+def terminating(pods):
+    return {each["metadata"]["name"]: each for each in pods["items"] if "deletionTimestamp" in each["metadata"]}
+
+
+def conditions(thing):
+    return {each["type"]: each for each in thing["status"].get("conditions", ())}
+
+
+async def test_a_gang_evicts_a_unit_spares_a_budget_and_is_bound_after_a_restart(bare_cluster_of):
+    cluster = bare_cluster_of(RELEASE, flags=workload_flags())
+    async with admin(cluster) as api:
+        namespace = await api.new_namespace()
+        pods = path_of("Pod", namespace)
+        await create_node(api, 4)
+        await api.send("POST", "/apis/scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 9})
+        selector = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["kept-0", "kept-1"]}]}
+        budget = {"metadata": {"name": "b"}, "spec": {"maxUnavailable": 0, "selector": selector}}
+        await api.send("POST", f"/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets", budget)
+        await create_gang(api, namespace, "unit", disruptionMode={"all": {}})
+        await create_gang(api, namespace, "urgent", **HIGH)
+        for number in range(2):
+            await api.create(pod(namespace, f"unit-{number}", "unit", nodeName="n"))
+            await api.create(pod(namespace, f"kept-{number}", nodeName="n"))
+            await api.create(pod(namespace, f"urgent-{number}", "urgent", **HIGH))
+        await api.patch("Pod", namespace, "unit-0", {"status": {"conditions": [{"type": "Ready", "status": "True"}]}})
+
+        async with serving(cluster.kubeconfig(), config=CONFIG):
+            await eventually(api, f"{pods}/urgent-0", lambda found: "PodScheduled" in conditions(found))
+            assert not terminating(await api.send("GET", pods)), "preemption is off by default"
+
+        async with serving(cluster.kubeconfig(), config=PREEMPTS):
+            victims = terminating(await eventually(api, pods, lambda found: len(terminating(found)) == 2))
+            path = f"/apis/events.k8s.io/v1/namespaces/{namespace}/events?fieldSelector=reason=Preempted"
+            events = (await eventually(api, path, lambda found: len(found["items"]) == 2))["items"]
+        assert set(victims) == {"unit-0", "unit-1"}
+        assert victims["unit-0"]["metadata"]["deletionGracePeriodSeconds"] == 30
+        shown = conditions(victims["unit-0"])
+        assert set(shown) == {"Ready", "DisruptionTarget", "berth.dev/GroupEviction"}
+        assert (shown["DisruptionTarget"]["reason"], shown["DisruptionTarget"]["observedGeneration"]) == (
+            "PreemptionByScheduler",
+            1,
+        )
+        assert {(each["type"], each["action"], each["related"]["name"]) for each in events} == {
+            ("Normal", "Preempting", "urgent")
+        }
+        assert (await api.get("Pod", namespace, "urgent-1"))["status"]["nominatedNodeName"] == "n"
+
+        async with serving(cluster.kubeconfig(), config=PREEMPTS) as berth:
+            await api.delete(ObjectRef("Pod", namespace, "unit-0"))
+            await api.create(pod(namespace, "late"))
+            await eventually(api, f"{pods}/late", lambda found: "PodScheduled" in conditions(found))
+            await api.delete(ObjectRef("Pod", namespace, "unit-1"))
+            found = await eventually(api, pods, lambda found: len(bound(found)) == 4)
+            assert sorted(bound(found)) == ["kept-0", "kept-1", "urgent-0", "urgent-1"]
+
+            # A Pod that was recreated under a victim's name is not deleted.
+            other = Outgoing(ObjectRef("Pod", namespace, "kept-0", victims["unit-0"]["metadata"]["uid"]), 1, b"")
+            with pytest.raises(ConflictError):
+                await berth.service.api.writer.write(other, Deletion())
+            assert not terminating(await api.send("GET", pods))
