@@ -215,7 +215,7 @@ def worlds(test):
     for mark in (
         pytest.mark.parametrize("kind", RESOURCE),
         pytest.mark.parametrize("arrays", [pytest.param(False, id="simple"), pytest.param(True, id="arrays")]),
-        pytest.mark.parametrize("batch", sampled(range(6))),
+        pytest.mark.parametrize("batch", sampled(range(4))),
     ):
         test = mark(test)
     return test

@@ -188,3 +188,8 @@ def test_another_configuration_tells_the_members_of_a_dumped_gang_apart(ask, tmp
         planned = berth("plan", "group/g", "--dry-run", "-n", "ns", *files).stdout
     assert "n-a" in planned
     assert "n-b" in planned
+
+
+def test_the_logged_traceback_begins_in_the_plugin(ask, caplog):
+    ask([type("Broken", (Tier,), {"reads": Reads()})], [node_json(), pod_json()], "why", "pod/a")
+    assert "test_scheduling.py" in caplog.text.partition("Traceback (most recent call last):\n")[2].splitlines()[0]

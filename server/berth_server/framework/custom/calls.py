@@ -35,10 +35,18 @@ class Caller:
             raise
         except BaseException as error:  # a plugin's sys.exit() must not stop the server
             if counts_errors:
-                self.observer.failed(error)
+                self.observer.failed(_from_the_plugin(error))
             raise CustomPluginError(self.name, problem_of(error)) from error
         finally:
             self.observer.ran(perf_counter() - began)
+
+
+def _from_the_plugin(error: BaseException) -> BaseException:
+    """Drop this package's frames from the start of the traceback, so that it begins in the plugin's code."""
+    trace = error.__traceback__
+    while trace is not None and trace.tb_frame.f_globals.get("__package__") == __package__:
+        trace = trace.tb_next
+    return error.with_traceback(trace)
 
 
 def problem_of(error: BaseException) -> str:
