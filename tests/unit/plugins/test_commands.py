@@ -193,3 +193,13 @@ def test_another_configuration_tells_the_members_of_a_dumped_gang_apart(ask, tmp
 def test_the_logged_traceback_begins_in_the_plugin(ask, caplog):
     ask([type("Broken", (Tier,), {"reads": Reads()})], [node_json(), pod_json()], "why", "pod/a")
     assert "test_scheduling.py" in caplog.text.partition("Traceback (most recent call last):\n")[2].splitlines()[0]
+
+
+@pytest.mark.parametrize("kind", ["Pod", "Run"])
+def test_a_redacted_dump_hides_the_labels_of_runtime_pods_but_not_of_nodes(dumps, tmp_path, kind):
+    attributes = {"kinds": [kind], "reads": Reads(candidate_labels=["t"]), "filter": lambda *_: None}
+    labels = type("Labels", (Tier,), attributes)
+    (tmp_path / "labels.json").write_text(json.dumps(config_of(labels)))
+    with installed(labels):
+        notes = berth("replay", dumps[1], "--config", str(tmp_path / "labels.json")).stderr
+    assert ("plugin Labels reads labels or annotations that this dump hides" in notes) == (kind == "Run")

@@ -51,7 +51,7 @@ def restored_parts(file: File, log: Log, note: Callable[[str], None], config: st
         Restored(parts.service, _marked(dump, parts.service.kinds) if profiles else dump)
     if header.redacted:
         note("this dump is redacted, so -l and the selectors of manifests do not see its labels")
-    for line in _plugin_notes(header, parts.service):
+    for line in _plugin_notes(dump, parts.service):
         note(line)
     return parts
 
@@ -68,7 +68,7 @@ async def replay_file(
         header = dump.header
         clock = StoppedClock(header.wall, header.monotonic)
         service = _parts(header, profiles, clock, StdlibLog()).service
-        for note in _plugin_notes(header, service):
+        for note in _plugin_notes(dump, service):
             warn(note)
         dump = _marked(dump, service.kinds) if profiles else dump
         return [_row(each) for each in await replay(service, clock, dump, progress)]
@@ -84,12 +84,16 @@ def _marked(dump: Dump, kinds: Kinds) -> Dump:
     return replace(dump, items=[marked(item) for item in dump.items], journal=journal)
 
 
-def _plugin_notes(header: Header, service: PlacementService) -> Iterator[str]:
+def _plugin_notes(dump: Dump, service: PlacementService) -> Iterator[str]:
     """Yield a warning for each custom plugin that reads something that the dump does not have."""
+    header = dump.header
+    # Redaction keeps the labels of Nodes, and drops those of Runtime Pods.
+    unlabelled = {each.pool.kind for each, _ in dump.candidates if each.namespace}
+    hidden = {name for of in service.reader.engines.values() for kind in unlabelled for name in of[kind].profile.custom}
     dumped = [plugin for profile in header.config.profiles for plugin in profile.plugins]
     for name, reads in reads_in(service.reader.engines):
         annotations = reads.item_annotations or reads.candidate_annotations
-        if header.redacted and (annotations or reads.item_labels):
+        if header.redacted and (annotations or reads.item_labels or (reads.candidate_labels and name in hidden)):
             yield f"plugin {name} reads labels or annotations that this dump hides; use `berth dump --no-redact`"
         elif annotations and all(each.name != name for each in dumped):
             yield f"plugin {name} reads annotations, and this dump has only those that its server's plugins read"
