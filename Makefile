@@ -313,6 +313,10 @@ demo: venv ## Serve the quickstart once, and compare the outcome with its golden
 run: venv ## Serve the living quickstart cluster on LISTEN until Ctrl-C, and show what happens
 	@exec $(BIN)/berth-server serve --cluster $(CLUSTER) --play --listen $(LISTEN) --show
 
+.PHONY: screenshots
+screenshots: venv ## Regenerate the pictures of berth ui in docs/images; needs Chromium (make packages)
+	@$(BIN)/python -m testkit.ui.screenshots
+
 $(VENV)/.grpcurl-$(GRPCURL_VERSION): | $(VENV)/.installed
 	@command -v go > /dev/null || { echo "grpcurl is built with Go, which is not here: see https://go.dev/dl" >&2; exit 1; }
 	@echo "building grpcurl $(GRPCURL_VERSION) into $(BIN)"

@@ -32,6 +32,7 @@ from benchmarks.starvation import starvation
 from benchmarks.streaming import streaming
 from benchmarks.waiting_gangs import waiting_gangs
 from benchmarks.watching import watching
+from benchmarks.web_page import web_page
 
 LIMITS = Path(__file__).parent / "limits.yaml"
 SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
@@ -58,6 +59,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "gang-driving": gang_driving,
     "linting": linting,
     "starting": starting,
+    "web-page": web_page,
 }
 
 

@@ -234,3 +234,18 @@
   limit: {at_most: 0}
 - name: "policy on with backfill: utilization"
   limit: {at_least: 0.95, of: "policy off: utilization"}
+- name: "web page: first map, server CPU"
+- name: "web page: map, largest response"
+  goal: 1 MB
+  limit: {at_most: 1000000}
+- name: "web page: waiting list, largest response"
+  goal: 1 MB
+  limit: {at_most: 1000000}
+- name: "web page: map, server CPU of a refresh"
+- name: "web page: open map, share of a server core"
+  goal: 5%
+  limit: {at_most: 0.05}
+- name: "web page: waiting list, server CPU of a refresh"
+- name: "web page: open waiting list, share of a server core"
+  goal: 5%
+  limit: {at_most: 0.05}

@@ -50,6 +50,8 @@ def main() -> int | str:
         return str(error)
     if reason := missing_on_host():
         print(f"The node test will be skipped: {reason}.")
+    if not (needs.find("chromium") and needs.find("chromedriver")):
+        print("The browser tests will be skipped: Chromium or ChromeDriver is missing. `make packages` installs them.")
     if not plan:
         print("All programs that the tests need are installed.")
         return 0

@@ -5,11 +5,13 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
 from berth.channel import DEFAULT_TARGET
 from testkit.chart.binaries import obtain
 from testkit.e2e.process import DEADLINE, ROOT, environment, serving, short_directory
 from testkit.markdown import blocks
+from testkit.ui.browser import ui
 
 OF_THE_SERVER = {"numpy", "kubernetes-asyncio", "aiohttp", "uvloop"}
 
@@ -34,7 +36,13 @@ def main() -> None:
         said = _run(home, *why, "--server", address)
         assert "InsufficientCapacity" in said, said
         assert "pip install 'berth-scheduler[server]'" in _run(home, *why, "--cluster", ".", want_code=1)
+        assert "<h2>Filters</h2>" in _run(home, "bin/berth", "explain", *why[2:], "--server", address, "--html")
+        assert "pip install 'berth-scheduler[ui]'" in _run(home, "bin/berth", "ui", want_code=1)
         sys.stdout.write(f"wheel[cli], berth why:\n{said}")
+
+        _run(home, "bin/pip", "install", "--no-compile", f"{wheel}[ui]")
+        _check_ui(home, address)
+        sys.stdout.write("wheel[ui]: serves its pages\n")
 
         _run(home, "bin/pip", "install", "--no-compile", f"{wheel}[cli,server]")
         sys.stdout.write(f"wheel[cli,server], Berth's chart on the demo:\n{_first_run(home)}")
@@ -63,6 +71,14 @@ def _first_run(home: Path) -> str:
     assert demo.returncode == 0
     assert "Deployment default/berth: 2 of 2 fit" in said, said
     return said
+
+
+def _check_ui(home: Path, address: str) -> None:
+    browser = build_opener(ProxyHandler({}), HTTPCookieProcessor())
+    with ui("ui", "--server", address, program=home / "bin" / "berth") as served:
+        for url in (served.url, *(f"{served.origin}/static/berth.{each}" for each in ("css", "js", "svg"))):
+            with browser.open(url) as response:
+                assert response.read(), url
 
 
 def _install(home: Path, requirement: str) -> list[str]:

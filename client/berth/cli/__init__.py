@@ -26,6 +26,7 @@ VERBS = {
     "release": ("berth.cli.writes:release", "Release a reservation."),
     "bind": ("berth.cli.writes:bind", "Assign a Run, Pod or group to Runtime Pods or Nodes."),
     "top": ("berth.cli.top:top", "Show resource use, the queue and decisions on a live screen."),
+    "ui": ("berth.cli.ui:ui", "Show the cluster, what waits and why in a browser."),
     "watch": ("berth.cli.watch:watch", "Print placement decisions as they are made."),
     "dump": ("berth.cli.dumps:dump", "Save the server's whole state to a file."),
     "replay": ("berth.cli.dumps:replay", "Replay the decisions in a dump, and show any differences."),

@@ -1,29 +1,67 @@
 """`berth demo`: serves the example cluster that is part of the package."""
 
+import json
 import os
+import subprocess
 import sys
 from importlib.util import find_spec
 from pathlib import Path
+from threading import Thread
 
 import click
 
+from berth.cli import ui_extra
 from berth.cli.failures import CliError
-from berth.cli.settings import DEFAULT_SERVER
+from berth.cli.session import Session
+from berth.cli.settings import DEFAULT_SERVER, Settings
+from berth.cli.terminal import Progress
+from berth.cli.ui import no_browser_option, port_option
 from berth.embedded import MISSING
 
 _EXAMPLES = """\b
 Examples:
   berth demo                            then, in another terminal: berth why -A
+  berth demo --ui                       show it in a browser
   berth demo --listen 127.0.0.1:50052
 """
 
 
 @click.command(epilog=_EXAMPLES)
 @click.option("--listen", default=DEFAULT_SERVER, show_default=True, metavar="HOST:PORT", help="Address to serve on.")
-def demo(listen: str) -> None:
+@click.option("--ui", is_flag=True, help="Show the cluster on a web page instead of in the terminal.")
+@port_option
+@no_browser_option
+def demo(listen: str, port: int | None, *, ui: bool, no_browser: bool) -> None:
     """Serve an example cluster in which Runs and Pods start and end, until Ctrl-C."""
+    if not ui and (no_browser or port is not None):
+        raise click.UsageError("--port and --no-browser go with --ui")
     if find_spec("grpc_health") is None:
         raise CliError(MISSING)
     cluster = Path(__file__).with_suffix(".yaml")
-    flags = ["--cluster", str(cluster), "--play", "--show", "--listen", listen]
-    os.execv(sys.executable, [sys.executable, "-m", "berth_server", "serve", *flags])  # noqa: S606 - our own server
+    command = [sys.executable, "-m", "berth_server", "serve", "--cluster", str(cluster), "--play", "--listen", listen]
+    if ui:
+        _with_ui(command, port, browser=not no_browser)
+    else:
+        os.execv(sys.executable, [*command, "--show"])  # noqa: S606 - our own server
+
+
+def _with_ui(command: list[str], port: int | None, *, browser: bool) -> None:
+    """Run the server as a child process, and the web page as its client."""
+    pages = ui_extra.load("server")
+    quiet = ["--metrics-listen", "off", "--log-format", "json"]
+    with subprocess.Popen([*command, *quiet], stdout=subprocess.PIPE, text=True) as server:  # noqa: S603 - our own server
+        assert server.stdout is not None
+        lines = (json.loads(line) for line in server.stdout if line.startswith("{"))
+        # The server would block if its log filled the pipe.
+        discard = Thread(target=lambda: all(lines))
+        try:
+            with Progress("starting the example cluster"):
+                address = next((line["listen"][0] for line in lines if line["msg"] == "serving"), None)
+            if address is None:
+                raise click.exceptions.Exit(server.wait() or 1)  # the server has printed the reason
+            discard.start()
+            pages.run(Session(Settings(address), timeout=10.0), namespace="", port=port, browser=browser)
+        finally:
+            server.terminate()
+            if discard.is_alive():
+                discard.join()

@@ -5,8 +5,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from berth.cli import options
-from berth.cli.explain_page import page
+from berth.cli import options, ui_extra
 from berth.cli.failures import UNSCHEDULABLE
 from berth.cli.item_text import paragraph
 from berth.cli.manifests import one_item, subjects_of
@@ -58,15 +57,19 @@ def explain(
     if html and form != "table":
         raise click.UsageError("--html cannot be used with -o")
     asked = one_item(session, item, filename)
-    answer = session.about(*subjects_of(asked)).call(
-        lambda client: session.explain(client, asked, matrix_rows=limit, profile=profile)
-    )
+    session = session.about(*subjects_of(asked))
     if html:
-        click.echo(page(answer, map(click.unstyle, paragraph(answer))).encode())
-    elif form in ("json", "yaml"):
-        print_data(fields_of(answer), form)
+        report, reader = ui_extra.load("report"), ui_extra.load("item_answer")
+        found = session.call(lambda client: reader.read(client, session, asked, profile, limit))
+        title = f"{item[0]} {session.settings.namespace}/{item[1]}" if item else "Manifest"
+        click.echo(report.page(title, found).encode())
+        answer = found.answer
     else:
-        print_lines([*paragraph(answer), *_tables(answer.matrix, wide=form == "wide")])
+        answer = session.call(lambda client: session.explain(client, asked, matrix_rows=limit, profile=profile))
+        if form in ("json", "yaml"):
+            print_data(fields_of(answer), form)
+        else:
+            print_lines([*paragraph(answer), *_tables(answer.matrix, wide=form == "wide")])
     if not answer.HasField("matrix") and answer.plan.diagnosis.considered:
         click.echo("The plugin results are hidden: you need the right to list candidates.", err=True)
     if exit_code and answer.plan.HasField("unschedulable"):

@@ -31,20 +31,30 @@ _MAX_NAMES: Final = 1000
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """The answer as text and as JSON. `blocked` is true if the item or group would not be placed now."""
+    """The answer as text and as JSON. `blocked` is true if the item or group would not be placed now.
+
+    If the subject is one Run or Pod, `answer` and `preview` are the responses that the text is made from.
+    """
 
     lines: Sequence[str]
     data: dict[str, Any]
     blocked: bool
+    answer: ExplainResponse | None = None
+    preview: PreviewPreemptionResponse | None = None
 
 
 async def explained(
-    client: Client, session: Session, what: pb.Item | groups.Named | PlanGroupRequest, profile: str = ""
+    client: Client,
+    session: Session,
+    what: pb.Item | groups.Named | PlanGroupRequest,
+    profile: str = "",
+    *,
+    matrix_rows: int = 0,
 ) -> Explanation:
     """Explain a Run or Pod, a group that exists in the cluster, or a group given as manifests."""
     if not isinstance(what, pb.Item):
         return await _of_group(client, session, what, profile)
-    answer = await session.explain(client, what, profile=profile)
+    answer = await session.explain(client, what, profile=profile, matrix_rows=matrix_rows)
     blocked = answer.plan.HasField("unschedulable")
     alone = answer.plan.unschedulable if blocked else answer.plan.fits
     if alone.group and not alone.HasField("reservation") and not what.HasField("manifest"):
@@ -55,7 +65,7 @@ async def explained(
                 raise
     preview = await previews.summary(client, session, what, profile) if blocked else None
     lines = paragraph(answer, _summary(preview, answer))
-    return Explanation(list(map(printable, lines)), fields_of(answer) | _data(preview), blocked)
+    return Explanation(list(map(printable, lines)), fields_of(answer) | _data(preview), blocked, answer, preview)
 
 
 def _summary(preview: PreviewPreemptionResponse | None, answer: ExplainResponse | None = None) -> list[str]:
@@ -142,7 +152,9 @@ async def _of_member(
         lines.append(f"This member {fate}.")
     preview = await previews.summary(client, session, item, profile) if _lacks_capacity(plan) else None
     lines = _framed([*lines, *_summary(preview, answer)], answer)
-    return Explanation(lines, {**fields_of(answer), "group": fields_of(plan)} | _data(preview), blocked)
+    return Explanation(
+        lines, {**fields_of(answer), "group": fields_of(plan)} | _data(preview), blocked, answer, preview
+    )
 
 
 async def _of_group(

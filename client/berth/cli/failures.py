@@ -4,6 +4,8 @@ The exit codes are 0 for success, 1 for failure, 2 for a usage error, 3 if nothi
 and 4 if the answer has a caveat and --strict is set.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -57,3 +59,16 @@ def failure_of(error: "BerthError", server: str, *, embedded: bool = False) -> C
     if code == "UNIMPLEMENTED":
         return CliError(f"{server} does not support this call ({message}); check that it is a current Berth server")
     return ServerError(code, message)
+
+
+@contextmanager
+def optional(notes: list[str], what: str) -> Iterator[None]:
+    """Skip a part of a screen that lacks a permission or a leader, and add a note about it."""
+    from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
+
+    try:
+        yield
+    except BerthError as error:
+        if error.reason not in ("PERMISSION_DENIED", "NOT_LEADER", "NO_LEADER"):
+            raise
+        notes.append(f"Not shown: {what} ({error.reason}).")

@@ -2,7 +2,7 @@
 
 import os
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
@@ -39,8 +39,7 @@ def application_of(session: Session, files: Sequence[str], kinds: str, *, requir
 
     if not files:
         return application.Application()
-    usual = config_path(os.environ).with_name("kinds.yaml")
-    kinds = kinds or (str(usual) if usual.is_file() else "")
+    kinds = kinds or default_kinds(os.environ)
     stdin = getattr(sys.stdin, "buffer", None)
     try:
         found = application.read(*files, namespace=session.settings.namespace, kinds=kinds, stdin=stdin)
@@ -55,6 +54,12 @@ def application_of(session: Session, files: Sequence[str], kinds: str, *, requir
     if required and not found.entries:
         raise CliError(f"{', '.join(files)}: found no objects to place")
     return found
+
+
+def default_kinds(environment: Mapping[str, str]) -> str:
+    """Return the path of the user's kinds.yaml, or an empty string if there is none."""
+    usual = config_path(environment).with_name("kinds.yaml")
+    return str(usual) if usual.is_file() else ""
 
 
 def located(application: "Application", error: "BerthError", first_step: int = 0) -> CliError:

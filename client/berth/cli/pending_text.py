@@ -26,7 +26,7 @@ def paragraphs(
         summary = coloured(printable(cause.summary), "red" if cause.unschedulable else "yellow")
         yield f"{counted(cause.count, cause.kind)}{_age(cause)}: {summary}"
         yield from (
-            f"  {printable(line)}" for line in (*_names(cause, namespaces=namespaces), *_advice(cause, preemption))
+            f"  {printable(line)}" for line in (*_names(cause, namespaces=namespaces), *advice(cause, preemption))
         )
     if left_out := answer.pending - sum(cause.count for cause in answer.causes):
         yield from ("", f"{left_out} more have other causes. Select fewer with -n or -l.")
@@ -68,7 +68,7 @@ def _names(cause: "pb.PendingCause", *, namespaces: bool) -> Iterator[str]:
         yield f"and in {counted(len(found) - _NAMESPACES, 'more namespace')}"
 
 
-def _advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
+def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
     """Return the nearest candidate and the remedies of the cause's example, and name it unless it is the only item."""
     example, lines = cause.example, list(preemption)
     if cause.unschedulable and example.plan.HasField("unschedulable"):

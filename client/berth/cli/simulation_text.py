@@ -11,13 +11,15 @@ MOST_CANDIDATES: Final = 8
 LIMIT_REACHED: Final = "LimitReached"
 
 
-def lines(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
+def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False) -> Iterator[str]:
     """Yield the verdict, where the copies go, and why the next copy does not fit. `wide` disables truncation."""
     yield f"{result.title}: {_verdict(result)}"
     yield from (f"  {line}" for line in _details(result, wide=wide))
     if preemption_text.is_relevant(result.preemption):
         yield from (f"  {line}" for line in preemption_text.summary(result.preemption, wide=wide))
     yield from (f"  {caveat(each)}" for each in result.caveats)
+    if remedies and result.would_fit_if:
+        yield from ("  It would fit with:", *(f"    - {remedy}" for remedy in result.would_fit_if))
 
 
 def _verdict(result: pb.SimulationResult) -> str:

@@ -13,7 +13,7 @@ import click
 
 from berth.cli import options
 from berth.cli.dashboard import Frame, lines_of
-from berth.cli.failures import failure_of
+from berth.cli.failures import failure_of, optional
 from berth.cli.printing import print_lines
 from berth.cli.session import Session
 
@@ -70,35 +70,23 @@ class _Sampler:
 
         frame, namespace = Frame(await client.server_info(), self._namespace), self._namespace
         if any(each.kind == "Run" for each in frame.info.views):
-            with _optional(frame, "Runtime Pods"):
+            with optional(frame.notes, "Runtime Pods"):
                 frame.candidates += [each async for each in listing.candidates(client, namespace=namespace)]
         if "pods" in frame.info.counts:
-            with _optional(frame, "Nodes"):
+            with optional(frame.notes, "Nodes"):
                 frame.candidates += [each async for each in listing.candidates(client, kind="Pod")]
-        with _optional(frame, "the queue"):
+        with optional(frame.notes, "the queue"):
             page = await client.list_pending(namespace=namespace, page_size=listing.PAGE, include_unqueued=True)
             frame.pending += page.items
             if page.next_page_token:
                 frame.notes.append(f"WAITING counts the first {listing.PAGE} items.")
-        with _optional(frame, "decisions"):
+        with optional(frame.notes, "decisions"):
             events = client.watch_decisions(since_id=self._since, namespace=namespace, once=True)
             async for event in self._session.in_time(events):
                 self._since = event.resume_id
                 self._decisions += event.decisions
         frame.decisions += reversed(self._decisions)
         return frame
-
-
-@contextmanager
-def _optional(frame: Frame, what: str) -> Iterator[None]:
-    from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
-
-    try:
-        yield
-    except BerthError as error:
-        if error.reason not in ("PERMISSION_DENIED", "NOT_LEADER", "NO_LEADER"):
-            raise
-        frame.notes.append(f"Not shown: {what} ({error.reason}).")
 
 
 async def _live(session: Session, client: "Client", sampler: _Sampler, interval: float) -> None:

@@ -54,13 +54,15 @@ class Verdict:
         """Return the details of each workload, a table if there are several, and the verdict."""
         results, found = self.results(), ["The last copy that was tried:"] if self.copies else []
         for each in results:
-            found += simulation_text.lines(each, wide=wide)
-            if remedies and each.would_fit_if:
-                found += ["  It would fit with:", *(f"    - {remedy}" for remedy in each.would_fit_if)]
+            found += simulation_text.lines(each, wide=wide, remedies=remedies)
         if not self.counting:
             found += ["", *_table(results), ""] if len(results) > 1 else []
             found.append(self._last_line(results))
         return list(map(printable, found))
+
+    def summary(self) -> str:
+        """Return the last line of the text."""
+        return self._last_line(self.results())
 
     def _last_line(self, results: Sequence[pb.SimulationResult]) -> str:
         if self.copies:
@@ -68,7 +70,7 @@ class Verdict:
             line = f"{least}{self.answer.copies} whole {'copy fits' if self.answer.copies == 1 else 'copies fit'}"
         else:
             placed, wanted = sum(each.items_placed for each in results), sum(each.items_requested for each in results)
-            nouns = sorted({"Run" if _is_runs(each) else "Pod" for each in results}) or ["Pod"]
+            nouns = sorted({"Run" if is_runs(each) else "Pod" for each in results}) or ["Pod"]
             noun = " and ".join(each + "s" * (wanted != 1) for each in nouns)
             workloads = f"{group_text.counted(len(results), 'workload')} {'fits' if len(results) == 1 else 'fit'}"
             line = f"{sum(each.fits for each in results)} of {workloads}"
@@ -113,7 +115,8 @@ def _caveats(result: pb.SimulationResult) -> list[str]:
     return list(dict.fromkeys([*result.caveats, *result.diagnosis.caveats, *members]))
 
 
-def _is_runs(result: pb.SimulationResult) -> bool:
+def is_runs(result: pb.SimulationResult) -> bool:
+    """Whether the result is about Runs, and not about Pods."""
     return result.title.startswith("Run ") or any(each.kind == "Run" for each in group_text.members_of(result.group))
 
 

@@ -1,0 +1,18 @@
+"""Loads the modules of `berth.ui`, which builds on this package and needs optional libraries."""
+
+from importlib import import_module
+from typing import Any, Final
+
+from berth.cli.failures import CliError
+
+_EXTRAS: Final = {"aiohttp": "ui", "jinja2": "cli", "markupsafe": "cli"}
+
+
+def load(name: str) -> Any:
+    """Import `berth.ui.NAME`. Raises CliError that names the extra to install."""
+    try:
+        return import_module(f"berth.ui.{name}")
+    except ModuleNotFoundError as error:
+        if (extra := _EXTRAS.get((error.name or "").partition(".")[0])) is None:
+            raise
+        raise CliError(f"this needs the {extra} extra: pip install 'berth-scheduler[{extra}]'") from None

@@ -1,0 +1,182 @@
+"""Lays out Nodes or Runtime Pods as a map: one card for each topology domain, one tile for each candidate.
+
+It calls no server.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from berth.cli.amounts import rounded
+from berth.v1 import resources_pb2 as pb
+from berth.v1.inspection_service_pb2 import CandidateSummary
+
+POOL, NODE, NOTHING = "(runtime)", "(node)", "(nothing)"
+"""The groupings that are not labels. A label key cannot contain parentheses."""
+MAX_ROWS: Final = 400
+"""A map with more candidates shows each as a small square instead of a row."""
+MAX_TILES: Final = 6000
+MAX_DOMAINS: Final = 300
+_MAX_SLOTS: Final = 16
+_HOSTNAME: Final = "kubernetes.io/hostname"
+
+
+@dataclass(slots=True)
+class Tile:
+    """The use of one resource on one candidate. `used` excludes `reserved`.
+
+    `placed` counts the items that a simulation puts here, and `change` is `new` or `drained`.
+    """
+
+    name: str
+    namespace: str
+    capacity: int
+    used: int
+    reserved: int = 0
+    unavailable: str = ""
+    placed: int = 0
+    change: str = ""
+
+    @property
+    def free(self) -> int:
+        """What a new item can get."""
+        return 0 if self.unavailable or self.change == "drained" else max(self.capacity - self.used - self.reserved, 0)
+
+    @property
+    def is_overcommitted(self) -> bool:
+        """Whether the use exceeds the capacity."""
+        return self.used > self.capacity
+
+    @property
+    def slots(self) -> int:
+        """The number of segments of the bar, for a small whole capacity such as 8 GPUs; otherwise 0."""
+        return self.capacity if self.capacity <= _MAX_SLOTS else 0
+
+
+@dataclass(slots=True)
+class Domain:
+    """The candidates with one value of the grouping label. `value` is None for those without the label."""
+
+    value: str | None
+    tiles: list[Tile] = field(default_factory=list)
+
+    @property
+    def capacity(self) -> int:
+        """The total capacity."""
+        return sum(tile.capacity for tile in self.tiles)
+
+    @property
+    def free(self) -> int:
+        """The total that new items can get."""
+        return sum(tile.free for tile in self.tiles)
+
+    @property
+    def largest(self) -> int:
+        """The most that one item can get."""
+        return max((tile.free for tile in self.tiles), default=0)
+
+    @property
+    def is_fragmented(self) -> bool:
+        """Whether a whole candidate's capacity is free in total, while each candidate has at most half of that."""
+        size = max((tile.capacity for tile in self.tiles if not tile.unavailable), default=0)
+        return 0 < size <= self.free and self.largest * 2 <= size
+
+
+@dataclass(frozen=True, slots=True)
+class Inventory:
+    """The candidates of one kind of item (`Pod` or `Run`), their reservations, and the labels of Nodes by name."""
+
+    kind: str
+    candidates: Sequence[CandidateSummary]
+    reservations: Sequence[pb.Reservation] = ()
+    labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    notes: Sequence[str] = ()
+
+    def resources(self) -> list[str]:
+        """Return the resources that some candidate has, the most telling first."""
+        names = {name for each in self.candidates for name, use in each.resources.items() if use.capacity}
+        return sorted(names, key=lambda name: (name != "runs", not name.endswith("gpu"), name != "cpu", name))
+
+    def groupings(self) -> list[str]:
+        """Return the label keys and the other groupings, the most telling first."""
+        keys = {key for each in self.candidates for key in self.labels.get(each.node, ())} - {_HOSTNAME}
+        topology = sorted((key for key in keys if key.endswith(("rack", "zone"))), key=lambda key: (key[-4:], key))
+        own = [POOL, NODE] if self.kind == "Run" else []
+        return [*own, *topology, NOTHING, *sorted(keys.difference(topology))]
+
+    def value(self, candidate: CandidateSummary, by: str) -> str | None:
+        """Return the candidate's domain."""
+        if by == POOL:
+            return f"{candidate.namespace}/{candidate.runtime}"
+        return candidate.node or None if by == NODE else self.labels.get(candidate.node, {}).get(by)
+
+
+@dataclass(slots=True)
+class Map:
+    """The domains of one grouping, with the use of one resource."""
+
+    kind: str
+    resource: str
+    by: str
+    domains: list[Domain]
+
+    @property
+    def noun(self) -> str:
+        """The name of a candidate."""
+        return "Node" if self.kind == "Pod" else "Runtime Pod"
+
+    @property
+    def whole(self) -> Domain:
+        """All candidates as one domain."""
+        return Domain(None, [tile for domain in self.domains for tile in domain.tiles])
+
+    def amount(self, value: int) -> str:
+        """Format an amount of the resource. Cores get one decimal, because millicores do not fit a tile."""
+        if (self.kind, self.resource) == ("Pod", "cpu") and value > 1000:
+            return f"{value // 100 / 10:.1f}".removesuffix(".0")
+        return rounded(self.kind, self.resource, value)
+
+    def mark(self, placed: Mapping[str, int]) -> None:
+        """Record how many items would go to each candidate, by its name."""
+        for tile in self.whole.tiles:
+            tile.placed = placed.get(tile.name, 0)
+
+    def pages(self) -> list[list[Domain]]:
+        """Split the domains so that each page stays small."""
+        pages: list[list[Domain]] = [[]]
+        tiles = 0
+        for domain in self.domains:
+            if pages[-1] and (len(pages[-1]) == MAX_DOMAINS or tiles + len(domain.tiles) > MAX_TILES):
+                pages.append([])
+                tiles = 0
+            pages[-1].append(domain)
+            tiles += len(domain.tiles)
+        return pages
+
+
+def map_of(inventory: Inventory, resource: str = "", by: str = "", *, search: str = "") -> Map:
+    """Build the map. An empty `resource` or `by` selects the default. `search` is a part of the candidates' names."""
+    resource = resource or next(iter(inventory.resources()), "")
+    by = by or inventory.groupings()[0]
+    held, kept = _reserved(inventory.reservations, resource)
+    domains: defaultdict[str | None, list[Tile]] = defaultdict(list)
+    for each in (each for each in inventory.candidates if search in each.candidate.name):
+        use, uid = each.resources.get(resource), each.candidate.uid
+        capacity, total = (use.capacity, use.used) if use is not None else (0, 0)
+        # The server counts held capacity as used, and capacity that is kept for a waiting item as free.
+        used = max(total - held[uid], 0)
+        reserved = total - used + min(kept[uid], max(capacity - total, 0))
+        unavailable = "" if each.available else each.reason or "Unavailable"
+        tile = Tile(each.candidate.name, each.namespace, capacity, used, reserved, unavailable)
+        domains[inventory.value(each, by)].append(tile)
+    ordered = sorted(domains, key=lambda value: (value is None, value))
+    return Map(inventory.kind, resource, by, [Domain(value, domains[value]) for value in ordered])
+
+
+def _reserved(reservations: Iterable[pb.Reservation], resource: str) -> tuple[Counter[str], Counter[str]]:
+    held, kept = Counter[str](), Counter[str]()
+    for each in reservations:
+        amounts = kept if each.state == pb.RESERVATION_STATE_STANDING else held
+        amounts[each.candidate.uid] += each.requests.get(resource, 0)
+    return held, kept

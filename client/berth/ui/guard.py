@@ -1,0 +1,61 @@
+"""Admits only requests from the user's own browser, and sets the security headers of every response."""
+
+import secrets
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from aiohttp import web
+
+HEADERS: Final = {
+    "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+    "connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+    "X-Content-Type-Options": "nosniff",
+    "Cross-Origin-Opener-Policy": "same-origin",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    # With `no-referrer`, a browser would send `Origin: null` with a form.
+    "Referrer-Policy": "same-origin",
+    "Cache-Control": "no-store",
+}
+_LOG_IN: Final = "Open the URL that `berth ui` printed in the terminal. Links then work in this browser.\n"
+
+
+class Guard:
+    """Checks the Host header against DNS rebinding, the Origin header against other sites, and the token.
+
+    The token of the printed URL is exchanged for a cookie, so that links to pages contain no secret.
+    """
+
+    def __init__(self, port: int) -> None:
+        self.token = secrets.token_urlsafe(24)
+        self._hosts = {f"{name}:{port}".removesuffix(":80") for name in ("127.0.0.1", "localhost")}
+        # Browsers do not separate cookies by port.
+        self._cookie = f"berth-ui-{port}"
+
+    @web.middleware
+    async def check(
+        self, request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
+    ) -> web.StreamResponse:
+        """Refuse the request, or pass it on."""
+        host = request.headers.get("Host", "")
+        if host not in self._hosts:
+            raise web.HTTPForbidden(text="The Host header must be 127.0.0.1 or localhost, with the port.\n")
+        is_embedded = request.headers.get("Sec-Fetch-Dest", "document") != "document"
+        is_foreign = request.headers.get("Sec-Fetch-Site") in ("cross-site", "same-site")
+        if request.headers.get("Origin", f"http://{host}") != f"http://{host}" or (is_foreign and is_embedded):
+            raise web.HTTPForbidden(text="Requests from other sites are refused.\n")
+        if request.method == "GET" and self._is_token(request.query.get("token", "")):
+            # The target is absolute, so that a path such as //example.com cannot lead to another site.
+            answer = web.HTTPSeeOther(f"http://{host}{request.rel_url.without_query_params('token').raw_path_qs}")
+            answer.set_cookie(self._cookie, self.token, httponly=True, samesite="Lax")
+            raise answer
+        if not self._is_token(request.cookies.get(self._cookie, "")):
+            raise web.HTTPForbidden(text=_LOG_IN)
+        return await handler(request)
+
+    def _is_token(self, given: str) -> bool:
+        return given.isascii() and secrets.compare_digest(given, self.token)
+
+
+async def add_headers(_request: web.Request, response: web.StreamResponse) -> None:
+    """Set the security headers."""
+    response.headers.update(HEADERS)

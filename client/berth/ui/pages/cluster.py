@@ -1,0 +1,65 @@
+"""The cluster page: Nodes or Runtime Pods as a map."""
+
+from typing import Final
+
+from berth import listing
+from berth.cli import columns
+from berth.cli.failures import optional
+from berth.ui.cluster_map import Inventory, map_of
+from berth.ui.cordons import cordons
+from berth.ui.labels import node_labels
+from berth.ui.pages.page import Page, Query, first
+from berth.ui.source import Reading, Source
+from berth.v1.resources_pb2 import Reservation, ReservationState
+
+_MAX_RESERVATIONS: Final = 5000
+
+
+async def show(source: Source, query: Query) -> Page:
+    """Show the map, one of its domains (`domain`), and the details of a candidate (`name`, `in` a namespace)."""
+    info = await source.info()
+    has_runs = any(view.kind == "Run" and not view.absent for view in info.views)
+    kinds = [kind for kind, is_watched in (("Pod", "pods" in info.counts), ("Run", has_runs)) if is_watched]
+    kind = query["kind"] if query.get("kind") in kinds else next(iter(kinds), "Pod")
+    reading = await inventory_of(source, kind, query["namespace"])
+    inventory = reading.value
+    layout = map_of(inventory, query.get("resource", ""), query.get("by", ""), search=query.get("search", ""))
+    if "domain" in query:
+        layout.domains = [each for each in layout.domains if (each.value or "") == query["domain"]]
+    pages = layout.pages()
+    number = next((each for each in range(len(pages)) if str(each + 1) == query.get("page")), 0)
+    named = query.get("in", ""), query.get("name")
+    chosen = next((each for each in inventory.candidates if (each.namespace, each.candidate.name) == named), None)
+    reservations = [
+        (each, columns.word(ReservationState, each.state))
+        for each in inventory.reservations
+        if chosen is not None and each.candidate.uid == chosen.candidate.uid
+    ]
+    values = {"inventory": inventory, "map": layout, "kinds": kinds, "pages": pages, "number": number}
+    return Page("cluster.html", "Cluster", values | {"chosen": chosen, "reservations": reservations}, reading)
+
+
+async def inventory_of(source: Source, kind: str, namespace: str) -> Reading[Inventory]:
+    """Return the Nodes if `kind` is Pod, or else the Runtime Pods of a namespace ("" for all)."""
+    namespace = namespace if kind == "Run" else ""
+    # Read the labels first, so that their time does not count as the time of the list.
+    await node_labels(source)
+    return await source.read(("cluster", kind, namespace), lambda: read_inventory(source, kind, namespace))
+
+
+async def read_inventory(source: Source, kind: str, namespace: str) -> Inventory:
+    """Like `inventory_of`, without the cache."""
+    candidates = [each async for each in listing.candidates(source.client, kind=kind, namespace=namespace)]
+    labels = await node_labels(source, [each.node for each in candidates if kind == "Pod"])
+    notes = [labels.problem] if labels.problem else []
+    if kind == "Pod" and candidates:
+        with optional(notes, "cordoned and unready Nodes"):
+            reasons = await cordons(source.client, source.session.settings.namespace, source.taints)
+            for each in (each for each in candidates if each.available and each.candidate.name in reasons):
+                each.available, each.reason = False, reasons[each.candidate.name]
+    reservations: list[Reservation] = []
+    with optional(notes, "reservations"):
+        reservations = await first(listing.reservations(source.client, namespace=namespace), _MAX_RESERVATIONS)
+    if len(reservations) == _MAX_RESERVATIONS:
+        notes.append(f"Only the oldest {_MAX_RESERVATIONS} reservations are marked.")
+    return Inventory(kind, candidates, reservations, labels.of, notes)

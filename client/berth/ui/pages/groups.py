@@ -1,0 +1,106 @@
+"""The list of groups, and the page of one tree of groups."""
+
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import Final
+
+from berth import listing
+from berth.cli import columns, group_text, groups, previews
+from berth.cli.failures import optional
+from berth.errors import InvalidArgumentError
+from berth.ui.cluster_map import Map, map_of
+from berth.ui.labels import node_labels
+from berth.ui.outline import outline
+from berth.ui.pages.cluster import read_inventory
+from berth.ui.pages.page import Page, Query, first
+from berth.ui.source import Source
+from berth.v1 import group_service_pb2 as pb
+from berth.v1.inspection_service_pb2 import GroupSummary
+from berth.v1.preemption_pb2 import PreviewPreemptionResponse
+
+_MAX_GROUPS: Final = 1000
+_MAX_DOMAINS: Final = 12
+_MAP_DOMAINS: Final = 4
+
+
+@dataclass(slots=True)
+class Tree:
+    """The plan of a tree, the preview of a preemption if one is relevant, and a map of the root's nearest domains."""
+
+    plan: pb.PlanGroupResponse
+    preview: PreviewPreemptionResponse | None = None
+    map: Map | None = None
+    notes: list[str] = field(default_factory=list)
+
+
+async def show_all(source: Source, query: Query) -> Page:
+    """Show the groups of a `namespace`."""
+
+    async def read() -> list[GroupSummary] | None:
+        try:
+            return await first(listing.groups(source.client, namespace=query["namespace"]), _MAX_GROUPS)
+        except InvalidArgumentError as error:
+            if "does not watch" in error.message:
+                return None
+            raise
+
+    reading = await source.read(("groups", query["namespace"]), read)
+    values = {"groups": reading.value, "most": _MAX_GROUPS, "columns": columns, "now": await source.now()}
+    return Page("groups.html", "Groups", values, reading)
+
+
+async def show(source: Source, query: Query) -> Page:
+    """Show the tree that contains the group that the path names."""
+    named = "PodGroup" if query["kind"] == "podgroups" else "CompositePodGroup", query["name"]
+    await node_labels(source)
+    reading = await source.read(("group", query["namespace"], named), lambda: _read(source, query["namespace"], named))
+    plan = reading.value.plan
+    values = {
+        "tree": reading.value,
+        "plan": plan,
+        "kind": named[0],
+        "blocks": outline(group_text.paragraph(plan, most=3)),
+    }
+    helpers = {"text": group_text, "nearest": _nearest, "outcome": _outcome}
+    return Page("group.html", named[1], values | helpers, reading)
+
+
+async def _read(source: Source, namespace: str, named: groups.Named) -> Tree:
+    session = source.session_in(namespace)
+    tree = Tree(await groups.planned(source.client, session, named, ""))
+    if tree.plan.outcome == pb.GROUP_OUTCOME_UNSCHEDULABLE:
+        tree.preview = await previews.summary(source.client, session, named, "")
+    root = tree.plan.root
+    member = next(group_text.members_of(tree.plan), None)
+    if member is None or not root.domains:
+        return tree
+    with optional(tree.notes, "the map"):
+        inventory = await read_inventory(source, member.kind, namespace if member.kind == "Run" else "")
+        tree.notes += inventory.notes
+        lacking = [lack.resource for each in root.domains for why in each.diagnosis.reasons for lack in why.lacks]
+        layout = map_of(inventory, next(iter(lacking), ""), root.topology_key)
+        by_value = {each.value: each for each in layout.domains}
+        layout.domains = [by_value[each.value] for each in _nearest(root) if each.value in by_value][:_MAP_DOMAINS]
+        if tree.plan.outcome == pb.GROUP_OUTCOME_FITS:
+            members = group_text.members_of(tree.plan)
+            layout.mark(Counter(each.candidate.name for each in members if not each.scheduled))
+        tree.map = layout if layout.domains else None
+    return tree
+
+
+def _nearest(group: pb.GroupResult) -> list[pb.DomainResult]:
+    """Return the chosen domain, then the others in which the group fits, then those that lack the fewest members."""
+
+    def rank(each: pb.DomainResult) -> tuple[bool, bool, bool, int]:
+        lacks = each.nearest_miss.members
+        return each.value != group.domain, each.outcome != pb.GROUP_OUTCOME_FITS, not lacks, lacks
+
+    return sorted(group.domains, key=rank)[:_MAX_DOMAINS]
+
+
+def _outcome(value: int) -> tuple[str, str]:
+    """Return an outcome as words, and its style."""
+    is_good = value in (pb.GROUP_OUTCOME_FITS, pb.GROUP_OUTCOME_SCHEDULED)
+    is_neutral = value in (pb.GROUP_OUTCOME_HELD, pb.GROUP_OUTCOME_NOT_TRIED)
+    words = columns.word(pb.GroupOutcome, value).replace("_", " ").capitalize()
+    return words, "good" if is_good else "idle" if is_neutral else "bad"

@@ -1,0 +1,31 @@
+"""What the pages share."""
+
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from berth.ui.source import Reading
+
+T = TypeVar("T")
+Query = Mapping[str, str]
+"""The parameters of the URL and of its path."""
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """A template with its values. A page that has a `reading` is refreshed when that expires."""
+
+    template: str
+    title: str
+    values: Mapping[str, Any]
+    reading: Reading[Any] | None = None
+
+
+async def first(rows: AsyncIterator[T], most: int) -> list[T]:
+    """Return up to `most` rows, and fetch no further page."""
+    found = []
+    async for row in rows:
+        found.append(row)
+        if len(found) == most:
+            break
+    return found

@@ -1,0 +1,90 @@
+"""The waiting page: everything Pending, grouped by cause."""
+
+from dataclasses import dataclass
+from typing import Final
+from zlib import crc32
+
+from berth import listing
+from berth.cli import columns, pending_text
+from berth.cli.failures import optional
+from berth.ui.outline import Block, outline
+from berth.ui.pages.page import Page, Query, first
+from berth.ui.source import Source
+from berth.v1 import inspection_service_pb2 as pb
+
+_FEW, _MANY = 5, 1000
+"""The number of items of a cause in the overview, and on the page of that cause."""
+_MAX_QUEUE: Final = 5000
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One item. `entry` is its queue entry or that of its group, if it is known."""
+
+    namespace: str
+    name: str
+    age: str
+    entry: pb.PendingItem | None
+
+    @property
+    def state(self) -> str:
+        """The state of the queue entry."""
+        return columns.word(pb.PendingState, self.entry.state).replace("_", " ").lower() if self.entry else ""
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """A cause with its oldest items. `key` identifies it in links."""
+
+    key: str
+    cause: pb.PendingCause
+    advice: list[Block]
+    rows: list[Row]
+
+
+async def show(source: Source, query: Query) -> Page:
+    """Show all causes, or one (`cause`), for a `namespace` and a label `selector`."""
+    selected = query["namespace"], query.get("selector", ""), query.get("cause", "")
+    reading = await source.read(("waiting", *selected), lambda: _read(source, *selected))
+    answer, causes, notes = reading.value
+    values = {"answer": answer, "causes": causes, "notes": notes, "total": pending_text.total(answer)}
+    return Page("waiting.html", "Waiting", values, reading)
+
+
+async def _read(
+    source: Source, namespace: str, selector: str, only: str
+) -> tuple[pb.ExplainPendingResponse, list[Cause], list[str]]:
+    client = source.client
+    answer = await client.explain_pending(
+        namespace=namespace, label_selector=selector, max_names=_MANY if only else _FEW
+    )
+    causes = [each for each in answer.causes if only in ("", _key(each))]
+    notes = list(dict.fromkeys(note for each in causes for note in each.example.notes if note.startswith("The dump")))
+    ages, now = {}, await source.now()
+    for kind, rows in (("Pod", listing.pods), ("Run", listing.runs)):
+        if names := sorted({key.name for each in causes if each.kind == kind for key in each.items})[:_MANY]:
+            async for row in rows(client, namespace=namespace, names=names, phases=["Pending"]):
+                ages[row.key.uid] = columns.age(row.created_at, now)
+    queue: dict[str, pb.PendingItem] = {}
+    has_queue = source.session.kubernetes is None
+    if has_queue:
+        with optional(notes, "queue positions"):
+            queue = {row.item.uid: row for row in await first(listing.pending(client, namespace=namespace), _MAX_QUEUE)}
+    if len(queue) == _MAX_QUEUE:
+        notes.append(
+            f"Positions are shown for the first {_MAX_QUEUE} entries of the queue. An item's page has its own."
+        )
+    shown = []
+    for cause in causes:
+        # The members of a group share one queue entry.
+        is_shared = has_queue and "MemberOfGroup" in cause.reasons and cause.example.HasField("queue")
+        shared = cause.example.queue.item if is_shared else None
+        items = [Row(key.namespace, key.name, ages.get(key.uid, ""), queue.get(key.uid, shared)) for key in cause.items]
+        shown.append(Cause(_key(cause), cause, outline(pending_text.advice(cause, ())), items))
+    return answer, shown, notes
+
+
+def _key(cause: pb.PendingCause) -> str:
+    pool = cause.example.plan.pool
+    where = (pool.namespace, pool.runtime) if cause.unschedulable else ()
+    return f"{crc32(repr((cause.kind, cause.summary, *cause.reasons, *where)).encode()):08x}"

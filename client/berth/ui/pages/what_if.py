@@ -1,0 +1,155 @@
+"""The what-if page: simulates pasted manifests and changes of Nodes, and shows the placement on the map."""
+
+import asyncio
+import os
+import re
+import zlib
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections import Counter
+from io import BytesIO
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from berth import application
+from berth.cli import candidate_specs, simulation_text
+from berth.cli.candidate_specs import CandidateSpec
+from berth.cli.failures import CliError, optional
+from berth.cli.inputs import default_kinds
+from berth.cli.scenario import Scenario
+from berth.cli.verdict import Verdict, is_runs
+from berth.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
+from berth.ui.cluster_map import Map, Tile, map_of
+from berth.ui.outline import outline
+from berth.ui.pages.cluster import inventory_of
+from berth.ui.pages.page import Page, Query
+from berth.ui.rendering import url
+from berth.ui.source import Source
+
+if TYPE_CHECKING:
+    from berth.v1.simulation_pb2 import SimulationResult
+
+MAX_MANIFEST_BYTES: Final = 2**20
+MAX_LINK_BYTES: Final = 32 * 2**10
+_FIELDS: Final = ("namespace", "add", "like", "drain")
+_EXAMPLE: Final = """\
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 6
+  selector: {matchLabels: {app: example}}
+  template:
+    metadata: {labels: {app: example}}
+    spec:
+      containers:
+        - name: web
+          image: example/web:1
+          resources:
+            requests: {cpu: "2", memory: 4Gi}
+"""
+
+
+def link(form: Query) -> str:
+    """Return a link that contains the whole form, or an empty string if it would be too long."""
+    manifest = form.get("manifest", "").replace("\r\n", "\n").encode(errors="replace")
+    packed = urlsafe_b64encode(zlib.compress(manifest)).decode()
+    address = url("/what-if", **{name: form.get(name, "").strip() or None for name in _FIELDS}, m=packed)
+    return address if len(address) <= MAX_LINK_BYTES and len(manifest) <= MAX_MANIFEST_BYTES else ""
+
+
+async def show(source: Source, query: Query) -> Page:
+    """Show the form, and its result if it was filled in. The manifest is `manifest`, or compressed in `m`."""
+    form = {name: query.get(name, "").strip() for name in _FIELDS} | {"manifest": query.get("manifest", "")}
+    values: dict[str, Any] = {"form": form, "problem": "", "verdict": None, "example": link({"manifest": _EXAMPLE})}
+    try:
+        if "m" in query:
+            form["manifest"] = _unpacked(query["m"])
+        if "m" in query or "manifest" in query or form["drain"]:
+            values |= await _simulated(source, form)
+    except (CliError, click.BadParameter, InvalidArgumentError, NotFoundError, PermissionDeniedError) as error:
+        values["problem"] = re.sub(r"^stdin\b", "manifest", error.message)
+    return Page("what_if.html", "What if", values)
+
+
+def _unpacked(packed: str) -> str:
+    try:
+        inflater = zlib.decompressobj()
+        manifest = inflater.decompress(urlsafe_b64decode(packed), MAX_MANIFEST_BYTES + 1)
+        if inflater.eof:
+            return manifest.decode()
+    except (ValueError, zlib.error):
+        pass
+    raise CliError("The manifest in this link is incomplete or too large. Copy the whole link, or paste the manifest.")
+
+
+async def _simulated(source: Source, form: Query) -> dict[str, Any]:
+    session = source.session_in(form["namespace"] or source.session.settings.namespace)
+    found = await asyncio.to_thread(_application, form["manifest"], session.settings.namespace)
+    drain = [candidate_specs.candidate(f"node/{name}") for name in form["drain"].replace(",", " ").split()]
+    if not found.entries and not drain:
+        raise CliError("There is nothing to place. Paste a workload, or name a Node to drain.")
+    verdict = await Scenario(session, found, add=_added(form), drain=drain).ask(source.client, "")
+    results, notes = verdict.results(), list(found.warnings)
+    if found.skipped:
+        notes.append(f"Skipped, because they need no capacity: {', '.join(sorted(found.skipped))}.")
+    maps = []
+    with optional(notes, "the map"):
+        maps = await _maps(source, verdict, drain)
+    blocks = [(each, outline(simulation_text.lines(each, wide=False, remedies=True))) for each in results]
+    return {"verdict": verdict, "summary": verdict.summary(), "results": blocks, "maps": maps, "notes": notes}
+
+
+def _application(manifest: str, namespace: str) -> application.Application:
+    """Parse the text. It is only ever passed as a stream, so it cannot name a file."""
+    data = manifest.encode(errors="replace")
+    if len(data) > MAX_MANIFEST_BYTES:
+        raise CliError("The manifest is larger than 1 MiB. Use `berth simulate -f` for it.")
+    if not manifest.strip():
+        return application.Application()
+    try:
+        return application.read("-", namespace=namespace, kinds=default_kinds(os.environ), stdin=BytesIO(data))
+    except application.InputError as error:
+        raise CliError(str(error)) from None
+
+
+def _added(form: Query) -> list[CandidateSpec]:
+    if form["add"] in ("", "0"):
+        return []
+    if not re.fullmatch(r"auto|[1-9][0-9]{0,3}", form["add"]):
+        raise CliError("Add Nodes: write a number up to 5000, or auto.")
+    count = 0 if form["add"] == "auto" else int(form["add"])
+    return [CandidateSpec(is_node=True, name=form["like"], count=count, capacity={})]
+
+
+async def _maps(source: Source, verdict: Verdict, drain: list[CandidateSpec]) -> list[Map]:
+    """Return a map of the Nodes, and one of the Runtime Pods of each namespace that gets Runs."""
+    pools: dict[tuple[str, str], list[SimulationResult]] = {("Pod", ""): []} if drain or verdict.answer.added else {}
+    for each in verdict.results():
+        namespace = each.group.root.namespace or each.title.partition(" ")[2].partition("/")[0]
+        pools.setdefault(("Run", namespace) if is_runs(each) else ("Pod", ""), []).append(each)
+    maps = []
+    for (kind, namespace), results in pools.items():
+        inventory = (await inventory_of(source, kind, namespace)).value
+        lacking = (lack.resource for each in results for why in each.diagnosis.reasons for lack in why.lacks)
+        keys = (each.group.root.topology_key for each in results if each.group.root.topology_key)
+        layout = map_of(inventory, next(lacking, ""), next(keys, ""))
+        if kind == "Pod":
+            _change(layout, verdict, {each.name for each in drain})
+        placed = Counter[str]()
+        for result in results:
+            placed.update({each.candidate: each.count for each in result.placements})
+        layout.mark(placed)
+        layout.domains.sort(key=lambda domain: not any(tile.placed or tile.change for tile in domain.tiles))
+        maps.append(layout)
+    return maps
+
+
+def _change(layout: Map, verdict: Verdict, drained: set[str]) -> None:
+    """Mark the drained Nodes, and put each new Node into the domain of the Node that it copies."""
+    added = {each.like: each.count for each in verdict.answer.added}
+    for domain in layout.domains:
+        for tile in list(domain.tiles):
+            tile.change = "drained" if tile.name in drained else ""
+            numbers = range(1, added.get(tile.name, 0) + 1)
+            domain.tiles += [Tile(f"{tile.name}-new-{each}", "", tile.capacity, 0, change="new") for each in numbers]

@@ -1,0 +1,70 @@
+"""The template environment, and the links between pages. Every value is escaped unless a template says otherwise."""
+
+import re
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote, urlencode
+
+from jinja2 import Environment, FileSystemLoader, StrictUndefined
+from markupsafe import Markup
+
+from berth.cli import amounts, matrices
+from berth.cli.item_text import caveat
+from berth.cli.pending_text import counted
+from berth.cli.table import cut
+from berth.ui import cluster_map
+
+STATIC: Final = Path(__file__).with_name("static")
+
+
+def render(template: str, **values: Any) -> str:
+    """Render a file of `templates/`."""
+    return _environment().get_template(template).render(values)
+
+
+def url(path: str, **query: object) -> str:
+    """Return a link with the query parameters that are not None."""
+    given = {name: value for name, value in query.items() if value is not None}
+    return f"{path}?{urlencode(given, safe='/')}" if given else path
+
+
+def object_url(kind: str, namespace: str, name: str) -> str:
+    """Return the link to a Run, Pod, PodGroup or CompositePodGroup."""
+    return f"/{quote(kind.lower(), safe='')}s/{quote(namespace or 'default', safe='')}/{quote(name, safe='')}"
+
+
+def percent(part: float, whole: float = 1) -> int:
+    """Return a share for the classes that size bars. Only an empty bar is 0, and only a full one is 100."""
+    if part <= 0:
+        return 0
+    return 100 if part >= whole else min(max(int(100 * part / whole), 1), 99)
+
+
+@cache
+def stylesheet() -> str:
+    """Return the style sheet, with a class for each length of a bar, because the policy forbids inline styles."""
+    lengths = "".join(f".p{each}{{--p:{each}%}}.r{each}{{--r:{each}%}}" for each in range(101))
+    slots = "".join(f".s{each}{{--slots:{each}}}" for each in range(2, 17))
+    return f"{(STATIC / 'berth.css').read_text(encoding='utf-8')}{lengths}{slots}\n"
+
+
+def _breakable(name: str) -> Markup:
+    """Insert line-break hints into a CamelCase name, so that ten plugin columns fit side by side."""
+    return Markup("<wbr>").join(re.split(r"(?<=[a-z])(?=[A-Z])", name))
+
+
+@cache
+def _environment() -> Environment:
+    environment = Environment(
+        loader=FileSystemLoader(Path(__file__).with_name("templates")),
+        autoescape=True,
+        undefined=StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        auto_reload=False,
+    )
+    environment.globals |= {"url": url, "object_url": object_url, "percent": percent, "counted": counted}
+    environment.globals |= {"amounts": amounts, "matrices": matrices, "layout": cluster_map}
+    environment.filters |= {"breakable": _breakable, "cut": cut, "caveat": caveat}
+    return environment

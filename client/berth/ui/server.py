@@ -1,0 +1,142 @@
+"""Serves the pages on loopback. It is a client of a Berth server, and makes only calls that change nothing."""
+
+import asyncio
+import signal
+import socket
+import webbrowser
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from threading import Thread
+from typing import Final
+
+import click
+from aiohttp import web
+
+from berth.cli.failures import CliError, ServerError, failure_of
+from berth.cli.session import Session
+from berth.client import Client
+from berth.errors import BerthError
+from berth.ui.guard import Guard, add_headers
+from berth.ui.pages import cluster, decisions, groups, item, waiting, what_if
+from berth.ui.pages.page import Page, Query
+from berth.ui.rendering import STATIC, render, stylesheet
+from berth.ui.source import MIN_SECONDS, Source
+
+DEFAULT_PORT: Final = 8642
+REFRESH: Final = "X-Berth-Refresh"
+"""The header of the script's requests. They get an error page with status 200, which keeps the console clean."""
+_LOOPBACK: Final = "127.0.0.1"
+_NAMED: Final = "/{namespace:[^/]+}/{name:[^/]+}"
+_STATUSES: Final = {"NOT_FOUND": 404, "UNKNOWN_ITEM": 404, "INVALID_ARGUMENT": 400, "PERMISSION_DENIED": 403}
+_TITLES: Final = {404: "Not found", 400: "Invalid request", 403: "Permission denied", 503: "No answer from Berth"}
+_Show = Callable[[Source, Query], Awaitable[Page]]
+
+
+def run(session: Session, *, namespace: str, port: int | None, browser: bool) -> None:
+    """Serve until Ctrl-C or SIGTERM. Raises CliError."""
+    warnings: list[str] = []
+    if session.kubernetes is not None:
+        session = replace(session, kubernetes=replace(session.kubernetes, warn=warnings.append))
+
+    async def serve(client: Client) -> None:
+        source = Source(session, client, namespace=namespace, warnings=warnings)
+        await source.info()
+        stop = asyncio.Event()
+        with suppress(NotImplementedError):  # Windows
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+        runner, address = await start(source, listener)
+        try:
+            click.echo(address)
+            click.echo("Open this URL in a browser. It contains a secret token. Press Ctrl-C to stop.", err=True)
+            if browser:
+                Thread(target=webbrowser.open, args=(address,), daemon=True).start()
+            await stop.wait()
+        finally:
+            await runner.cleanup()
+
+    with listen(port) as listener:
+        session.follow(serve)
+
+
+def listen(port: int | None) -> socket.socket:
+    """Listen on loopback. Without a `port`, prefer the default one, so that links stay valid. Raises CliError."""
+    try:
+        return socket.create_server((_LOOPBACK, DEFAULT_PORT if port is None else port))
+    except OSError as error:
+        if port is None:
+            return listen(0)
+        raise CliError(f"cannot listen on port {port}: {error.strerror}; choose another with --port") from None
+
+
+async def start(source: Source, listener: socket.socket) -> tuple[web.AppRunner, str]:
+    """Start to serve. Return the runner, which the caller cleans up, and the URL with the token."""
+    port = listener.getsockname()[1]
+    guard = Guard(port)
+    app = web.Application(middlewares=[guard.check], client_max_size=4 * what_if.MAX_MANIFEST_BYTES)
+    app.on_response_prepare.append(add_headers)
+    app.router.add_get("/static/berth.css", partial(_static, stylesheet(), "text/css"))
+    for name, kind in (("berth.js", "text/javascript"), ("berth.svg", "image/svg+xml")):
+        app.router.add_get(f"/static/{name}", partial(_static, (STATIC / name).read_text(encoding="utf-8"), kind))
+    routes: list[tuple[str, str, _Show]] = [
+        ("/", "cluster", cluster.show),
+        ("/waiting", "waiting", waiting.show),
+        ("/{kind:pods|runs}" + _NAMED, "waiting", item.show),
+        ("/groups", "groups", groups.show_all),
+        ("/{kind:podgroups|compositepodgroups}" + _NAMED, "groups", groups.show),
+        ("/what-if", "what-if", what_if.show),
+        ("/decisions", "decisions", decisions.Decisions().show),
+        ("/{path:.*}", "", _not_found),
+    ]
+    app.router.add_post("/what-if", partial(_submit, source))
+    for path, section, show in routes:
+        app.router.add_get(path, partial(_respond, source, section, show))
+    runner = web.AppRunner(app, access_log=None, shutdown_timeout=1.0, max_line_size=2 * what_if.MAX_LINK_BYTES)
+    await runner.setup()
+    await web.SockSite(runner, listener).start()
+    return runner, f"http://{_LOOPBACK}:{port}/?token={guard.token}"
+
+
+async def _static(text: str, content_type: str, _request: web.Request) -> web.Response:
+    return web.Response(text=text, content_type=content_type)
+
+
+async def _not_found(_source: Source, _query: Query) -> Page:
+    raise ServerError("NOT_FOUND", "There is no page at this address.")
+
+
+async def _submit(source: Source, request: web.Request) -> web.Response:
+    """Redirect the form to a link that can be shared. A manifest that is too long for a link is answered directly."""
+    form = {name: value for name, value in (await request.post()).items() if isinstance(value, str)}
+    if link := what_if.link(form):
+        raise web.HTTPSeeOther(link)
+    return await _respond(source, "what-if", lambda source, _: what_if.show(source, form), request)
+
+
+async def _respond(source: Source, section: str, show: _Show, request: web.Request) -> web.Response:
+    query = {"namespace": source.namespace, **request.query, **request.match_info}
+    status, wait = 200, MIN_SECONDS
+    try:
+        await source.info()
+        page = await show(source, query)
+    except (BerthError, ServerError) as error:
+        code = error.code.name if isinstance(error, BerthError) else error.reason
+        status = _STATUSES.get(code, 503)
+        if code in ("DEADLINE_EXCEEDED", "RESOURCE_EXHAUSTED"):  # the server is busy, perhaps with this call
+            wait = source.pause_after(source.session.timeout)
+        server, embedded = source.session.settings.server, not source.is_live
+        message = (failure_of(error, server, embedded=embedded) if isinstance(error, BerthError) else error).message
+        if code == "UNAVAILABLE" and not error.reason:  # gRPC's own text is long, and the flags are of no use here
+            message = f"The connection to {server} failed. This page updates when the server answers again."
+        page = Page("error.html", _TITLES[status], {"message": message, "status": status})
+    age = 0.0
+    if page.reading is not None:
+        age, wait = source.clock() - page.reading.at, max(page.reading.until - source.clock(), 0.1)
+    refreshes = source.is_live and (page.reading is not None or status != 200)
+    frame = {"title": page.title, "section": section, "source": source, "query": query, "path": request.path}
+    html = render(page.template, **frame, wait=wait if refreshes else None, age=age, **page.values)
+    body = html.encode(errors="replace")
+    return web.Response(
+        body=body, content_type="text/html", charset="utf-8", status=200 if REFRESH in request.headers else status
+    )

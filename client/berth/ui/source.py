@@ -1,0 +1,107 @@
+"""What the pages read from: an open client, behind a cache that limits the load on the server."""
+
+import asyncio
+import time
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import Any, Final, Generic, TypeVar
+
+from berth.cli.session import Session
+from berth.client import Client
+from berth.v1.inspection_service_pb2 import GetServerInfoResponse
+
+T = TypeVar("T")
+MIN_SECONDS: Final = 2.0
+"""The shortest time between two reads of one page."""
+_REST: Final = 30
+"""A result is reused for this many times the duration of its read, so a page keeps the server busy 3 % of the time."""
+_OBJECTS_PER_SECOND: Final = 500
+"""Limits that pause by the size of the cluster, because a slow read of a small cluster is due to the network."""
+_INFO_SECONDS: Final = 60.0
+_MAX_RESULTS: Final = 32
+
+
+@dataclass(frozen=True, slots=True)
+class Reading(Generic[T]):
+    """The result of a read. `at` and `until` are the monotonic times of its end and of its expiry."""
+
+    value: T
+    at: float
+    until: float
+
+
+class Source:
+    """The cluster that the pages show.
+
+    Attributes:
+        namespace: The namespace that pages show unless the URL selects one; empty for all.
+        warnings: What a direct read of Kubernetes could not list.
+        taints: The keys of the taints that `cordons` has seen.
+    """
+
+    def __init__(
+        self,
+        session: Session,
+        client: Client,
+        *,
+        namespace: str = "",
+        warnings: Sequence[str] = (),
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self.session = session
+        self.client = client
+        self.namespace = namespace
+        self.warnings = warnings
+        self.clock = clock
+        self.taints: set[str] = set()
+        self._objects = 0
+        self._reads: OrderedDict[Hashable, asyncio.Task[Reading[Any]]] = OrderedDict()
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the cluster can change. Files and `--cluster kubernetes` are read once."""
+        return not self.session.cluster
+
+    def session_in(self, namespace: str) -> Session:
+        """Return the session with another namespace."""
+        return replace(self.session, settings=replace(self.session.settings, namespace=namespace))
+
+    async def info(self) -> GetServerInfoResponse:
+        """Return the server's description. It is read rarely, because the server counts all its objects."""
+        info = (await self.read("info", self.client.server_info, at_least=_INFO_SECONDS, rest=300)).value
+        self._objects = sum(view.objects for view in info.views)
+        return info
+
+    async def now(self) -> datetime:
+        """Return the time from which ages are computed."""
+        info = await self.info()
+        return info.as_of.ToDatetime(UTC) if info.HasField("as_of") else datetime.now(UTC)
+
+    async def read(
+        self, key: Hashable, ask: Callable[[], Awaitable[T]], *, at_least: float = MIN_SECONDS, rest: int = _REST
+    ) -> Reading[T]:
+        """Return the result of `ask`. Requests with the same key share one call, and its result until it expires."""
+        task = self._reads.get(key)
+        if task is None or (task.done() and (task.exception() or task.result().until <= self.clock())):
+            task = self._reads[key] = asyncio.create_task(self._timed(ask, at_least, rest))
+            task.add_done_callback(lambda done: done.cancelled() or done.exception())
+        self._reads.move_to_end(key)
+        if len(self._reads) > _MAX_RESULTS:
+            self._reads.popitem(last=False)
+        return await asyncio.shield(task)
+
+    def pause_after(self, seconds: float, rest: int = _REST) -> float:
+        """Return how long to wait after a read that took `seconds`."""
+        return max(rest * min(seconds, self._objects / _OBJECTS_PER_SECOND / _REST), MIN_SECONDS)
+
+    def forget(self, key: Hashable) -> None:
+        """Drop a result before it expires."""
+        self._reads.pop(key, None)
+
+    async def _timed(self, ask: Callable[[], Awaitable[T]], at_least: float, rest: int) -> Reading[T]:
+        began = self.clock()
+        value = await ask()
+        ended = self.clock()
+        return Reading(value, ended, ended + max(self.pause_after(ended - began, rest), at_least))

@@ -1,0 +1,119 @@
+// Refreshes the page, and shows the loading and disconnected states. Every page also works without this script.
+"use strict";
+
+const root = document.documentElement;
+if (localStorage.theme) root.dataset.theme = localStorage.theme;
+
+function switchTheme() {
+  const system = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
+  const theme = (root.dataset.theme || system) === "dark" ? "light" : "dark";
+  root.dataset.theme = theme;
+  if (theme === system) localStorage.removeItem("theme");
+  else localStorage.theme = theme;
+}
+
+function showLoading() {
+  for (const button of document.querySelectorAll("[data-busy]")) button.dataset.idle = button.textContent;
+  addEventListener("beforeunload", () => root.classList.add("loading"));
+  addEventListener("submit", ({ submitter }) => {
+    if (submitter?.dataset.busy) submitter.textContent = submitter.dataset.busy;
+  });
+  addEventListener("pageshow", () => {
+    root.classList.remove("loading");
+    for (const button of document.querySelectorAll("[data-busy]")) button.textContent = button.dataset.idle;
+  });
+}
+
+// Replaces the content, and keeps the keyboard focus and the scroll position of tables.
+function replace(live, fresh) {
+  const focused = live.contains(document.activeElement) ? document.activeElement : null;
+  const offsets = [...live.querySelectorAll(".scroll")].map((each) => each.scrollLeft);
+  live.replaceChildren(...fresh.childNodes);
+  live.querySelectorAll(".scroll").forEach((each, index) => (each.scrollLeft = offsets[index] ?? 0));
+  if (!focused) return;
+  const same = (each) => (focused.id ? each.id === focused.id : each.href === focused.href);
+  [...live.querySelectorAll("a, [id]")].find(same)?.focus({ preventScroll: true });
+}
+
+function follow(live, pulse, offline) {
+  const startedWithError = document.getElementById("problem") !== null;
+  let shown = live.innerHTML;
+  let readAt = Date.now() - live.dataset.age * 1000;
+  let problem = "";
+  let isPaused = false;
+
+  function showState() {
+    const age = Math.round((Date.now() - readAt) / 1000);
+    const state = isPaused ? "paused" : problem || startedWithError ? "lost" : "live";
+    const words = { paused: "Paused", lost: problem ? "Out of date" : "Retrying", live: "Live" };
+    pulse.className = `pulse ${state}`;
+    pulse.textContent = words[state] + (age > 5 && !startedWithError ? `, ${age} s old` : "");
+    live.classList.toggle("stale", problem !== "");
+    offline.hidden = !problem;
+    if (offline.textContent !== problem) offline.textContent = problem;
+  }
+
+  // Returns the seconds until the next refresh.
+  async function refresh() {
+    let text;
+    try {
+      const response = await fetch(location.href, { headers: { "X-Berth-Refresh": "1" } });
+      text = await response.text();
+      if (!response.ok) {
+        problem = `Disconnected. ${text}`;
+        return 5;
+      }
+    } catch {
+      problem = "Disconnected: berth ui has stopped. Start it again, and open the URL that it prints.";
+      return 5;
+    }
+    const page = new DOMParser().parseFromString(text, "text/html");
+    const fresh = page.getElementById("live");
+    const wait = Number(fresh.dataset.wait ?? 2);
+    if (page.getElementById("problem")) {
+      const reason = `${page.querySelector("#problem h1").textContent}. ${page.getElementById("reason").textContent}`;
+      problem = startedWithError ? "" : reason;
+    } else if (startedWithError) {
+      location.reload();
+    } else if (!isPaused && !isSelecting()) {
+      problem = "";
+      readAt = Date.now() - fresh.dataset.age * 1000;
+      if (fresh.innerHTML !== shown) {
+        shown = fresh.innerHTML;
+        replace(live, fresh);
+      }
+    }
+    return wait;
+  }
+
+  function isSelecting() {
+    const selection = getSelection();
+    return !selection.isCollapsed && live.contains(selection.anchorNode);
+  }
+
+  async function tick() {
+    const wait = isPaused || document.hidden ? 0.5 : await refresh();
+    showState();
+    setTimeout(tick, wait * 1000);
+  }
+
+  pulse.addEventListener("click", () => {
+    isPaused = !isPaused;
+    showState();
+  });
+  showState();
+  setInterval(showState, 1000);
+  setTimeout(tick, live.dataset.wait * 1000);
+}
+
+addEventListener("DOMContentLoaded", () => {
+  const [live, pulse, offline] = ["live", "pulse", "offline"].map((id) => document.getElementById(id));
+  document.getElementById("theme").addEventListener("click", switchTheme);
+  // A choice with the mouse applies at once. With the keyboard, arrow keys pass through the options, so it does not.
+  let usesPointer = false;
+  addEventListener("pointerdown", () => (usesPointer = true));
+  addEventListener("keydown", () => (usesPointer = false));
+  addEventListener("change", ({ target }) => usesPointer && target.matches("select") && target.form.requestSubmit());
+  showLoading();
+  if (pulse?.matches("button")) follow(live, pulse, offline);
+});

@@ -1,0 +1,45 @@
+"""Regenerates the screenshots in docs/images: `make screenshots`."""
+
+from io import BytesIO
+
+from PIL import Image
+
+from berth.ui.pages.what_if import link
+from testkit.e2e.process import ROOT, serving, short_directory
+from testkit.ui import racks
+from testkit.ui.browser import chromium, ui
+
+WIDTH, SCALE = 1280, 1.5
+SHOTS = {
+    "cluster": ("/", "light", 760),
+    "cluster-dark": ("/", "dark", 760),
+    "waiting": ("/waiting", "light", 640),
+    "item": ("/pods/research/evaluate-0", "light", 760),
+    "group": ("/podgroups/research/pretrain", "light", 900),
+    "what-if": (link({"manifest": racks.JOB, "add": "auto"}), "light", 720),
+}
+"""The path, the theme and the height of each."""
+
+
+def main() -> None:
+    with (
+        short_directory() as folder,
+        serving("--as-of", racks.NOW, cluster=racks.write(folder / "racks.json")) as (_, address),
+        ui("ui", "--server", address) as served,
+        chromium() as browser,
+    ):
+        browser.open(served, "/decisions")
+        browser.until(lambda: "distill" in browser.text())
+        for name, (path, theme, height) in SHOTS.items():
+            browser.emulate(WIDTH, height, theme, SCALE)
+            browser.open(served, path)
+            image = Image.open(BytesIO(browser.driver.get_screenshot_as_png())).convert("RGB")
+            target = ROOT / "docs" / "images" / f"ui-{name}.png"
+            image.quantize(256, Image.Quantize.MAXCOVERAGE, kmeans=2, dither=Image.Dither.NONE).save(
+                target, optimize=True
+            )
+            print(f"{target.relative_to(ROOT)}: {target.stat().st_size // 1000} kB")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,142 @@
+"""`berth ui` in headless Chromium. The tests share one browser."""
+
+import pytest
+from selenium.webdriver import ActionChains, Keys
+from selenium.webdriver.common.by import By
+
+import berth
+from testkit.e2e.process import ANY_PORT, QUICKSTART, process
+from testkit.ui import markup
+from testkit.ui.browser import chromium, ui
+from tests.unit.cli.asking import berth as run_berth
+
+pytestmark = pytest.mark.programs
+PAGES = {
+    "/": "rack-a1",
+    "/?kind=Run": "StaleHeartbeat",
+    "/waiting": "insufficient cpu",
+    "/pods/shop/forecast": "another Node with cpu=32",
+    "/groups": "solver",
+    "/podgroups/lab/solver": "needs 4 members in one rack",
+    "/what-if": "Would it fit?",
+    "/decisions": "Reserved",
+}
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with chromium() as started:
+        yield started
+
+
+@pytest.fixture
+def browser(shared):
+    shared.emulate(1280, 900)
+    shared.errors()
+    yield shared
+    shared.driver.get("about:blank")
+
+
+# xdist would start a browser and a demo in each worker that gets a test, so one test visits the demo.
+def test_the_demo(browser):
+    with ui("demo", "--ui", "--listen", ANY_PORT) as demo:
+        every_page_works_at_a_narrow_width(browser, demo)
+        a_deep_link_restores_the_view(browser, demo)
+        a_what_if_can_be_typed_and_shared(browser, demo)
+        the_keyboard_reaches_the_theme_and_the_content(browser, demo)
+        assert browser.errors() == []
+
+
+def every_page_works_at_a_narrow_width(browser, demo):
+    browser.emulate(380, 800)
+    for path, phrase in PAGES.items():
+        browser.open(demo, path)
+        browser.until(lambda phrase=phrase: phrase in browser.text())
+        assert browser.driver.execute_script("return document.documentElement.scrollWidth") <= 380, path
+    browser.emulate(1280, 900)
+
+
+def a_deep_link_restores_the_view(browser, demo):
+    path = "/?by=topology.kubernetes.io/zone&resource=memory&domain=zone-b&name=worker-6"
+    browser.driver.delete_all_cookies()
+    browser.open(demo, path)
+    assert browser.driver.current_url == demo.origin + path
+    assert (browser.texts(".domain h3"), browser.texts(".details h2")) == (["zone-b"], ["worker-6"])
+    assert browser.driver.find_element(By.NAME, "resource").get_property("value") == "memory"
+
+
+def a_what_if_can_be_typed_and_shared(browser, demo):
+    browser.open(demo, "/what-if")
+    container = "{name: c, image: i, resources: {requests: {cpu: 4}}}"
+    manifest = f"apiVersion: v1\nkind: Pod\nmetadata: {{name: p}}\nspec: {{containers: [{container}]}}"
+    browser.driver.find_element(By.NAME, "manifest").send_keys(manifest)
+    browser.driver.find_element(By.NAME, "drain").send_keys("worker-3")
+    browser.driver.find_element(By.NAME, "add").send_keys("3", Keys.ENTER)
+    browser.until(lambda: "Pod default/p: fits" in browser.text(".outcome"))
+    assert browser.texts(".tile.gets")
+    assert sorted(browser.texts(".tile .state")) == ["Drained", "New", "New", "New", "Overcommitted"]
+    browser.driver.get(browser.driver.current_url)
+    assert browser.driver.find_element(By.NAME, "manifest").get_property("value") == manifest
+
+
+def the_keyboard_reaches_the_theme_and_the_content(browser, demo):
+    def background():
+        return browser.driver.execute_script("return getComputedStyle(document.body).backgroundColor")
+
+    browser.open(demo, "/groups")
+    light = background()
+    browser.driver.find_element(By.ID, "theme").send_keys(Keys.ENTER)
+    browser.open(demo, "/groups")
+    assert background() != light
+    ActionChains(browser.driver).send_keys(Keys.TAB, Keys.ENTER).perform()
+    browser.until(lambda: browser.driver.switch_to.active_element.tag_name == "main")
+    ActionChains(browser.driver).send_keys(Keys.TAB, "shop", Keys.ENTER).perform()
+    browser.until(lambda: "No groups" in browser.text())
+
+
+def test_a_page_follows_the_server_and_survives_its_absence(browser, sockets):
+    address = f"unix://{sockets}/s"
+    flags = ("--cluster", str(QUICKSTART), "--listen", address, "--metrics-listen", "off", "--driver", "off")
+    with process(*flags) as server:
+        server.until_serving()
+        with ui("ui", "--server", address, "--timeout", "60s") as served:
+            browser.open(served, "/decisions")
+            assert "No decisions yet" in browser.text()
+            browser.driver.execute_script("window.isSamePage = true")
+            with berth.SyncClient(address, deadline=60) as client:
+                uid = client.list_pods(namespace="shop", names=["db-0"]).pods[0].key.uid
+                client.plan(berth.pod("db-0", namespace="shop", uid=uid))
+            browser.until(lambda: "shop/db-0 Pod Reserved on worker-6" in browser.text())
+
+            server.close()
+            browser.until(lambda: "No answer from Berth" in browser.text("#offline"))
+            assert "shop/db-0" in browser.text(".stale")
+            assert browser.text("#pulse").startswith("Out of date")
+
+            with process(*flags) as again:
+                again.until_serving()
+                browser.until(lambda: not browser.text("#offline") and "the leader changed" in browser.text())
+                assert browser.driver.execute_script("return window.isSamePage")
+                assert browser.errors() == []
+    browser.until(lambda: "berth ui has stopped" in browser.text("#offline"))
+
+
+def test_markup_is_shown_as_text(browser, tmp_path):
+    cluster = markup.write(tmp_path / "cluster.json")
+    with ui("ui", "--cluster", str(cluster)) as served:
+        for name, path in markup.PATHS.items():
+            browser.open(served, path)
+            assert markup.MARKUP in browser.text(), name
+            assert browser.driver.find_elements(By.CSS_SELECTOR, "main img") == [], name
+        assert [each for each in browser.errors() if "404" not in each] == []
+
+
+def test_the_report_is_styled_under_its_own_policy(browser, tmp_path):
+    report = tmp_path / "report.html"
+    report.write_bytes(
+        run_berth("explain", "pod/forecast", "-n", "shop", "--cluster", str(QUICKSTART), "--html").stdout_bytes
+    )
+    browser.driver.get(report.as_uri())
+    assert "cpu: needs 32, free 2" in browser.text(".rejects")
+    assert browser.driver.find_element(By.CLASS_NAME, "why").value_of_css_property("display") == "flex"
+    assert browser.errors() == []

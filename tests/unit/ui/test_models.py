@@ -1,0 +1,118 @@
+"""The layout of the map, the nesting of lines, and the cache."""
+
+import asyncio
+
+import pytest
+
+from berth.cli.session import Session
+from berth.cli.settings import Settings
+from berth.ui import cluster_map, labels
+from berth.ui.cluster_map import Domain, Inventory, Tile, map_of
+from berth.ui.outline import Block, outline
+from berth.ui.source import Source
+from berth.v1 import history_pb2 as history_pb
+from berth.v1 import inspection_service_pb2 as pb
+from berth.v1 import resources_pb2 as resources_pb
+
+
+@pytest.mark.parametrize(
+    ("used", "want"),
+    [
+        pytest.param((4, 4), True, id="a Node's worth in halves"),
+        pytest.param((6, 6, 6, 6), True, id="in quarters"),
+        pytest.param((6, 6, 6), False, id="less than a Node is free"),
+        pytest.param((0, 8), False, id="an empty Node"),
+        pytest.param((3, 4), False, id="more than half of a Node"),
+        pytest.param((8, 8), False, id="full"),
+        pytest.param((), False, id="no Nodes"),
+    ],
+)
+def test_fragmented(used, want):
+    unavailable = Tile("off", "", 8, 0, unavailable="Cordoned")
+    assert Domain("r", [unavailable, *(Tile("n", "", 8, each) for each in used)]).is_fragmented == want
+
+
+def node(name, used=0):
+    use = {"gpu": pb.ResourceUse(capacity=8, used=used)}
+    return pb.CandidateSummary(candidate={"name": name, "uid": name}, node=name, available=True, resources=use)
+
+
+@pytest.mark.parametrize(
+    ("state", "amount", "want"),
+    [("HELD", 2, (3, 2, 3)), ("STANDING", 2, (5, 2, 1)), ("STANDING", 8, (5, 3, 0))],
+)
+def test_reserved_capacity_is_counted_once(state, amount, want):
+    held = resources_pb.Reservation(
+        candidate={"uid": "n"}, requests={"gpu": amount}, state=f"RESERVATION_STATE_{state}"
+    )
+    (tile,) = map_of(Inventory("Pod", [node("n", used=5)], [held])).whole.tiles
+    assert (tile.used, tile.reserved, tile.free) == want
+
+
+def test_pages_hold_every_domain_once():
+    names = [f"n{number:04}" for number in range(cluster_map.MAX_DOMAINS + 1)]
+    pages = map_of(
+        Inventory("Pod", list(map(node, names)), labels={each: {"k": each} for each in names}), by="k"
+    ).pages()
+    assert [[domain.value for domain in page] for page in pages] == [names[:-1], names[-1:]]
+
+
+def test_lines_are_nested_by_indentation():
+    lines = ["a", "  12  Full   x: 1  y", "   3  Stale", "", "b", "  c", "    - d", "  e"]
+    counts = [(12, "Full", "x: 1  y"), (3, "Stale", "")]
+    assert outline(lines) == [Block("a", counts=counts), Block("b", [Block("c", [Block("d")]), Block("e")])]
+
+
+class Server:
+    """A fake client with a virtual clock. Each read takes a second."""
+
+    def __init__(self, objects=100_000):
+        self.now, self.reads, self.objects, self.nodes = 0.0, 0, objects, ["a"]
+        self.source = Source(Session(Settings(), 60), self, clock=lambda: self.now)
+
+    async def server_info(self):
+        return pb.GetServerInfoResponse(views=[{"objects": self.objects}])
+
+    async def ask(self):
+        self.now, self.reads = self.now + 1, self.reads + 1
+        return self.reads
+
+    async def dump(self):
+        await self.ask()
+        rows = ",\n".join(f'[{{"kind":"Node","name":"{each}","labels":{{"k":"}}]"}}}},{{}}]' for each in self.nodes)
+        for char in f'{{"related":[\n[1]],\n"candidates":[\n{rows}],\n"groups":[],\n':
+            yield history_pb.DumpResponse(chunk=char)
+        pytest.fail("the rest of the dump must not be read")
+
+
+@pytest.mark.parametrize(("objects", "pause"), [(100_000, 30), (5_000, 10), (10, 2)])
+async def test_a_slow_read_of_a_large_cluster_is_repeated_less_often(objects, pause):
+    server = Server(objects)
+    await server.source.info()
+    readings = await asyncio.gather(*(server.source.read("page", server.ask) for _ in range(3)))
+    assert [each.value for each in readings] == [1, 1, 1]
+    server.now += pause - 0.1
+    assert (await server.source.read("page", server.ask)).value == 1
+    server.now += 0.2
+    assert (await server.source.read("page", server.ask)).value == 2
+
+
+async def test_a_failed_read_is_not_kept():
+    server = Server()
+
+    async def fail():
+        raise OSError
+
+    with pytest.raises(OSError):  # noqa: PT011
+        await server.source.read("page", fail)
+    assert (await server.source.read("page", server.ask)).value == 1
+
+
+async def test_labels_are_read_again_for_a_new_node_after_a_pause():
+    server = Server()
+    assert (await labels.node_labels(server.source)).of == {"a": {"k": "}]"}}
+    server.nodes.append("b")
+    assert list((await labels.node_labels(server.source, ["b"])).of) == ["a"]
+    server.now += 201
+    assert list((await labels.node_labels(server.source, ["a"])).of) == ["a"]
+    assert list((await labels.node_labels(server.source, ["b"])).of) == ["a", "b"]

@@ -1,0 +1,187 @@
+"""What the pages say, without a browser."""
+
+import json
+import random
+import re
+import zlib
+from base64 import urlsafe_b64encode
+from io import BytesIO
+
+import grpc
+import pytest
+from aiohttp import BytesIOPayload
+
+from berth.errors import BerthError
+from berth.items import pod, pod_group
+from berth.ui.pages.what_if import link
+from testkit.e2e.process import ROOT
+from testkit.ui import racks
+
+SAYS = {
+    "/": ("rack-a1", "worker-2 5/4 Overcommitted"),
+    "/?by=topology.kubernetes.io/zone&resource=memory": ("zone-a 36Gi of 48Gi free",),
+    "/?by=disk&domain=": ("Without the label", "Nodes 5"),
+    "/?search=nothing": ("None matches these filters",),
+    "/?kind=Run&resource=gpu&by=topology.example.com/rack&namespace=lab": ("rack-a1 6 of 8 free",),
+    "/?kind=Run&name=gpu-4&in=data": ("gpu-4 RuntimePodNotReady", "disk=ssd"),
+    "/waiting": ("Pods and 58 Runs Pending", "shop/ forecast 3m45s", "another Node with cpu=32", "36 more"),
+    "/waiting?namespace=none": ("Nothing is Pending",),
+    "/waiting?cause=gone": ("Nothing waits for this cause",),
+    "/pods/shop/forecast": ("No node fits: 6 considered", "InsufficientCPU cpu: needs 32, free 2"),
+    "/pods/shop/web-1": ("worker-4 chosen", "Weighted scores"),
+    "/pods/shop/web-0": ("Assigned",),
+    "/runs/lab/solver-1": ("member of", "rack-a1 lacks 1 member"),
+    "/groups": ("lab/ solver PodGroup",),
+    "/groups?namespace=shop": ("No groups",),
+    "/podgroups/lab/solver": ("rack-a1 3 of 4", "gpu 6 of 8 free", "Nearest domains"),
+    "/what-if": ("Would it fit?",),
+    "/what-if?drain=worker-1": ("worker-1 2/4 Drained", "+1"),
+    "/decisions": ("Only a running Berth server makes decisions",),
+}
+
+
+async def test_each_page_and_each_of_its_links(serve):
+    site = await serve()
+    links = set()
+    for path, phrases in SAYS.items():
+        text = await site.text(path)
+        assert [each for each in phrases if each not in text] == [], (path, text)
+        links |= {each.replace("&amp;", "&") for each in re.findall(r'href="(/[^"]*)"', await site.html(path))}
+    assert len(links) > 50
+    for each in sorted(links):
+        await site.html(each)
+
+
+async def test_a_cause_lists_all_its_items(serve):
+    site = await serve()
+    (path,) = re.findall(r'href="([^"]*)">36 more', await site.html("/waiting"))
+    assert (await site.html(path)).count('href="/runs/') == 41
+
+
+async def test_errors_have_a_page(serve):
+    site = await serve()
+    for path, status, phrase in (
+        ("/pods/shop/none", 404, "no Pod none"),
+        ("/podgroups/lab/none", 404, "no PodGroup lab/none"),
+        ("/elsewhere", 404, "no page"),
+        ("/waiting?selector=%3D%3D(", 400, "Labels"),
+    ):
+        assert phrase in await site.text(path, status)
+
+
+async def test_a_tree_shows_the_domains_of_each_group(serve):
+    text = await (await serve(ROOT / "examples" / "groups.yaml")).text("/podgroups/default/training-workers")
+    assert "9 members would be placed in zone b" in text
+    assert "b1 chosen 8 of 8" in text
+    assert "b2 1 of 8" in text
+
+
+async def test_the_preview_of_a_preemption_is_shown_once(serve):
+    cluster = ROOT / "examples" / "full-cluster.yaml"
+    site = await serve(cluster)
+    waiting = (await site.source.client.list_pods(phases=["Pending"])).pods
+    groups = (await site.source.client.list_groups()).groups
+    subjects = [("pods", each.key, pod) for each in waiting] + [("podgroups", each.key, pod_group) for each in groups]
+    seen = set()
+    for kind, key, named in subjects:
+        preview = await site.source.client.preview_preemption(named(key.name, namespace=key.namespace))
+        if preview.victims:
+            seen.add(kind)
+            text = await site.text(f"/{kind}/{key.namespace}/{key.name}")
+            assert text.count(preview.message) == 1
+            assert all(f"{each.name} {each.candidate} {each.priority}" in text for each in preview.victims)
+            assert all(f"Breaks a budget {each.namespace}/{each.name}" in text for each in preview.broken_budgets)
+    assert seen == {"pods", "podgroups"}
+
+
+async def test_a_dump_gives_the_same_map(serve, tmp_path):
+    site = await serve(racks.write(tmp_path / "racks.json"))
+    dump = tmp_path / "dump.json"
+    dump.write_text("".join([each.chunk async for each in site.source.client.dump()]))
+    maps = [(await each.text("/")).partition("Group by")[2] for each in (site, await serve(dump))]
+    assert maps[0] == maps[1]
+    assert "rack-a2 Fragmented 15 of 48 free at most 4 on one Node" in maps[0]
+    assert "Fragmented 2 of 8 racks" in maps[0]
+
+
+async def test_reserved_and_unavailable_nodes_are_marked(serve, tmp_path):
+    def node(name, *taints, **spec):
+        spec["taints"] = [{"key": key, "effect": "NoSchedule"} for key in taints]
+        status = {"allocatable": {"cpu": "4", "pods": "9"}}
+        return {"kind": "Node", "metadata": {"name": name}, "spec": spec, "status": status}
+
+    container = {"name": "c", "resources": {"requests": {"cpu": "3"}}}
+    objects = [
+        *(node("a"), node("b", unschedulable=True), node("c", "gpu", "node.kubernetes.io/not-ready"), node("d", "gpu")),
+        {
+            "kind": "Pod",
+            "metadata": {"name": "p", "uid": "p"},
+            "spec": {"schedulerName": "berth", "containers": [container]},
+        },
+    ]
+    path = tmp_path / "cluster.json"
+    path.write_text("\n".join(json.dumps({"apiVersion": "v1", **each}) for each in objects))
+    site = await serve(path)
+    await site.source.client.plan(pod("p", uid="p"))
+    text = await site.text("/?name=a")
+    assert "5 of 16 free at most 4 on one Node a 0 +3 /4 b 0/4 Cordoned c 0/4 NotReady d 0/4" in text
+    assert "default/p held: cpu=3" in text
+
+
+async def test_the_map_needs_only_the_right_to_list_candidates(serve, monkeypatch):
+    site = await serve()
+
+    def refuse(*_, **__):
+        raise BerthError(grpc.StatusCode.PERMISSION_DENIED, "you may not", reason="PERMISSION_DENIED")
+
+    for call in ("dump", "filter", "list_reservations", "explain_pending"):
+        monkeypatch.setattr(site.source.client, call, refuse)
+    text = await site.text("/")
+    for phrase in ("All Nodes", "worker-6", "Grouping by label is off", "Not shown: reservations"):
+        assert phrase in text
+    assert "Namespace Labels Apply Permission denied You may not" in await site.text("/waiting", 403)
+
+
+async def test_a_what_if_adds_nodes_and_changes_nothing(serve, tmp_path):
+    site = await serve(racks.write(tmp_path / "racks.json"))
+    before = await site.source.client.server_info()
+    text = await site.text("/what-if", form={"manifest": racks.JOB, "add": "auto", "like": "gpu-b2-1"})
+    assert "add 2 like gpu-b2-1" in text
+    assert "gpu-b2-6 8/8 gpu-b2-1-new-1 0/8 +1 New" in text
+    assert (await site.source.client.server_info()).generation == before.generation
+
+
+async def test_a_manifest_that_is_too_long_for_a_link_is_answered(serve):
+    run = (ROOT / "examples" / "run.yaml").read_text()
+    form = {"manifest": f"# {random.Random(1).randbytes(50_000).hex()}\n{run}"}
+    assert link(form) == ""
+    assert re.search(r"1 of 1 workload fits.*Runtime Pods.*\+1", await (await serve()).text("/what-if", form=form))
+
+
+async def test_a_bad_what_if_keeps_the_form_and_names_the_problem(serve):
+    site = await serve()
+    bomb = urlsafe_b64encode(zlib.compress(b" " * 2**22)).decode()
+    for path, phrase in (
+        (link({"manifest": "a: [b"}), "a: [b Add Nodes"),
+        (link({"manifest": "a: [b"}), "Cannot simulate this manifest:"),
+        (link({"manifest": ""}), "There is nothing to place"),
+        (link({"manifest": racks.JOB, "add": "many"}), "write a number"),
+        (link({"manifest": racks.JOB, "add": "1", "like": "gone"}), "gone"),
+        (link({"manifest": racks.JOB})[:-12], "incomplete"),
+        ("/what-if?m=%C3%A9", "incomplete"),
+        (f"/what-if?m={bomb}", "too large"),
+        ("/what-if?drain=gone", "gone"),
+        ("/what-if?drain=a%3Db", "node/a=b"),
+    ):
+        text = await site.text(path)
+        assert "Cannot simulate this" in text, path
+        assert phrase in text, text
+    form = BytesIOPayload(BytesIO(b"manifest=" + b"x" * (2**20 + 1)), content_type="application/x-www-form-urlencoded")
+    assert "larger than 1 MiB" in await site.text("/what-if", form=form)
+
+
+@pytest.mark.parametrize("method", ["PUT", "DELETE", "POST"])
+async def test_other_methods_are_refused(serve, method):
+    site = await serve()
+    async with site.http.request(method, site.url.with_query(None)) as response:
+        assert response.status == 405
