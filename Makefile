@@ -62,7 +62,7 @@ COMPILE := $(UV) pip compile --quiet --universal --generate-hashes --no-annotate
 LOCKS := requirements/dev.lock requirements/proto.lock requirements/server.lock requirements/build.lock
 FROM_requirements/dev.lock := --all-extras pyproject.toml
 FROM_requirements/proto.lock := requirements/proto.in
-FROM_requirements/server.lock := --extra server --extra cli --extra otel --constraint requirements/dev.lock pyproject.toml
+FROM_requirements/server.lock := --extra server --extra cli --extra devices --extra otel --constraint requirements/dev.lock pyproject.toml
 FROM_requirements/build.lock := --constraint requirements/dev.lock requirements/build.in
 
 .PHONY: lock

@@ -56,6 +56,8 @@ kinds:
     schedulerNames: [berth]
     # -- Also schedule the Runtime Pods of kruntimes.
     runtimePods: false
+    # -- Allocate devices to ResourceClaims. No other scheduler may allocate from the same pools.
+    allocateDevices: false
 groups:
   # -- API version of PodGroups: `off`, `v1beta1`, `v1alpha3` or `v1alpha2`.
   podGroup: "off"

@@ -25,6 +25,9 @@ _REASONS: Final = {
     "ClaimNotFound": "PersistentVolumeClaim",
     "VolumeNotFound": "PersistentVolume",
     "WorkspaceNotFound": "PersistentWorkspace",
+    "ResourceClaimNotFound": "ResourceClaim",
+    "DeviceClassNotFound": "DeviceClass",
+    "InsufficientDevices": "ResourceSlice",
     "NoNodes": "Node",
 }
 """The reasons that report a missing object. Other answers name its kind in their message."""

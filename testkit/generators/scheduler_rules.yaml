@@ -35,7 +35,11 @@ plugins:
     filter: InterPodAffinity
     score: InterPodAffinity
     weight: 2
-  DynamicResources: {caveat: Berth does not allocate devices.}
+  DynamicResources:
+    evaluated: Everything that is GA. Other fields get a caveat.
+    filter: DynamicResources
+    score: DynamicResources
+    weight: 2
   DefaultPreemption: {caveat: "Berth evicts Pods of lower priority only for its own Pods, and only with `preemption.enabled`."}
   NodeResourcesBalancedAllocation:
     evaluated: The balance of cpu and memory.
@@ -78,7 +82,7 @@ PodSpec:
   priority: {evaluated: "The order of the queue, and which nominations count."}
   priorityClassName: {evaluated: Admission turns it into `priority`., admission: true}
   readinessGates: {irrelevant: Readiness is determined after the binding.}
-  resourceClaims: {caveat: DynamicResources.}
+  resourceClaims: {evaluated: DynamicResources.}
   resources: {evaluated: Pod-level requests and required Node features.}
   restartPolicy: *ending
   runtimeClassName: {evaluated: "Admission turns it into overhead, a node selector and tolerations.", admission: true}

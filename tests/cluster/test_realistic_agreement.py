@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(300 + 2
 async def test_agrees_on_realistic_worlds(
     binaries: Binaries, tmp_path_factory: pytest.TempPathFactory, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Unless the answer has a caveat, the feasible Nodes are equal and kube-scheduler's choice is among the best."""
+    """The feasible Nodes are equal and kube-scheduler's choice is among the best."""
     if binaries.scheduler is None:
         skip("there is no kube-scheduler beside the API server: unset KUBEBUILDER_ASSETS and run make apiserver")
     folder = tmp_path_factory.mktemp("realistic")

@@ -21,7 +21,7 @@ from testkit.pods import POD_PROFILE, SCHEDULING, node_json, pod_json
 
 KIND: Final = PodKind(SCHEDULING)
 ENGINE: Final = Engine(POD_PROFILE)
-DECODER: Final = Decoder(each.struct for each in PodKind.follows)
+DECODER: Final = Decoder(each.struct for each in KIND.follows)
 ODD: Final[tuple[Any, ...]] = (
     None, True, -1, 1.5, -(2**70), 1e300, "", "x", "9" * 500, "1e32", "\u00fc", [None], ["x"], [{}], {}, {"x": "1e32"},
 )  # fmt: skip
@@ -96,7 +96,7 @@ POD: Final = pod_json(
     ],
     schedulingGates=[{"name": "wait"}],
     schedulingGroup={"podGroupName": "g"},
-    resourceClaims=[{"name": "gpu"}],
+    resourceClaims=[{"name": "gpu", "resourceClaimName": "gpu"}],
     volumes=[
         {"name": "a", "persistentVolumeClaim": {"claimName": "a"}},
         {"name": "b", "ephemeral": {}},

@@ -8,6 +8,7 @@ from berth_server.kinds.pod.plugins import PLUGINS
 from testkit.oracle.pods.random_pods import pod
 from testkit.oracle.pods.rules import WEIGHTS, judge
 from testkit.oracle.pods.worlds import add_services, nominate, world
+from testkit.pods import POD_PROFILE
 from testkit.property.pod_service import PodService, objects_of
 from testkit.sampling import sampled
 from tests.conftest import base_seed
@@ -69,4 +70,5 @@ def test_the_worlds_give_every_reason_and_let_every_score_tell_nodes_apart() -> 
         seen |= {key for key in WEIGHTS if len({scores[key] for scores in verdict.scores.values()}) > 1}
     wanted = {reason for plugin in PLUGINS for reason in getattr(plugin, "REASONS", ())} - NEVER_ON_AN_API_SERVER
     wanted.remove("ReservedForWaiting")  # it depends on the queue, not on the objects
-    assert seen == (wanted - IN_VOLUME_TABLES) | WEIGHTS.keys()
+    of_claims = {name for plugin in POD_PROFILE.reservers for name in (plugin.NAME, *plugin.REASONS)}
+    assert seen == ((wanted - IN_VOLUME_TABLES) | WEIGHTS.keys()) - of_claims

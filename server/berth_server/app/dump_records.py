@@ -19,6 +19,9 @@ from berth_server.inspection.replay.dump import Header
 from berth_server.inspection.replay.registry import Record, Registry
 from berth_server.kinds.pod.admission.policies import Policy
 from berth_server.kinds.pod.candidate import NodeFacts, Unavailable
+from berth_server.kinds.pod.devices.needs import ExtendedRequest
+from berth_server.kinds.pod.devices.stored import DeviceObject
+from berth_server.kinds.pod.devices.usage import AssumedDevices
 from berth_server.kinds.pod.disks import InlineDisk
 from berth_server.kinds.pod.item import Routing
 from berth_server.kinds.pod.requests import Asked
@@ -46,7 +49,7 @@ from berth_server.objects.assumptions import Assumption
 from berth_server.objects.budget import Budget
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField
-from berth_server.objects.group import Group
+from berth_server.objects.group import ClaimEntry, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Referring, Related
 from berth_server.objects.selectors import Operator, Requirement, Selector
@@ -106,6 +109,10 @@ RECORDS: Final = Registry(
     Record("CSIStorageCapacity", CapacityReport),
     Record("VolumeChoice", VolumeChoice),
     Record("VolumeAttachment", Attachment),
+    Record("ResourceClaimEntry", ClaimEntry),
+    Record("ExtendedResourceRequest", ExtendedRequest),
+    Record("DeviceObject", DeviceObject),
+    Record("AssumedDevices", AssumedDevices),
     Record("InlineDisk", InlineDisk),
     Record("AdmissionPolicy", Policy),
     Record("PodDisruptionBudget", Budget),

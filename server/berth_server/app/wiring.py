@@ -117,7 +117,8 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
     mode = pods.mode or (on_cluster if settings.cluster == KUBERNETES else "schedule")
     if mode != "off":
         schedulers = frozenset(pods.scheduler_names if mode == "schedule" else ())
-        kinds.append(PodKind(Ownership(schedulers, pods.runtime_pods, frozenset(pods.extended_schedulers))))
+        allocates = pods.allocate_devices or settings.cluster != KUBERNETES
+        kinds.append(PodKind(Ownership(schedulers, pods.runtime_pods, frozenset(pods.extended_schedulers), allocates)))
     if not kinds:
         raise StartError("kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule")
     try:

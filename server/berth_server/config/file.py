@@ -35,7 +35,7 @@ _OF_PREEMPTION: Final = (
     "evictionsPerMinute",
 )
 _MAX_COUNT: Final = 1_000_000
-_OF_PODS: Final = ("mode", "schedulerNames", "runtimePods", "extendedSchedulers")
+_OF_PODS: Final = ("mode", "schedulerNames", "runtimePods", "extendedSchedulers", "allocateDevices")
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,10 +215,16 @@ class _Reader:
         extended = self._scheduler_names(fields, "extendedSchedulers")
         if both := set(ours) & set(extended):
             self._fault("kinds.pod.extendedSchedulers", f"must not name {min(both)}, which is in schedulerNames")
-        runtime_pods = fields.get("runtimePods", False)
-        if not isinstance(runtime_pods, bool):
-            self._fault("kinds.pod.runtimePods", "must be true or false")
-        return replace(found, scheduler_names=ours, runtime_pods=runtime_pods is True, extended_schedulers=extended)
+        for key in ("runtimePods", "allocateDevices"):
+            if not isinstance(fields.get(key, False), bool):
+                self._fault(f"kinds.pod.{key}", "must be true or false")
+        return replace(
+            found,
+            scheduler_names=ours,
+            runtime_pods=fields.get("runtimePods") is True,
+            extended_schedulers=extended,
+            allocate_devices=fields.get("allocateDevices") is True,
+        )
 
     def _scheduler_names(self, fields: Mapping[str, Any], key: str) -> tuple[str, ...]:
         names = names_of(fields[key]) if key in fields else ()

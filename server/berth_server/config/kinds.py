@@ -29,6 +29,8 @@ class PodsConfig:
 
     They must be listed here because Berth cannot detect such extensions through the API.
     """
+    allocate_devices: bool = False
+    """Whether Berth allocates devices on a real cluster. Two schedulers that allocate from one pool can collide."""
 
 
 def mode_of(raw: object) -> Mode | None:

@@ -4,7 +4,7 @@ Reserve runs in the same atomic step as the reservation of capacity, and its ass
 PreBind then brings the cluster in line with the assumptions. Neither does I/O: PreBind returns its writes as values.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
@@ -13,7 +13,7 @@ from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.writes import ObjectWrite, StatusPatch
-from berth_server.state.view import View
+from berth_server.state.view import Rows, View
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,4 +73,16 @@ class Reserve(Filter, Protocol):
 
     def roll_back(self, item: Item, assumed: Assumptions, view: View) -> Sequence[ObjectWrite]:
         """Return the writes that clean up after PreBind if the item was not bound. They are tried once."""
+        ...
+
+
+@runtime_checkable
+class Releaser(Reserve, Protocol):
+    """A Reserve plugin that can undo earlier writes which now keep an item from fitting."""
+
+    def release(self, prepared: Prepared, view: View, reached: Callable[[], Rows]) -> Sequence[ObjectWrite]:
+        """Return the writes to try once, after an attempt found no place for the item or its group.
+
+        `reached` computes the rows that pass the earlier filters.
+        """
         ...

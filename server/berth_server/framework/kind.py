@@ -21,6 +21,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
 from berth_server.objects.writes import EvictionWrites, StatusPatch, Write
+from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows, View
 
 Seen = Item | Candidate | Related | None
@@ -149,6 +150,14 @@ class KindEligibility(Protocol):
 
     def blockers(self, item: Item, view: View) -> Sequence[str]:
         """Return the caveats that keep Berth from placing the item."""
+        return ()
+
+    def may_release(self, item: Item) -> bool:
+        """Whether a Releaser plugin may have something to do for the item."""
+        return False
+
+    def conflicts(self, state: ClusterState) -> Sequence[str]:
+        """Describe each exclusive device that is allocated to more than one claim."""
         return ()
 
     def uncompiled(self, item: Item) -> int:

@@ -38,6 +38,7 @@ def refresh(service: PlacementService) -> None:
     metrics.leader.set(1 if service.reader.replica.leader else 0)
     metrics.overcommitted_candidates.set(len(service.state.overcommits))
     metrics.overcommits.inc(service.state.overcommits.take_count())
+    service.conflicts.check()
     metrics.scheduled_on_missing_pod.set(sum(1 for _ in rescue.lost(service.reader)))
     for kind, view in service.ingest.views.items():
         metrics.undecodable_objects[kind].set(view.undecodable)

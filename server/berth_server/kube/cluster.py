@@ -12,14 +12,15 @@ from typing import Any, Final
 
 import msgspec
 
-from berth_server.api.ports import Listing, ObjectRef, OutcomeUnknownError, ThrottledError, WatchEvent
+from berth_server.api.ports import Listing, ObjectRef, OutcomeUnknownError, RefusedError, ThrottledError, WatchEvent
 from berth_server.kube.client.api_errors import UnavailableError, read_failure, write_failure
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Connection, Response
 from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
 from berth_server.kube.scheme import Scheme
+from berth_server.objects import wire
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.resources import Identity, Resource
-from berth_server.objects.writes import CreateObject, DeleteObject, ObjectWrite, PatchObject
+from berth_server.objects.writes import CreateObject, DeleteObject, ExactPatch, ObjectWrite, PatchObject
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
@@ -33,6 +34,11 @@ _OK: Final = 200
 _MINOR: Final = re.compile(r"[0-9]+")
 _CREATED: Final = 201
 _ACCEPTED: Final = 202
+_INVALID: Final = 422
+_PROTOBUF: Final = "application/vnd.kubernetes.protobuf"
+_MAGIC: Final = b"k8s\0"
+"""Precedes the protobuf envelope, whose field 2 is the object."""
+_UID, _VERSION = (2, 1, 5), (2, 1, 6)
 
 
 class _Written(msgspec.Struct):
@@ -134,7 +140,12 @@ class KubernetesStore:
         match write:
             case PatchObject():
                 body = {**write.body, "metadata": {**write.body.get("metadata", {}), **required}}
-                answer = await self._write("PATCH", ref, write.subresource, body, MERGE_PATCH)
+                try:
+                    answer = await self._write("PATCH", ref, write.subresource, body, MERGE_PATCH)
+                except RefusedError as error:
+                    if error.code != _INVALID or not isinstance(write, ExactPatch):
+                        raise
+                    answer = await self._write("PUT", ref, write.subresource, await self._edited(write), _PROTOBUF)
             case CreateObject():
                 answer = await self._write("POST", replace(ref, name=""), "", write.manifest(api), JSON_TYPE)
             case DeleteObject():
@@ -143,6 +154,16 @@ class KubernetesStore:
             case _:
                 raise TypeError(type(write).__name__)
         return _written.decode(answer.body).metadata
+
+    async def _edited(self, write: ExactPatch) -> bytes:
+        """Return the stored object in protobuf, with the patch and its preconditions. Raises a KubeError."""
+        path = self._scheme.api(write.kind).path(write.namespace, write.name)
+        answer = await self._connection.request("GET", path, accept=_PROTOBUF)
+        if answer.code != _OK:
+            raise read_failure(answer.code, answer.body, answer.retry_after)
+        message = wire.replaced(answer.body.removeprefix(_MAGIC), (2, *write.path), write.values)
+        message = wire.replaced(message, _UID, [write.uid.encode()])
+        return _MAGIC + wire.replaced(message, _VERSION, [str(write.version).encode()])
 
     async def _write(self, method: str, ref: ObjectRef, subresource: str, body: Any, content_type: str) -> Response:
         """Send one write and return the successful response. Raises a KubeError."""
@@ -154,7 +175,7 @@ class KubernetesStore:
             answer = await self._connection.request(
                 method,
                 f"{path}?{_WRITE_QUERY}",
-                body=msgspec.json.encode(body),
+                body=body if isinstance(body, bytes) else msgspec.json.encode(body),
                 content_type=content_type,
                 seconds=CLIENT_TIMEOUT_SECONDS,
             )

@@ -1,10 +1,13 @@
 """What a reservation holds besides capacity: the volumes and devices that were chosen for the item's claims."""
 
 from collections.abc import Hashable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import Final
 
 ClaimKey = tuple[str, str]
 """The namespace and name of a claim."""
+OF_GROUP: Final = "group/"
+"""Starts the name of a claim that a simulation imagines for a group. No real name has a slash."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,3 +24,11 @@ class Assumption:
 
 
 Assumptions = tuple[Assumption, ...]
+
+
+def of_copy(assumed: Assumptions, copy: int) -> Assumptions:
+    """Rename the imagined claims of a group, so that the next copy of that group gets claims of its own."""
+    return tuple(
+        replace(each, claim=(each.claim[0], f"{each.claim[1]}/{copy}")) if each.claim[1].startswith(OF_GROUP) else each
+        for each in assumed
+    )

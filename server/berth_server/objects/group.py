@@ -1,12 +1,30 @@
 """The model of a PodGroup or CompositePodGroup, independent of the API version that it was read in."""
 
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 from berth_server.objects.sensitive import OMITTED
 
 POD_GROUP: Final = "PodGroup"
 COMPOSITE_POD_GROUP: Final = "CompositePodGroup"
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimEntry:
+    """An entry of `spec.resourceClaims` of a Pod or a PodGroup. It names either a claim or a template."""
+
+    name: str
+    claim: str = ""
+    template: str = ""
+
+    @staticmethod
+    def of(raw: dict[str, Any]) -> "ClaimEntry | None":
+        """Parse an entry, or return None if it is malformed."""
+        name, claim, template = (
+            raw.get(key) or "" for key in ("name", "resourceClaimName", "resourceClaimTemplateName")
+        )
+        is_valid = all(isinstance(each, str) for each in (name, claim, template)) and bool(claim) != bool(template)
+        return ClaimEntry(name, claim, template) if name and is_valid else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +60,8 @@ class Group:
     """`status.conditions` as raw JSON. Equality ignores it."""
     labels: dict[str, str] = field(default_factory=dict, compare=False, repr=False, metadata=OMITTED)
     """Used only to filter listings."""
+    claims: tuple[ClaimEntry, ...] = ()
+    """`spec.resourceClaims`. A member shares a claim if it has an equal entry."""
 
     @property
     def title(self) -> str:

@@ -11,6 +11,7 @@ from enum import Enum
 from typing import Any
 
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.group import Group
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 Requests = tuple[tuple[str, int], ...]
@@ -84,6 +85,8 @@ class Item:
     """For a terminating item: the end of its grace period, in wall microseconds."""
     eviction_mark: str = ""
     """Set once the eviction of the item's whole group has been announced. See `placement.preemption.marks`."""
+    draft_group: Group | None = field(default=None, metadata=OMITTED)
+    """The PodGroup of a member in a request's manifests, if it has claims. The state may not have that group."""
 
     @property
     def title(self) -> str:

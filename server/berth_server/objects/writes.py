@@ -78,6 +78,20 @@ class PatchObject(ObjectWrite):
 
 
 @dataclass(frozen=True, slots=True)
+class ExactPatch(PatchObject):
+    """A patch that replaces one list, in an object that may hold immutable raw JSON.
+
+    A merge patch re-encodes such JSON, and the API server, which compares the bytes, then refuses it. The store repeats
+    a refused patch as an update in protobuf, which keeps the bytes.
+    """
+
+    path: Sequence[int] = ()
+    """The protobuf field numbers that lead to the list."""
+    values: Sequence[bytes] = ()
+    """The list's entries in protobuf."""
+
+
+@dataclass(frozen=True, slots=True)
 class CreateObject(ObjectWrite):
     """Creates the object. `body` needs no apiVersion, kind, name or namespace."""
 

@@ -34,6 +34,7 @@ from berth_server.placement.binding.changes import Changes
 from berth_server.placement.binding.claim_writer import ClaimWriter
 from berth_server.placement.binding.group_binder import GroupBinder
 from berth_server.placement.binding.pre_bind import PreBinder
+from berth_server.placement.binding.releaser import ClaimReleaser
 from berth_server.placement.binding.settle import Settler
 from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.attempts import Attempts
@@ -62,6 +63,7 @@ from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.queueing.requeuer import Requeuer
 from berth_server.placement.queueing.stale_view import StaleViewTracker
 from berth_server.placement.queueing.work_queue import WorkQueue
+from berth_server.placement.recovery.conflicts import ConflictReporter
 from berth_server.placement.recovery.group_sweep import GroupSweeper
 from berth_server.placement.recovery.partial import PartialGroups
 from berth_server.placement.recovery.rescue import Rescuer
@@ -136,12 +138,13 @@ class PlacementService:
 
         self.preemption_planner, self.preemption = self._preemption(given.preemption, notifier)
         self._reserver = Reserver(reader, held, attempts, decisions, telemetry)
-        self._planner = Planner(reader, held, attempts, decisions, telemetry, self._reserver, self.preemption)
         self.settler = Settler(reader, held, api, telemetry, given.jitter, self._bind_landed)
         changes = Changes(clock)
         self.claim_writer = writer = ClaimWriter(ingest, api, changes, given.log, given.jitter)
         ingest.subscribe(changes.updated)
         ingest.subscribe_rewound(writer.rewound)
+        post_filter = ClaimReleaser(reader, writer, given.log, self.preemption)
+        self._planner = Planner(reader, held, attempts, decisions, telemetry, self._reserver, post_filter)
         self._pre_binder = pre = PreBinder(reader, held, attempts, writer, changes, api, telemetry, self.work.done)
         self.binder = Binder(reader, held, attempts, api, breaker, telemetry, self._reserver, pre, self.settler.take)
 
@@ -160,13 +163,14 @@ class PlacementService:
             holds,
             decided,
             keys.report_later,
-            self.preemption,
+            post_filter,
         )
         self._group_binder = GroupBinder(reader, held, attempts, trees, holds, self.binder, pre)
 
         self.sweeper = Sweeper(reader, queue, telemetry)
         self.group_sweeper = GroupSweeper(reader, queue, telemetry, keys, self._group_placer.would_fit)
         self.standing = StandingKeeper(reader, queue, ingest, notifier, telemetry)
+        self.conflicts = ConflictReporter(reader, telemetry)
         self.rescuer = Rescuer(reader, api, telemetry)
         self.partial_groups = PartialGroups(reader, api, telemetry, keys, timeout=given.partial_timeout)
 

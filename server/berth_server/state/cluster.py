@@ -68,6 +68,7 @@ class ClusterState:
         self.standings = Standings(self.groups.priority_of)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
+        self.indexes = Indexes(self.related)
         self.deleted: set[str] = set()  # see View.deleted
         self._around = SharedState(
             self.occupancy,
@@ -79,7 +80,7 @@ class ClusterState:
             self.references,
             self.assumed,
             self.standings,
-            Indexes(self.related),
+            self.indexes,
             self.groups,
             self.deleted,
         )

@@ -12,7 +12,6 @@ from typing import Final
 from berth_server.api.results import Diagnosis
 from testkit.cluster.api import JSON
 from testkit.cluster.kube_scheduler import Extender
-from testkit.cluster.realistic.devices import EXTENDED
 from testkit.cluster.realistic.objects import Objects, eventually
 from testkit.cluster.realistic.storage import provisioned
 from testkit.cluster.realistic.worlds import realistic
@@ -70,7 +69,7 @@ class Comparison:
             self.caveats.update(diagnosis.caveats)
             # kube-scheduler runs without preemption here, so that caveat excuses no difference.
             if caveats := {each.partition(" ")[0] for each in diagnosis.caveats} - {"DefaultPreemption"}:
-                found = _check_caveats(caveats, pod, feasible - ours.feasible)
+                found = f"Berth has the caveats {sorted(caveats)}."
             else:
                 found = self._compare(ours, diagnosis, feasible, node, service.decide(*where))
             if found:
@@ -118,17 +117,6 @@ class Comparison:
                 is_new = ("PersistentVolume", volume["metadata"]["name"]) not in named
                 if is_new and "deletionTimestamp" not in claim["metadata"]:
                     await self._objects.create(volume)
-
-
-def _check_caveats(caveats: set[str], pod: JSON, missed: set[str]) -> str:
-    """Describe a caveat that the Pod does not justify, or the feasible Nodes that Berth rejected in spite of one."""
-    spec = pod["spec"]
-    has_extended = any(EXTENDED in each["resources"].get("limits", ()) for each in spec["containers"])
-    justified = {"DynamicResources": has_extended or "resourceClaims" in spec}
-    if needless := sorted(each for each in caveats if not justified.get(each)):
-        return f"nothing in the Pod justifies the caveats {needless}."
-    # A rule that Berth skips can only reject more Nodes. Only a DeviceClass can add capacity.
-    return f"Berth rejects the feasible Nodes {sorted(missed)}." if missed and not has_extended else ""
 
 
 def _has_failed(condition: JSON) -> bool:

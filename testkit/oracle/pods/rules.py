@@ -15,6 +15,8 @@ WEIGHTS = {
     "InterPodAffinity": 2,
     "NodeResourcesBalancedAllocation": 1,
     "ImageLocality": 1,
+    "VolumeBinding": 1,
+    "DynamicResources": 2,
 }
 """The score weights of kube-scheduler's default profile."""
 

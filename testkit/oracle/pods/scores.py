@@ -20,6 +20,9 @@ def scores(world: World, pod: Json, feasible: list[Json]) -> dict[str, list[int]
         "InterPodAffinity": affinity_scores(world, pod, feasible),
         "NodeResourcesBalancedAllocation": [balance(world, pod, node) for node in feasible],
         "ImageLocality": [image_score(world, pod, node) for node in feasible],
+        # The oracle's worlds have no waiting claims and no devices.
+        "VolumeBinding": [0] * len(feasible),
+        "DynamicResources": [0] * len(feasible),
     }
 
 

@@ -147,7 +147,7 @@ def test_the_rights_on_the_api_server_are_described() -> None:
     rows = markdown.table(_read(DOCS / "reference" / "permissions.md"), "apiGroup", "resource", "verbs", "when")
     found = {(group.strip('"'), resource, verb) for group, resource, verbs, _ in rows for verb in verbs.split(", ")}
     settings = Settings(auth="kubernetes")
-    config = Config(pods=PodsConfig(mode="schedule"), groups=GroupsConfig("v1beta1", "v1beta1"))
+    config = Config(pods=PodsConfig(mode="schedule", allocate_devices=True), groups=GroupsConfig("v1beta1", "v1beta1"))
     needed = needed_rights(settings, config, Kinds(kinds_of(settings, config), groups_of(settings, config)), "")
     assert found == {(each.api.group, each.resource, each.verb) for each in needed}
     always = {

@@ -39,7 +39,8 @@ _EFFECTS: Final = {
     **dict.fromkeys(
         ("CSIDriver", "CSIStorageCapacity", "VolumeAttachment"), "the checks of CSI volumes are incomplete"
     ),
-    "DeviceClass": "answers do not say whether devices back an extended resource",
+    **dict.fromkeys(("DeviceClass", "ResourceSlice", "DeviceTaintRule", "ResourceClaim"), "devices are not evaluated"),
+    "ResourceClaimTemplate": "answers about manifests ignore claims from the cluster's templates",
     "PodDisruptionBudget": "previews of preemption ignore budgets",
     "PersistentWorkspace": "Runs that use a workspace appear not to fit",
     "Pod": "the members of groups are not counted",

@@ -24,10 +24,11 @@ from berth_server.groups.algorithm.feasibility import (
     is_unresolvable,
     prospect,
 )
-from berth_server.groups.algorithm.filling import Explain, fill, unexplained
+from berth_server.groups.algorithm.filling import Explain, unexplained
 from berth_server.groups.algorithm.scores import Load, best_first, best_of, load_of, scores
 from berth_server.groups.algorithm.search import search as search_for
 from berth_server.groups.algorithm.shapes import IncomparableError, shapes_of
+from berth_server.groups.algorithm.sharing import fill_sharing
 from berth_server.groups.algorithm.shortfall import failed, leaf_outcome, short
 from berth_server.groups.algorithm.surplus import merged, remainder
 from berth_server.groups.model.outcome import NOBODY, Outcome, Placed, Region, Tried, Verdict
@@ -193,7 +194,7 @@ class _Evaluation:
         return outcome
 
     async def _leaf(self, leaf: Leaf, region: Region) -> Outcome:
-        filled = await fill(self._context, leaf, region, self._explain)
+        filled = await fill_sharing(self._context, leaf, region, self._explain)
         outcome = leaf_outcome(leaf, region, len(filled.placed), len(filled.refused), tuple(filled.refused))
         return replace(outcome, placed=tuple(filled.placed)) if outcome.fits else outcome
 

@@ -42,8 +42,13 @@ class Filled:
     """The number of members that were not tried."""
 
 
-async def fill(context: PlacementContext, leaf: Leaf, region: Region, explain: Explain = unexplained) -> Filled:
-    """Place the pending members in order, pausing between them. After a PluginError, some may remain in the trial."""
+async def fill(
+    context: PlacementContext, leaf: Leaf, region: Region, explain: Explain = unexplained, start: str = ""
+) -> Filled:
+    """Place the pending members in order, pausing between them. After a PluginError, some may remain in the trial.
+
+    `start` is the UID of the only candidate to try for the first member.
+    """
     scheduled, remaining = leaf.minimum - leaf.needed, len(leaf.pending)
     filled = Filled(prospect(leaf.minimum, scheduled, remaining), left=remaining)
     for item in leaf.pending:
@@ -52,6 +57,8 @@ async def fill(context: PlacementContext, leaf: Leaf, region: Region, explain: E
         await context.pause()
         cycle = context.cycle(item)
         rows = context.rows(cycle.view, region)
+        if start and item is leaf.pending[0]:
+            rows = rows[rows == cycle.view.columns.row_of_uid.get(start, -1)]
         codes = cycle.filter(rows)
         row = _choose(context, cycle, rows, codes)
         if row >= 0:

@@ -11,7 +11,7 @@ import msgspec
 
 from berth_server.objects.conditions import check_conditions
 from berth_server.objects.followed import Api, Followed, Role
-from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, ClaimEntry, Group
 from berth_server.objects.resources import Resource
 from berth_server.objects.timestamps import micros
 
@@ -31,6 +31,7 @@ class GroupSpec(msgspec.Struct, frozen=True, rename="camel"):
     disruption_mode: Any = None
     priority: int | None = None
     preemption_policy: str | None = None
+    resource_claims: list[dict[str, Any]] | None = None
 
 
 class GroupStatus(msgspec.Struct, frozen=True):
@@ -105,6 +106,7 @@ def group_of(resource: GroupResource) -> Group:
         fault=fault or wrong,
         conditions=resource.raw_conditions(),
         labels=metadata.labels or {},
+        claims=tuple(filter(None, map(ClaimEntry.of, spec.resource_claims or ()))),
     )
 
 

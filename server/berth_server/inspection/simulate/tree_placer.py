@@ -19,6 +19,7 @@ from berth_server.groups.model.tree import leaves
 from berth_server.inspection.simulate.budget import LIMIT_REACHED, Budget, LimitReachedError
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.preemptor import Preemptor
+from berth_server.objects.assumptions import of_copy
 from berth_server.objects.group import Group
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.describer import MAX_DOMAINS
@@ -138,7 +139,9 @@ class TreePlacer:
             self._fork.put_group(group)
         async for each in self._budget.pause.each(outcome.placed):
             if as_copy:
-                self._fork.place_copy(presence_of(each.item), each.candidate, each.assumed)
+                self._fork.place_copy(
+                    presence_of(each.item), each.candidate, of_copy(each.assumed, self._budget.placed)
+                )
             else:
                 self._fork.place(each.item, each.candidate, each.assumed)
         self._budget.placed += len(outcome.placed)

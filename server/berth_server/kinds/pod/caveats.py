@@ -5,7 +5,7 @@ Berth either does not implement such a constraint, or lacks the permission to li
 
 from typing import Any, Final
 
-from berth_server.kinds.pod.extended import extended_caveats
+from berth_server.kinds.pod.devices.caveats import device_blockers, device_caveats
 from berth_server.kinds.pod.related import NAMESPACE
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.terms import PlacedTerm, Term, TermRole
@@ -24,6 +24,8 @@ def blockers(item: Item, view: View) -> tuple[str, ...]:
     found = needs.caveats
     if needs.claims or needs.disks:
         found = (*found, *binding_caveats(item, view), *limit_blockers(item, view))
+    if needs.resource_claims:
+        found = (*found, *device_blockers(item, view))
     if view.is_forbidden(NAMESPACE):
         own = (*needs.affinities.required, *needs.affinities.repelled)
         if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {TermRole.REPELS}):
@@ -33,7 +35,7 @@ def blockers(item: Item, view: View) -> tuple[str, ...]:
 
 def caveats(item: Item, view: View) -> tuple[str, ...]:
     """Return the blockers, and the caveats that do not stop a binding."""
-    found = (*blockers(item, view), *limit_caveats(item, view), *extended_caveats(item, view))
+    found = (*blockers(item, view), *limit_caveats(item, view), *device_caveats(item, view))
     if view.is_forbidden(NAMESPACE) and _NO_NAMESPACES not in found:
         own = (term for _, term in needs_of(item).affinities.preferred)
         if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {TermRole.REQUIRES, TermRole.PREFERS}):

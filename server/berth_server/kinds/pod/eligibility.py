@@ -3,7 +3,7 @@
 The checks run in this order: permanent conditions, the Pod's scheduler, temporary conditions.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from berth_server.framework.eligibility import (
@@ -36,11 +36,13 @@ class Ownership:
         schedulers: The values of spec.schedulerName that the server handles. If empty, the server only reads Pods.
         runtime_pods: Whether the server also schedules kruntimes' Runtime Pods, which have the label `runtime`.
         extended: Other schedulers that apply rules unknown to Berth. Results for their Pods include a caveat.
+        allocates_devices: Whether the server allocates devices to its Pods.
     """
 
     schedulers: frozenset[str] = frozenset()
     runtime_pods: bool = False
     extended: frozenset[str] = frozenset()
+    allocates_devices: bool = True
 
 
 def ineligibility(item: Item, claims: Ownership) -> Ineligibility | None:
@@ -68,14 +70,24 @@ def settled(item: Item) -> Settled | None:
 
 
 def is_queued(item: Item, claims: Ownership) -> bool:
-    """See Kind. A gated Pod is queued only when its last gate is removed."""
+    """See Kind. A Pod is queued only when its last gate is removed, and its claims are created from their templates."""
     return (
         item.stage is Stage.PENDING
         and not item.assigned
         and not item.terminating
         and _not_ours(item, claims) is None
         and not routing_of(item).gates
+        and not _awaits_claims(item)
     )
+
+
+def with_ownership(item: Item, claims: Ownership) -> Item:
+    """Record on a Pod that may need devices whether this server allocates them."""
+    needs = needs_of(item)
+    if not (needs.resource_claims or needs.extended) or _not_ours(item, claims) is not None:
+        return item
+    allocates = claims.allocates_devices
+    return replace(item, status=replace(routing_of(item), allocates=allocates, holds_devices=allocates))
 
 
 def is_ours(item: Item, claims: Ownership) -> bool:
@@ -105,6 +117,14 @@ def _not_ours(item: Item, claims: Ownership) -> Ineligible | None:
     else:
         return None
     return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail)
+
+
+def _awaits_claims(item: Item) -> bool:
+    """Whether the controller manager has yet to create a claim. Until then, no condition must alert an autoscaler."""
+    entries, routing = needs_of(item).resource_claims, routing_of(item)
+    if not entries or item.group is not None or not routing.allocates:
+        return False
+    return any(each.template and each.name not in dict(routing.made_claims) for each in entries)
 
 
 def _gated(item: Item) -> Ineligible | None:

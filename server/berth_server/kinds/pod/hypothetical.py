@@ -13,6 +13,7 @@ from berth_server.framework.admission import Admitted
 from berth_server.kinds.pod.admission.policies import ResourceQuota, with_usage
 from berth_server.kinds.pod.admission.values import fill
 from berth_server.kinds.pod.candidate import NodeFacts, facts_of
+from berth_server.kinds.pod.devices.stored import replica_slices
 from berth_server.kinds.pod.objects import POD
 from berth_server.kinds.pod.plugins.nodes import selected, tolerated
 from berth_server.kinds.pod.related import NAMESPACE
@@ -47,12 +48,13 @@ _CORDON: Final = Taint(f"{_CONDITION}unschedulable", "", NO_SCHEDULE)
 
 
 def replica(node: Candidate, name: str, related: Mapping[RelatedKey, Related]) -> tuple[Candidate, list[Related]]:
-    """See Kind. The replica has the original's labels, features, volume limits and non-condition taints; no images."""
+    """See Kind. The replica has the original's labels, features, devices, volume limits and lasting taints."""
     taints = tuple(each for each in facts_of(node).taints if not each.key.startswith(_TRANSIENT))
     facts = NodeFacts(taints, features=facts_of(node).features)
     new = replace(node, name=name, node=name, labels={**(node.labels or {}), HOSTNAME: name}, status=facts)
     limits = related.get((POD, CSI_NODE, "", node.name))
-    return new, [] if limits is None else [replace(limits, name=name)]
+    slices = list(replica_slices(node.name, name, related.values()))
+    return new, slices if limits is None else [*slices, replace(limits, name=name)]
 
 
 def replica_rank(node: Candidate) -> int:

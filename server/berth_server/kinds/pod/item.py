@@ -1,6 +1,6 @@
 """Translates a Pod to an Item, so that the rest of the scheduler does not depend on the Pod API."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Final
 
@@ -31,6 +31,14 @@ class Routing:
     scheduler: str
     gates: tuple[str, ...] = ()
     is_runtime: bool = False
+    made_claims: tuple[tuple[str, str], ...] = ()
+    """The claim that was created for each entry with a template, or "" if none is needed."""
+    extended_claim: str = ""
+    """The claim for extended resources that the status names."""
+    allocates: bool = True
+    """False if the Pod is this server's, and the server may not allocate devices."""
+    holds_devices: bool = False
+    """Whether this server allocates the Pod's devices, and so holds them while the Pod is nominated."""
 
 
 def routing_of(item: Item) -> Routing:
@@ -59,7 +67,7 @@ def item_of(pod: Pod, *, before: Item | None = None) -> Item:
         labels=_shared_labels(tuple(sorted((metadata.labels or {}).items()))),
         stage=stage,
         spec=before.spec if before is not None and before.spec == needs else needs,
-        status=_routing(needs, metadata),
+        status=_routing(needs, metadata, status),
         phase=_shared_text(phase),
         priority=needs.priority,
         arrival=micros(metadata.creation_timestamp) or 0,
@@ -90,9 +98,17 @@ def _max_run_time(spec: PodSpec) -> int | None:
     return seconds if type(seconds) is int and 0 < seconds < 2**31 else None
 
 
-def _routing(needs: PodNeeds, metadata: ObjectMeta) -> Routing:
+def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus) -> Routing:
     is_runtime = bool((metadata.labels or {}).get(RUNTIME_LABEL))
-    return _shared_routing(needs.scheduler_name, needs.gates, is_runtime)
+    routing = _shared_routing(needs.scheduler_name, needs.gates, is_runtime)
+    made, extended = status.resource_claim_statuses, status.extended_resource_claim_status
+    if not made and extended is None:
+        return routing
+    return replace(
+        routing,
+        made_claims=tuple((each.name, each.resource_claim_name or "") for each in made or ()),
+        extended_claim="" if extended is None else extended.resource_claim_name or "",
+    )
 
 
 def _group(spec: PodSpec) -> str | None:

@@ -15,8 +15,9 @@ from berth_server.kinds.pod.candidate import candidate_of
 from berth_server.kinds.pod.caveats import blockers, caveats
 from berth_server.kinds.pod.culprits import culprit
 from berth_server.kinds.pod.default_spread import spread_caveats
+from berth_server.kinds.pod.devices.conflicts import conflicts
+from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.extended import DEVICE_CLASSES
 from berth_server.kinds.pod.item import item_of, routing_of
 from berth_server.kinds.pod.messages import MESSAGES
 from berth_server.kinds.pod.objects import FOLLOWS, POD, Node, Pod
@@ -27,12 +28,12 @@ from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, ME
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.objects.candidate import Candidate, PoolKey
-from berth_server.objects.followed import Followed
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
 from berth_server.objects.writes import EvictionWrites, StatusPatch, Write
+from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows, View
 
 
@@ -41,19 +42,22 @@ class PodKind(Kind):
 
     NAME: ClassVar[str] = POD
     MESSAGES: ClassVar[Messages] = MESSAGES
-    follows: Sequence[Followed] = (*policies.FOLLOWS, DEVICE_CLASSES, *STORAGE, BUDGETS, *FOLLOWS)
     PLUGINS: ClassVar[Sequence[Factory]] = PLUGINS
     UNRESOLVABLE: ClassVar[frozenset[str]] = preemption.UNRESOLVABLE
-    LINGERING: ClassVar[frozenset[str]] = frozenset({"TooManyVolumes"})  # until the volumes are detached
+    # These last until the volumes are detached, or the claims are deallocated.
+    LINGERING: ClassVar[frozenset[str]] = frozenset({"TooManyVolumes", "InsufficientDevices"})
 
     def __init__(self, claims: Ownership) -> None:
         """`claims` selects the Pods that this server schedules. All Pods are watched regardless."""
         self._claims = claims
+        devices = device_resources(allocates=claims.allocates_devices and bool(claims.schedulers))
+        self.follows = (*policies.FOLLOWS, *devices, *STORAGE, BUDGETS, *FOLLOWS)
 
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:  # noqa: ARG002 -- see Kind
         """See Kind."""
         if isinstance(resource, Pod):
-            return self.kept.added_to(item_of(resource, before=before), resource)
+            item = eligibility.with_ownership(item_of(resource, before=before), self._claims)
+            return self.kept.added_to(item, resource)
         if isinstance(resource, policies.PolicyResource):
             return policies.policy_of(resource)
         if isinstance(resource, PodDisruptionBudget):
@@ -130,6 +134,14 @@ class PodKind(Kind):
     def blockers(self, item: Item, view: View) -> Sequence[str]:
         """See Kind."""
         return blockers(item, view)
+
+    def may_release(self, item: Item) -> bool:
+        """See Kind."""
+        return routing_of(item).holds_devices
+
+    def conflicts(self, state: ClusterState) -> Sequence[str]:
+        """See Kind."""
+        return conflicts(state)
 
     def is_unclaimed(self, item: Item) -> bool:
         """See Kind. A Pod has started once the kubelet moves it out of the Pending phase."""

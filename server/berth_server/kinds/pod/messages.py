@@ -4,6 +4,7 @@ from typing import Final
 
 from berth_server.framework import standing
 from berth_server.framework.kind import Messages
+from berth_server.kinds.pod.devices import reasons as device_reasons
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.objects.changes import ChangeKind
 
@@ -27,6 +28,7 @@ PHRASES: Final[dict[str, str]] = _RESOURCE_PHRASES | {
 
 REMEDIES: Final = {
     standing.REASON: standing.REMEDY,
+    **device_reasons.REMEDIES,
     "OtherNode": "the Node that it names, once that Node exists and accepts it",
     INVALID_NODE: "a fix to the Node object that Berth cannot read",
     "NodeUnschedulable": "a cordoned Node uncordoned",

@@ -140,6 +140,13 @@ class PodCondition(resources.Condition, frozen=True, rename="camel"):
     observed_generation: int | None = None
 
 
+class ClaimStatus(msgspec.Struct, frozen=True, rename="camel"):
+    """The ResourceClaim that was created for a Pod. It has no name if the Pod needs none."""
+
+    name: str = ""
+    resource_claim_name: str | None = None
+
+
 class PodStatus(resources.PodStatus, frozen=True, rename="camel"):
     """The fields that Berth reads from the `status` of a Pod."""
 
@@ -150,6 +157,8 @@ class PodStatus(resources.PodStatus, frozen=True, rename="camel"):
     init_container_statuses: list[ContainerStatus] | None = None
     resources: Any = None
     allocated_resources: Any = None
+    resource_claim_statuses: list[ClaimStatus] | None = None
+    extended_resource_claim_status: ClaimStatus | None = None
 
     def of_resources(self) -> "PodStatus | None":
         """Return a copy with only the resource fields, or None if none of them is set.

@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from typing import Final
 
 from berth_server.kinds.pod.candidate import NODES
-from berth_server.kinds.pod.devices.objects import DeviceClass
+from berth_server.kinds.pod.devices.stored import device_related_of
 from berth_server.kinds.pod.objects import Namespace
 from berth_server.kinds.pod.volumes.facts import storage_value
 from berth_server.kinds.pod.workloads import Selecting
-from berth_server.objects.related import Referring, Related
+from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
 from berth_server.state.view import View
 
@@ -24,7 +24,7 @@ def related_of(resource: Resource) -> Related | None:
     The stored value depends on the type:
     - Namespace: its labels.
     - Service or controller: its Selector.
-    - DeviceClass: a reference to the extended resource that it backs.
+    - Objects of resource.k8s.io: a DeviceObject.
     - Storage objects: see `storage_value`.
     """
     metadata = resource.metadata
@@ -34,12 +34,10 @@ def related_of(resource: Resource) -> Related | None:
             value = metadata.labels or {}
         case Selecting():
             value = resource.selector()
-        case DeviceClass():
-            value = Referring(resource.spec.extended_resource_name or "")
         case _:
             value = storage_value(resource)
     if value is None:
-        return None
+        return device_related_of(resource)
     return Related(NODES, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
 
 

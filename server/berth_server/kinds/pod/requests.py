@@ -115,14 +115,14 @@ class _Declared:
     def __init__(self, spec: PodSpec, status: PodStatus | None, faults: Faults) -> None:
         containers, init = spec.containers or (), spec.init_containers or ()
         wanted = [
-            _requests_of(one.resources, f"spec.containers[{index}].resources", faults)
+            requests_of(one.resources, f"spec.containers[{index}].resources", faults)
             for index, one in enumerate(containers)
         ] + [
-            _requests_of(one.resources, f"spec.initContainers[{index}].resources", faults)
+            requests_of(one.resources, f"spec.initContainers[{index}].resources", faults)
             for index, one in enumerate(init)
         ]
         self._sidecars = [None] * len(containers) + [one.restart_policy == "Always" for one in init]
-        whole = _requests_of(spec.resources, "spec.resources", faults)
+        whole = requests_of(spec.resources, "spec.resources", faults)
         self._pod = {name: amount for name, amount in whole.items() if _is_pod_level(name)}
         self._overhead = amounts(spec.overhead, "spec.overhead", faults)
         self._status = status
@@ -216,7 +216,8 @@ def _seen(raw: Any) -> Amounts:
     return amounts(raw, "status", Faults())
 
 
-def _requests_of(resources: Any, path: str, faults: Faults) -> Amounts:
+def requests_of(resources: Any, path: str, faults: Faults) -> Amounts:
+    """Parse the requests in the `resources` of a container or Pod."""
     if resources is None:
         return {}
     if not isinstance(resources, dict):

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
+from berth_server.kinds.pod.devices.needs import ExtendedRequest, claim_entries, extended_requests
 from berth_server.kinds.pod.disks import InlineDisk, inline_disks
 from berth_server.kinds.pod.features import required_features
 from berth_server.kinds.pod.objects import Container, PodSpec, PodStatus, Volume
@@ -28,6 +29,7 @@ from berth_server.kinds.pod.terms import (
 )
 from berth_server.kinds.pod.workloads import Controller, OwnerReference, PodMeta, controller_of
 from berth_server.objects.faults import Fault, Faults
+from berth_server.objects.group import ClaimEntry
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.sensitive import PSEUDONYM
 
@@ -104,6 +106,8 @@ class PodNeeds:
     disks: tuple[InlineDisk, ...] = ()
     metadata: tuple[str | int | None, ...] = field(default=(), metadata=PSEUDONYM)
     """What custom plugins read of the metadata. See `framework.metadata`."""
+    resource_claims: tuple[ClaimEntry, ...] = ()
+    extended: tuple[ExtendedRequest, ...] = ()
 
     @property
     def requests(self) -> Requests:
@@ -203,6 +207,8 @@ def _parse(manifest: _Manifest) -> PodNeeds:
         gates=_gates(spec.scheduling_gates, faults),
         priority=spec.priority or 0,
         preempts=spec.preemption_policy != "Never",
+        resource_claims=claim_entries(spec.resource_claims, INVALID_SPEC, faults),
+        extended=extended_requests(spec),
         fault=faults.first(),
         caveats=_caveats(spec),
         controller=controller_of(manifest.controller),
@@ -311,8 +317,6 @@ def _gates(raw: Any, faults: Faults) -> tuple[str, ...]:
 def _caveats(spec: PodSpec) -> tuple[str, ...]:
     """Return the caveats that follow from the spec alone. The `caveats` module adds the others."""
     found = []
-    if isinstance(spec.resource_claims, list) and spec.resource_claims:
-        found.append(f"{DYNAMIC_RESOURCES} ({_many(len(spec.resource_claims), 'resource claim')})")
     # A claim without a name occurs in a manifest that has not been submitted yet.
     unmade = sum(
         isinstance(volume.persistent_volume_claim, dict) and not volume.persistent_volume_claim.get("claimName")

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import groupby
 from typing import Any, Final, TypeVar
 
 from berth_server.api.errors import PlacementError, Reason
@@ -129,8 +130,9 @@ class PreBinder:
             return  # another scheduler has bound it, and it may be using the claims
         try:
             for plugin, own in self._plugins(reservation, reservation.pre_bound):
-                for write in guarded(plugin.NAME, plugin.roll_back, item, own, self._reader.state.view(item)):
-                    _ = self._writer.send([write])
+                writes = guarded(plugin.NAME, plugin.roll_back, item, own, self._reader.state.view(item))
+                for _, of_one_object in groupby(writes, key=lambda write: write.title):
+                    _ = self._writer.send(list(of_one_object))
         except PluginError:
             self._telemetry.log.exception("internal error during a rollback", run_uid=item.uid)
 

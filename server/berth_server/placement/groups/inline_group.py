@@ -162,6 +162,8 @@ def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> d
                 found[there.kind, there.name] = there
             else:
                 found[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival)
+    for name, item in found.items() if any(each.claims for each in groups) else ():
+        found[name] = replace(item, draft_group=groups.named(POD_GROUP, item.namespace, item.group or ""))
     if real.nominations:
         # To decide whether a nominated Pod outranks a member, the state uses the priority of the member's group, or the
         # member's own priority if that group is not in the cluster. So copy the group's priority to each member.

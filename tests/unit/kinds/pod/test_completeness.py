@@ -5,6 +5,7 @@ import pytest
 
 from berth_server.kinds.pod import objects
 from testkit.builders import metadata
+from testkit.devices import device_claim, device_class, uses
 from testkit.generators.scheduler_rules import PAGE, SCHEMAS, page, rules
 from testkit.pods import POD_PROFILE, claim_json, node_json, pod_json
 from testkit.property.pod_service import PodService
@@ -66,11 +67,15 @@ REJECTIONS = {
         {"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [WEB | {"topologyKey": "k"}]}}},
         "PodAffinity",
     ),
+    "DynamicResources": (
+        [NODE, device_class(), device_claim("c")],
+        {"resourceClaims": uses("c")},
+        "InsufficientDevices",
+    ),
     "NodeDeclaredFeatures": ([NODE], {"hostNetwork": True, "hostUsers": False}, "MissingFeature"),
 }
 # For each plugin that is a caveat: a cluster and a Pod that the plugin would act on.
 CAVEATS = {
-    "DynamicResources": ([NODE], {"resourceClaims": [{"name": "gpu", "resourceClaimName": "gpu"}]}),
     "DefaultPreemption": ([NODE, pod_json("other", on="n1", cpu="2")], {"priority": 1}),
 }
 

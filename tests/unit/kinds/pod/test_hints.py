@@ -8,6 +8,7 @@ import pytest
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.builders import Json, ago
+from testkit.devices import allocated, device_claim, device_class, device_slice, from_template, selectors, uses
 from testkit.harness import Harness
 from testkit.pods import claim_json, class_json, named, node_json, node_of, pod_json, stage
 from testkit.volumes import STATIC, capacity_report, complete, free_volume, reporting_driver, waiting_claim
@@ -273,6 +274,53 @@ CASES: Final = [
         gone(),
     ),
 ]
+
+
+def device_case(reason: str, wrong: Json | None, right: Json, **spec: Any) -> Any:
+    """Build a case in which the object `right` is missing, or replaces the object `wrong`."""
+    usable = {each["kind"]: each for each in (node_json(), device_class(), device_slice("n1"), device_claim("c"))}
+
+    async def cure(harness: Harness) -> None:
+        if wrong is not None:
+            await harness.delete(wrong["kind"], wrong["metadata"]["name"], wrong["metadata"]["namespace"])
+        harness.put(right)
+        for _ in range(2):  # PreBind writes the claim
+            await harness.drive()
+            await harness.rest()
+
+    there = [each for each in (usable | {right["kind"]: wrong}).values() if each is not None]
+    return reason, there, spec or {"resourceClaims": uses("c")}, cure
+
+
+def with_metadata(thing: Json, **fields: Any) -> Json:
+    return merge_patch(thing, {"metadata": fields})
+
+
+FREE: Final = device_claim("c")
+MADE: Final = {"resourceClaimStatuses": [{"name": "t", "resourceClaimName": "c"}]}
+UNMATCHABLE: Final = merge_patch(
+    device_claim("c", 15), {"spec": {"devices": {"constraints": [{"distinctAttribute": "x/id"}]}}}
+)
+PAIRS: Final = [{"name": f"d{n}", "attributes": {"x/id": {"int": n // 2}}} for n in range(28)]
+CASES += [
+    device_case("ResourceClaimNotFound", None, FREE),
+    device_case("ResourceClaimDeleting", with_metadata(FREE, deletionTimestamp=ago(1)), FREE),
+    device_case(
+        "ResourceClaimNotOwned",
+        FREE,
+        with_metadata(FREE, ownerReferences=[OWNER]),
+        resourceClaims=from_template("t"),
+        status=MADE,
+    ),
+    device_case("ResourceClaimInUse", allocated(FREE, "n1", users=[pod_json(f"p{n}") for n in range(256)]), FREE),
+    device_case("DeviceClassNotFound", None, device_class()),
+    device_case("InvalidDeviceRequest", device_class(selectors=selectors("1")), device_class()),
+    device_case("ResourceClaimUnavailable", allocated(FREE, "n2", users=[pod_json("other")]), FREE),
+    device_case("InsufficientDevices", None, device_slice("n1")),
+    device_case("InvalidDevicePool", device_slice("n1", 2, name="twin"), device_slice("n1")),
+    device_case("DeviceSearchLimit", UNMATCHABLE, FREE),
+]
+CASES[-1][1][2] = merge_patch(device_slice("n1"), {"spec": {"devices": PAIRS}})
 
 
 @pytest.mark.parametrize(("reason", "there", "spec", "cure"), CASES, ids=[case[0] for case in CASES])

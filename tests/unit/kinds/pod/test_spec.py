@@ -166,7 +166,6 @@ def test_a_malformed_spec_is_named(spec: dict[str, Any], want_reason: str, want_
     ("spec", "want_caveats"),
     [
         pytest.param({}, (), id="nothing"),
-        pytest.param({"resourceClaims": [{}, {}]}, ("DynamicResources (2 resource claims)",), id="resource claims"),
         pytest.param(
             {"volumes": [{"name": "v", "persistentVolumeClaim": {}}]},
             ("VolumeBinding (1 claim to be made)",),

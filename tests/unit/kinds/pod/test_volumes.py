@@ -282,22 +282,3 @@ def test_a_claim_from_a_manifest_is_not_refused_for_being_unbound(tmp_path):
     said = berth("simulate", "-f", str(tmp_path / "app"), "--cluster", "-", text=json.dumps(node_json()))
     assert UNBOUND in said.stdout
     assert "ClaimUnbound" not in said.stdout
-
-
-BACKED = ("DynamicResources (1 extended resource of a DeviceClass)",)
-EXTENDED = {
-    "backed": ("example.com/gpu", "0", BACKED),
-    "the implicit name": ("deviceclass.resource.kubernetes.io/gpu", "0", BACKED),
-    "every Node advertises it": ("example.com/gpu", "1", ()),
-    "another resource": ("example.com/fpga", "0", ()),
-}
-
-
-@pytest.mark.parametrize(("resource", "advertised", "want"), EXTENDED.values(), ids=EXTENDED)
-async def test_an_extended_resource_of_a_device_class_is_a_caveat(resource, advertised, want):
-    gpu = storage_json("DeviceClass", "gpu", spec={"extendedResourceName": "example.com/gpu"})
-    node = merge_patch(node_json(), {"status": {"allocatable": {resource: advertised}}})
-    harness = await stage(node, gpu | {"apiVersion": "resource.k8s.io/v1"}, pod_json(overhead={resource: "1"}))
-    item = subject(harness)
-    view = harness.service.state.view(item)
-    assert (caveats(item, view), blockers(item, view)) == (want, ())

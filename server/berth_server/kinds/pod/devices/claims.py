@@ -1,6 +1,6 @@
 """Parses ResourceClaims and DeviceClasses into the form that the allocator reads."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Final
 
@@ -16,13 +16,11 @@ from berth_server.kinds.pod.devices.objects import (
     DeviceTaint,
     DeviceToleration,
     ExactRequest,
-    StoredClaim,
-    StoredClass,
 )
+from berth_server.kinds.pod.devices.stored import DeviceObject, StoredClaim, StoredClass
+from berth_server.objects.assumptions import ClaimKey
 from berth_server.objects.related import Related
 
-ClaimKey = tuple[str, str]
-"""(namespace, name)."""
 MAX_DEVICES: Final = 32
 """The most devices that one claim can be allocated."""
 MAX_CONSUMERS: Final = 256
@@ -46,6 +44,12 @@ class Option:
     admin: bool
     tolerations: tuple[DeviceToleration, ...]
     capacity: tuple[tuple[str, Amount], ...]
+    preference: int
+    """The index in the prioritized list."""
+
+    def without_selectors(self) -> "Option":
+        """Return an option that accepts every device of the class."""
+        return replace(self, selectors=())
 
     def is_in(self, names: list[str] | None) -> bool:
         """Whether a list of request names covers this option. An empty list covers all."""
@@ -85,6 +89,8 @@ class Claim:
     version: int = 0
     stored: StoredClaim = field(default=StoredClaim(DeviceClaim()))
     config: str = ""
+    origin: str = ""
+    """What a claim that does not exist yet is called in messages."""
 
     @property
     def key(self) -> ClaimKey:
@@ -94,7 +100,7 @@ class Claim:
     @property
     def title(self) -> str:
         """The name for messages: `claim data/gpu`."""
-        return f"claim {self.namespace}/{self.name}"
+        return self.origin or f"claim {self.namespace}/{self.name}"
 
     @property
     def allocation(self) -> Allocation | None:
@@ -105,6 +111,15 @@ class Claim:
     def consumers(self) -> list[Consumer]:
         """`status.reservedFor`."""
         return self.stored.status.reserved_for or []
+
+    @property
+    def finalizers(self) -> list[str]:
+        """`metadata.finalizers`."""
+        return self.stored.finalizers or []
+
+    def is_meant_by(self, uid: str) -> bool:
+        """Whether an assumption with this UID is about this claim. One made before the claim's creation has none."""
+        return uid in ("", self.uid)
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +155,11 @@ def requests_of(spec: DeviceClaim) -> Requests:
     return _parse(msgspec.json.encode(spec))
 
 
+def requests_of_template(template: DeviceObject) -> Requests:
+    """Parse the requests of a stored ResourceClaimTemplate."""
+    return _parse(template.json.encode())
+
+
 @lru_cache(maxsize=1024)
 def allocation_of(text: str) -> Allocation:
     """Decode an allocation that Berth has encoded."""
@@ -168,13 +188,13 @@ def _alternatives(request: DeviceRequest) -> list[tuple[str, ExactRequest]]:
 
 
 def _options(request: DeviceRequest) -> tuple[Option, ...]:
-    options = tuple(_option(name, raw) for name, raw in _alternatives(request))
+    options = tuple(_option(name, raw, index) for index, (name, raw) in enumerate(_alternatives(request)))
     if not options:
         raise ValueError(f"request {request.name}: set either exactly or firstAvailable")
     return options
 
 
-def _option(name: str, raw: ExactRequest) -> Option:
+def _option(name: str, raw: ExactRequest, preference: int) -> Option:
     if raw.count < 0:
         raise ValueError(f"request {name}: count must be at least 1")
     try:
@@ -190,6 +210,7 @@ def _option(name: str, raw: ExactRequest) -> Option:
         bool(raw.admin_access),
         tuple(raw.tolerations or ()),
         capacity,
+        preference,
     )
 
 

@@ -1,35 +1,36 @@
-"""An incremental index of the pools, classes and claims of a cluster, and of the devices that claims use."""
+"""An incremental index of the pools, classes and claims of a cluster."""
 
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
-from typing import ClassVar, Final
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, ClassVar, Final
 
 import msgspec
 
-from berth_server.kinds.pod.devices.allocator import Share, Site
-from berth_server.kinds.pod.devices.amounts import amount_of, qualified
-from berth_server.kinds.pod.devices.claims import Claim, ClaimKey, Class, claim_of, class_of
+from berth_server.kinds.pod.devices.claims import Claim, Class, claim_of, class_of
 from berth_server.kinds.pod.devices.inventory import DeviceId, DevicePool, PoolId, build_pool
-from berth_server.kinds.pod.devices.objects import (
+from berth_server.kinds.pod.devices.layout import Layout
+from berth_server.kinds.pod.devices.objects import RuleSpec, SliceSpec
+from berth_server.kinds.pod.devices.stored import (
     DeviceClass,
+    DeviceObject,
     DeviceTaintRule,
-    Reach,
     ResourceClaim,
     ResourceSlice,
-    Result,
-    RuleSpec,
-    SliceSpec,
 )
-from berth_server.kinds.pod.selection import compile_node_selector
-from berth_server.objects.faults import Faults
+from berth_server.kinds.pod.devices.usage import Usage, uses_of
 from berth_server.objects.related import Related
+from berth_server.state.view import View
 
+if TYPE_CHECKING:
+    from berth_server.objects.assumptions import ClaimKey
+
+_IMPLICIT: Final = "deviceclass.resource.kubernetes.io/"
+"""Every class backs the extended resource whose name is this prefix and the name of the class."""
 _slices: Final = msgspec.json.Decoder(SliceSpec)
 _rules: Final = msgspec.json.Decoder(RuleSpec)
 
 
 class DeviceIndex:
-    """Follows the related objects of `KINDS`. Its attributes may be read, but only `apply` changes them."""
+    """Follows the related objects of `KINDS`. Its attributes may be read, but only `apply` changes the objects."""
 
     KINDS: ClassVar[frozenset[str]] = frozenset(
         {ResourceSlice.kind, DeviceClass.kind, DeviceTaintRule.kind, ResourceClaim.kind}
@@ -38,86 +39,102 @@ class DeviceIndex:
     def __init__(self) -> None:
         self.classes: dict[str, Class] = {}
         self.claims: dict[ClaimKey, Claim] = {}
-        self.uses: dict[DeviceId, list[Share | None]] = {}
+        self._layout = Layout()
+        self.usage = Usage(self.claims, self._layout.outdate)
+        self._linked: dict[str, set[ClaimKey]] = {}
+        """The claims of each owner and consumer, by its UID."""
         self._slices: dict[PoolId, dict[str, SliceSpec]] = {}
         self._rules: dict[str, RuleSpec] = {}
         self._pools: dict[PoolId, DevicePool] = {}
         """The pools that have been built since their last change."""
+        self._laid_out: object = None
+        """The facets of the Nodes for which the layout was built, or None if a pool has changed since."""
 
     def apply(self, before: Related | None, after: Related | None) -> None:
-        """Apply the addition, update or removal of one object."""
-        if before is not None:
+        """Apply the addition, update or removal of one object. Older dumps have classes in another form."""
+        if before is not None and isinstance(before.value, DeviceObject):
             self._remove(before)
-        if after is not None:
+        if after is not None and isinstance(after.value, DeviceObject):
             self._add(after)
+        changed = after or before
+        if changed is not None and changed.kind == ResourceClaim.kind:
+            self.usage.recount((changed.namespace, changed.name))
 
-    def site(self, node: str, labels: Mapping[str, str]) -> Site:
-        """Return the devices that a Node can reach. Pools with binding conditions come last."""
-        found = []
-        for name, slices in self._slices.items():
-            if name not in self._pools:
-                self._pools[name] = build_pool(name, slices, self._rules.values())
-            pool = self._pools[name]
-            parts = [devices for reach, devices in pool.parts if _reaches(reach, node, labels)]
-            if parts:
-                found.append((pool, [device for part in parts for device in part]))
-        found.sort(key=lambda each: (any(device.spec.binding_conditions for device in each[1]), each[0].id))
-        return Site(tuple(pool for pool, _ in found), tuple(device for _, devices in found for device in devices))
+    def layout(self, view: View) -> Layout:
+        """Return the devices of the view's Nodes."""
+        if self._laid_out is not view.pool.facets:
+            for name in self._slices.keys() - self._pools.keys():
+                self._pools[name] = build_pool(name, self._slices[name], self._rules.values())
+            self._layout.rebuild(self._pools.values(), view)
+            self._laid_out = view.pool.facets
+        return self._layout
+
+    def linked(self, uid: str) -> list[Claim]:
+        """Return the claims that an object controls or is a consumer of, by name."""
+        return [self.claims[key] for key in sorted(self._linked.get(uid, ()))]
+
+    def backing(self, resource: str) -> Class | None:
+        """Return the class that backs an extended resource. Of several, the newest wins, then the first by name."""
+        if resource.startswith(_IMPLICIT):
+            return self.classes.get(resource.removeprefix(_IMPLICIT))
+        found = [each for each in self.classes.values() if each.extended_resource == resource]
+        return max(sorted(found, key=lambda each: each.name), key=lambda each: each.created, default=None)
+
+    def conflicts(self) -> dict[DeviceId, list[Claim]]:
+        """Return the devices that one stored allocation has exclusively and another has too, with their claims."""
+        self.usage.show({}, frozenset())
+        found: dict[DeviceId, list[Claim]] = {
+            device: [] for device, uses in self.usage.uses.items() if len(uses) > 1 and None in uses
+        }
+        for _, claim in sorted(self.claims.items()) if found else ():
+            for device in found.keys() & {device for device, _ in uses_of(claim.allocation)}:
+                found[device].append(claim)
+        return {device: claims for device, claims in found.items() if len(claims) > 1}
 
     def _add(self, related: Related) -> None:
         match related.kind:
             case ResourceClaim.kind:
                 claim = self.claims[related.namespace, related.name] = claim_of(related)
-                for device, share in _uses(claim):
-                    self.uses.setdefault(device, []).append(share)
+                for uid in _links(claim):
+                    self._linked.setdefault(uid, set()).add(claim.key)
             case ResourceSlice.kind:
                 spec = _slices.decode(related.value.json)
                 self._slices.setdefault((spec.driver, spec.pool.name), {})[related.name] = spec
-                self._pools.pop((spec.driver, spec.pool.name), None)
+                self._outdate([(spec.driver, spec.pool.name)])
             case DeviceClass.kind:
                 self.classes[related.name] = class_of(related)
+                self._layout.outdate_all()
             case DeviceTaintRule.kind:
                 self._rules[related.name] = _rules.decode(related.value.json)
-                self._pools.clear()
+                self._outdate(self._slices)
 
     def _remove(self, related: Related) -> None:
         match related.kind:
             case ResourceClaim.kind:
-                for device, share in _uses(self.claims.pop((related.namespace, related.name))):
-                    self.uses[device].remove(share)
-                    if not self.uses[device]:
-                        del self.uses[device]
+                claim = self.claims.pop((related.namespace, related.name))
+                for uid in _links(claim):
+                    self._linked[uid].remove(claim.key)
+                    if not self._linked[uid]:
+                        del self._linked[uid]
             case ResourceSlice.kind:
                 spec = _slices.decode(related.value.json)
                 pool = (spec.driver, spec.pool.name)
                 del self._slices[pool][related.name]
-                self._pools.pop(pool, None)
+                self._outdate([pool])
                 if not self._slices[pool]:
                     del self._slices[pool]
             case DeviceClass.kind:
                 del self.classes[related.name]
+                self._layout.outdate_all()
             case DeviceTaintRule.kind:
                 del self._rules[related.name]
-                self._pools.clear()
+                self._outdate(self._slices)
+
+    def _outdate(self, pools: Iterable[PoolId]) -> None:
+        self._laid_out = None
+        for pool in pools:
+            self._pools.pop(pool, None)
 
 
-def _reaches(reach: Reach, node: str, labels: Mapping[str, str]) -> bool:
-    if reach.node_name or reach.all_nodes:
-        return bool(reach.all_nodes) or reach.node_name == node
-    terms = compile_node_selector(reach.node_selector, "nodeSelector", Faults())
-    return any(term.matches(node, labels) for term in terms or ())
-
-
-def _uses(claim: Claim) -> Iterator[tuple[DeviceId, Share | None]]:
-    for result in claim.allocation.results if claim.allocation is not None else ():
-        if not result.admin_access:
-            yield (result.driver, result.pool, result.device), _share(result)
-
-
-def _share(result: Result) -> Share | None:
-    """Return the capacity that a result consumes, or None if it is exclusive. A malformed share counts as exclusive."""
-    if result.share_id is not None:
-        with suppress(ValueError):
-            consumed = result.consumed_capacity or {}
-            return {qualified(name, result.driver): amount_of(each) for name, each in consumed.items()}
-    return None
+def _links(claim: Claim) -> set[str]:
+    return {claim.stored.controller, *(each.uid for each in claim.consumers)} - {""}

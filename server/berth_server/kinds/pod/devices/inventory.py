@@ -1,7 +1,7 @@
 """Builds a driver's pool of devices from its ResourceSlices and the DeviceTaintRules."""
 
 from collections.abc import Hashable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Final
 
@@ -68,6 +68,11 @@ class Properties:
     verdicts: dict[str, bool | str] = field(default_factory=dict)
     """The cached result, or the error message, of each selector."""
 
+    def only(self, names: frozenset[str]) -> "Properties":
+        """Return the properties without the attributes and capacities whose full names are not in `names`."""
+        attributes = tuple(each for each in self.attributes if each[0] in names)
+        return _properties(self.driver, self.shareable, attributes, tuple(e for e in self.capacity if e[0] in names))
+
     def attribute(self, name: str) -> Hashable:
         """Return a value that is equal for equal attributes, or None if the device lacks the attribute."""
         return next((each for each in self.attributes if each[0] == name), None)
@@ -105,6 +110,8 @@ class DevicePool:
     counters: Counters = field(default_factory=dict)
     problem: str = ""
     """INCOMPLETE, or why the pool is invalid, or empty."""
+    alpha: bool = False
+    """Whether one of its devices uses an alpha field."""
 
     def devices(self) -> Iterable[Device]:
         """Return all devices of the pool, on any Node."""
@@ -137,7 +144,7 @@ def build_pool(pool: PoolId, slices: Mapping[str, SliceSpec], rules: Iterable[Ru
         _validate(built, sets)
     except ValueError as error:
         return DevicePool(pool, unusable, problem=f"invalid: {error}")
-    return built
+    return replace(built, alpha=any(each.alpha for each in built.devices()))
 
 
 def _validate(pool: DevicePool, sets: list[CounterSet]) -> None:

@@ -1,25 +1,17 @@
-"""The resources of resource.k8s.io/v1 as msgspec structs, and their translation to related objects.
+"""The fields of the resources of resource.k8s.io/v1, as msgspec structs.
 
 The state stores the fields declared here as JSON, so dumps use Kubernetes' own field names. A field named `alpha_*` is
 only detected, never evaluated.
 """
 
-from dataclasses import dataclass, field
-from typing import Any, ClassVar, Final
+from typing import Any
 
 import msgspec
-from msgspec.structs import replace
-
-from berth_server.kinds.pod.candidate import NODES
-from berth_server.objects.related import Related
-from berth_server.objects.resources import ObjectMeta, Resource
-from berth_server.objects.sensitive import OMITTED
 
 Quantity = str | int | float
-EXTENDED_ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
 
 
-class _Fields(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+class Fields(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     """The options that all structs of this module share."""
 
 
@@ -27,7 +19,7 @@ def _alpha(name: str) -> Any:
     return msgspec.field(default=None, name=name)
 
 
-class Attribute(_Fields, frozen=True):
+class Attribute(Fields, frozen=True):
     """The value of a device attribute. If no field is set, it has an alpha type, such as a list."""
 
     integer: int | None = msgspec.field(default=None, name="int")
@@ -36,7 +28,7 @@ class Attribute(_Fields, frozen=True):
     version: str | None = None
 
 
-class ValidRange(_Fields, frozen=True):
+class ValidRange(Fields, frozen=True):
     """The amounts that a share may have: `min` plus a multiple of `step`, up to `max`."""
 
     min: Quantity | None = None
@@ -44,7 +36,7 @@ class ValidRange(_Fields, frozen=True):
     step: Quantity | None = None
 
 
-class RequestPolicy(_Fields, frozen=True):
+class RequestPolicy(Fields, frozen=True):
     """How a request for a share of a capacity is rounded."""
 
     default: Quantity | None = None
@@ -52,7 +44,7 @@ class RequestPolicy(_Fields, frozen=True):
     valid_range: ValidRange | None = None
 
 
-class Value(_Fields, frozen=True):
+class Value(Fields, frozen=True):
     """A capacity of a device, a shared counter, or a device's use of a counter."""
 
     value: Quantity = 0
@@ -61,7 +53,7 @@ class Value(_Fields, frozen=True):
     alpha_source: Any = _alpha("valueFrom")
 
 
-class CounterSet(_Fields, frozen=True):
+class CounterSet(Fields, frozen=True):
     """A set of counters (`name`), or a device's use of such a set (`counter_set`)."""
 
     name: str = ""
@@ -70,7 +62,7 @@ class CounterSet(_Fields, frozen=True):
     alpha_groups: Any = _alpha("compatibilityGroups")
 
 
-class DeviceTaint(_Fields, frozen=True):
+class DeviceTaint(Fields, frozen=True):
     """A taint of a device."""
 
     key: str = ""
@@ -78,7 +70,7 @@ class DeviceTaint(_Fields, frozen=True):
     effect: str = ""
 
 
-class Reach(_Fields, frozen=True):
+class Reach(Fields, frozen=True):
     """The Nodes that can use a slice or a device. At most one field is set."""
 
     node_name: str | None = None
@@ -102,7 +94,7 @@ class DeviceSpec(Reach, frozen=True):
     alpha_mappings: Any = _alpha("nodeAllocatableResourceMappings")
 
 
-class PoolSpec(_Fields, frozen=True):
+class PoolSpec(Fields, frozen=True):
     """The pool that a slice belongs to."""
 
     name: str = ""
@@ -121,19 +113,19 @@ class SliceSpec(Reach, frozen=True):
     alpha_skipped: Any = _alpha("skipNodeOperations")
 
 
-class Expression(_Fields, frozen=True):
+class Expression(Fields, frozen=True):
     """A CEL expression."""
 
     expression: str = ""
 
 
-class DeviceSelector(_Fields, frozen=True):
+class DeviceSelector(Fields, frozen=True):
     """A selector of a class or a request."""
 
     cel: Expression | None = None
 
 
-class ClassSpec(_Fields, frozen=True):
+class ClassSpec(Fields, frozen=True):
     """`spec` of a DeviceClass."""
 
     selectors: list[DeviceSelector] | None = None
@@ -142,7 +134,7 @@ class ClassSpec(_Fields, frozen=True):
     alpha_request: Any = _alpha("extendedResourceRequest")
 
 
-class RuleSelector(_Fields, frozen=True):
+class RuleSelector(Fields, frozen=True):
     """The devices that a DeviceTaintRule taints. A field that is not set matches every device."""
 
     driver: str | None = None
@@ -150,14 +142,14 @@ class RuleSelector(_Fields, frozen=True):
     device: str | None = None
 
 
-class RuleSpec(_Fields, frozen=True):
+class RuleSpec(Fields, frozen=True):
     """`spec` of a DeviceTaintRule. Without a selector it taints no device."""
 
     device_selector: RuleSelector | None = None
     taint: DeviceTaint = DeviceTaint()
 
 
-class DeviceToleration(_Fields, frozen=True):
+class DeviceToleration(Fields, frozen=True):
     """A toleration of a request."""
 
     key: str = ""
@@ -167,13 +159,13 @@ class DeviceToleration(_Fields, frozen=True):
     toleration_seconds: int | None = None
 
 
-class CapacityRequests(_Fields, frozen=True):
+class CapacityRequests(Fields, frozen=True):
     """The capacity that a request needs on each device."""
 
     requests: dict[str, Quantity] | None = None
 
 
-class ExactRequest(_Fields, frozen=True):
+class ExactRequest(Fields, frozen=True):
     """`exactly` of a request, or an entry of `firstAvailable`, which also has a name."""
 
     name: str = ""
@@ -187,7 +179,7 @@ class ExactRequest(_Fields, frozen=True):
     alpha_attributes: Any = _alpha("derivedAttributes")
 
 
-class DeviceRequest(_Fields, frozen=True):
+class DeviceRequest(Fields, frozen=True):
     """One request of a claim."""
 
     name: str = ""
@@ -195,7 +187,7 @@ class DeviceRequest(_Fields, frozen=True):
     first_available: list[ExactRequest] | None = None
 
 
-class DeviceConstraint(_Fields, frozen=True):
+class DeviceConstraint(Fields, frozen=True):
     """A constraint on the devices of some requests, or of all if `requests` is empty."""
 
     requests: list[str] | None = None
@@ -203,7 +195,7 @@ class DeviceConstraint(_Fields, frozen=True):
     distinct_attribute: str | None = None
 
 
-class DeviceClaim(_Fields, frozen=True):
+class DeviceClaim(Fields, frozen=True):
     """`spec.devices` of a ResourceClaim."""
 
     requests: list[DeviceRequest] | None = None
@@ -211,13 +203,13 @@ class DeviceClaim(_Fields, frozen=True):
     config: list[dict[str, Any]] | None = None
 
 
-class ClaimSpec(_Fields, frozen=True):
+class ClaimSpec(Fields, frozen=True):
     """`spec` of a ResourceClaim."""
 
     devices: DeviceClaim = DeviceClaim()
 
 
-class Result(_Fields, frozen=True):
+class Result(Fields, frozen=True):
     """One allocated device."""
 
     request: str = ""
@@ -231,14 +223,19 @@ class Result(_Fields, frozen=True):
     share_id: str | None = msgspec.field(default=None, name="shareID")
     consumed_capacity: dict[str, Quantity] | None = None
 
+    @property
+    def device_id(self) -> tuple[str, str, str]:
+        """(driver, pool, device)."""
+        return self.driver, self.pool, self.device
 
-class Results(_Fields, frozen=True):
+
+class Results(Fields, frozen=True):
     """`devices` of an allocation, without its configuration."""
 
     results: list[Result] | None = None
 
 
-class Allocation(_Fields, frozen=True):
+class Allocation(Fields, frozen=True):
     """`status.allocation` of a ResourceClaim."""
 
     devices: Results = Results()
@@ -251,7 +248,7 @@ class Allocation(_Fields, frozen=True):
         return self.devices.results or []
 
 
-class Consumer(_Fields, frozen=True):
+class Consumer(Fields, frozen=True):
     """An entry of `status.reservedFor`: a Pod or a PodGroup."""
 
     api_group: str = ""
@@ -260,14 +257,14 @@ class Consumer(_Fields, frozen=True):
     uid: str = ""
 
 
-class DeviceCondition(_Fields, frozen=True):
+class DeviceCondition(Fields, frozen=True):
     """A condition that a driver reports for an allocated device."""
 
     type: str = ""
     status: str = ""
 
 
-class DeviceStatus(_Fields, frozen=True):
+class DeviceStatus(Fields, frozen=True):
     """An entry of `status.devices`."""
 
     driver: str = ""
@@ -277,118 +274,9 @@ class DeviceStatus(_Fields, frozen=True):
     conditions: list[DeviceCondition] | None = None
 
 
-class ClaimStatus(_Fields, frozen=True):
+class ClaimStatus(Fields, frozen=True):
     """`status` of a ResourceClaim."""
 
     allocation: Allocation | None = None
     reserved_for: list[Consumer] | None = None
     devices: list[DeviceStatus] | None = None
-
-
-class Owner(_Fields, frozen=True):
-    """An entry of `metadata.ownerReferences`."""
-
-    uid: str = ""
-    controller: bool | None = None
-
-
-class ClaimMeta(ObjectMeta, frozen=True, rename="camel"):
-    """`metadata` of a ResourceClaim."""
-
-    owner_references: list[Owner] | None = None
-    finalizers: list[str] | None = None
-
-
-class ResourceSlice(Resource, frozen=True):
-    """Some of the devices or counters of a driver's pool."""
-
-    kind: ClassVar[str] = "ResourceSlice"
-    spec: SliceSpec = SliceSpec()
-
-
-class DeviceClass(Resource, frozen=True):
-    """Selectors and configuration that requests refer to by name."""
-
-    kind: ClassVar[str] = "DeviceClass"
-    spec: ClassSpec = ClassSpec()
-
-
-class DeviceTaintRule(Resource, frozen=True):
-    """A taint that an administrator puts on devices."""
-
-    kind: ClassVar[str] = "DeviceTaintRule"
-    spec: RuleSpec = RuleSpec()
-
-
-class ResourceClaim(Resource, frozen=True):
-    """A request for devices, and its allocation."""
-
-    kind: ClassVar[str] = "ResourceClaim"
-    metadata: ClaimMeta
-    spec: ClaimSpec = ClaimSpec()
-    status: ClaimStatus | None = None
-
-
-class StoredClass(_Fields, frozen=True):
-    """What the state keeps of a DeviceClass."""
-
-    spec: ClassSpec
-    created: str = ""
-
-
-class StoredClaim(_Fields, frozen=True):
-    """What the state keeps of a ResourceClaim."""
-
-    devices: DeviceClaim
-    status: ClaimStatus = ClaimStatus()
-    controller: str = ""
-    """The UID of the controlling owner."""
-    finalizers: list[str] | None = None
-    deleting: bool = False
-    extended: bool = False
-    """Whether a scheduler created the claim for the extended resources of its owner."""
-
-
-@dataclass(frozen=True, slots=True)
-class DeviceObject:
-    """The value of a related object of this API group."""
-
-    json: str
-    """A SliceSpec, RuleSpec, StoredClass or StoredClaim."""
-    config: str = field(default="", metadata=OMITTED)
-    """The driver configuration of a class or claim, as a JSON list. It is opaque and may hold secrets."""
-
-
-def related_of(resource: Resource) -> Related | None:
-    """Translate a resource of resource.k8s.io, or return None if the resource is of another type."""
-    metadata, config = resource.metadata, None
-    stored: _Fields
-    match resource:
-        case ResourceClaim():
-            config, stored = resource.spec.devices.config, _stored_claim(resource)
-        case ResourceSlice() | DeviceTaintRule():
-            stored = resource.spec
-        case DeviceClass():
-            config = resource.spec.config
-            stored = StoredClass(replace(resource.spec, config=None), metadata.creation_timestamp or "")
-        case _:
-            return None
-    value = DeviceObject(to_json(stored), to_json(config) if config else "")
-    return Related(NODES, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
-
-
-def to_json(value: object) -> str:
-    """Encode a value as compact JSON."""
-    return msgspec.json.encode(value).decode()
-
-
-def _stored_claim(claim: ResourceClaim) -> StoredClaim:
-    metadata = claim.metadata
-    return StoredClaim(
-        replace(claim.spec.devices, config=None),
-        claim.status or ClaimStatus(),
-        next((each.uid for each in metadata.owner_references or () if each.controller), ""),
-        metadata.finalizers,
-        metadata.deletion_timestamp is not None,
-        (metadata.annotations or {}).get(EXTENDED_ANNOTATION) == "true",
-    )

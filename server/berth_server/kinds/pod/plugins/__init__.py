@@ -4,6 +4,7 @@ In these plugins, the item is the Pod, a row is one Node, and a view presents al
 """
 
 from berth_server.framework.profile import Factory
+from berth_server.kinds.pod.plugins.dynamic_resources import DynamicResources
 from berth_server.kinds.pod.plugins.image_locality import ImageLocality
 from berth_server.kinds.pod.plugins.inter_pod_affinity import InterPodAffinity
 from berth_server.kinds.pod.plugins.node_affinity import NodeAffinity
@@ -30,6 +31,7 @@ PLUGINS: tuple[Factory, ...] = (
     VolumeBinding,
     PodTopologySpread,
     InterPodAffinity,
+    DynamicResources,
     NodeResourcesBalancedAllocation,
     ImageLocality,
     NodeDeclaredFeatures,

@@ -1,12 +1,13 @@
 """Rejects Nodes that lack capacity for a Pod's requests, and scores the rest by the profile's scoring strategy."""
 
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lack, Nearest
+from berth_server.kinds.pod.devices.extended import delegated, lacking
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import ROOM
 from berth_server.kinds.pod.plugins.shares import (
@@ -44,6 +45,8 @@ class _Wanted:
     asked: Sequence[tuple[tuple[str, int], int, int]]
     """Each request with its index and its rejection code."""
     assumed: Int64s
+    delegated: Collection[str]
+    """The resources that DynamicResources checks on the Nodes that do not advertise them."""
 
 
 class NodeResourcesFit(Flat):
@@ -83,6 +86,7 @@ class NodeResourcesFit(Flat):
             np.array([[units] for _, units in requests], np.int64),
             list(zip(requests, indexes, codes, strict=True)),
             np.array([[units] for units in needs_of(item).asked.assumed], np.int64),
+            delegated(item, view),
         )
 
     def class_key(self, item: Item) -> Hashable:
@@ -95,8 +99,11 @@ class NodeResourcesFit(Flat):
         if view.nominated is not None:
             free = free - view.nominated[:, rows]
         codes = np.zeros(free.shape[-1], np.uint8)
-        for (_, needs), index, code in reversed(prepared.asked):
-            if index < 0:
+        for (name, needs), index, code in reversed(prepared.asked):
+            if name in prepared.delegated:
+                if index >= 0:
+                    np.putmask(codes, (free[index] < needs) & (view.columns.capacity[index, rows] > 0), code)
+            elif index < 0:
                 codes[:] = code
             else:
                 short = free[index] < needs
@@ -107,7 +114,9 @@ class NodeResourcesFit(Flat):
     def filter_row(self, prepared: _Wanted, view: View, row: int) -> int:
         """See RowFilter."""
         capacity, taken = view.columns.capacity, view.used
-        for (_, needs), index, code in prepared.asked:
+        for (name, needs), index, code in prepared.asked:
+            if name in prepared.delegated and (index < 0 or capacity.item(index, row) <= 0):
+                continue
             if index < 0:
                 return code
             kept = 0 if view.nominated is None else view.nominated.item(index, row)
@@ -184,6 +193,9 @@ class NodeResourcesFit(Flat):
             capacity = capacity - view.nominated
         nothing = np.zeros(len(view.columns), np.int64)
         free = [capacity[index] - taken[index] if index >= 0 else nothing for index in prepared.indexes]
+        for at, (name, needs) in enumerate(prepared.requests):
+            if name in prepared.delegated:
+                free[at] = np.where(lacking(view, name), needs, free[at])
         return np.array(free, np.int64).reshape(len(free), len(nothing))[:, rows]
 
     def _short(

@@ -3,29 +3,32 @@
 import json
 from pathlib import Path
 
+import msgspec
 import pytest
 
-from berth_server.kinds.pod.devices import objects
-from berth_server.kinds.pod.devices.allocator import AllocationError, Search, SearchLimitError, UnusablePoolError
-from berth_server.kinds.pod.devices.amounts import amount_of
+from berth_server.kinds.pod.candidate import candidate_of
+from berth_server.kinds.pod.devices import stored
+from berth_server.kinds.pod.devices.allocator import Search, SearchLimitError
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.selectors import UNKNOWN_FUNCTION, limitation, verdict
+from berth_server.kinds.pod.item import item_of
+from berth_server.kinds.pod.objects import Node, Pod
 from berth_server.objects.decode import Decoder
+from berth_server.state.cluster import ClusterState
+from testkit.devices import RECORDED, recorded
+from testkit.pods import node_json, pod_json
 
 VECTORS = Path(__file__).parents[4] / "vectors"
 SELECTORS = json.loads((VECTORS / "selectors.json").read_text())
-DECODER = Decoder([objects.ResourceSlice, objects.DeviceClass, objects.DeviceTaintRule, objects.ResourceClaim])
-NEED_MORE_THAN_A_SEARCH = ("allocated", "missing", "extended", "gang", "group", "template")
-WORLDS = [
-    each
-    for each in sorted((VECTORS / "claims").glob("dra-*.json"))
-    if not any(word in each.stem for word in NEED_MORE_THAN_A_SEARCH)
-]
+DECODER = Decoder([stored.ResourceSlice, stored.DeviceClass, stored.DeviceTaintRule, stored.ResourceClaim])
+STATE = ClusterState()
+STATE.put_candidate(candidate_of(msgspec.convert(node_json(), Node)), monotonic=0, wall=0)
+VIEW = STATE.view(item_of(msgspec.convert(pod_json(), Pod)))
 
 
 def related(manifests):
     known = [each for each in manifests if each["kind"] in DECODER]
-    return [objects.related_of(DECODER.decode(each["kind"], json.dumps(each).encode())) for each in known]
+    return [stored.device_related_of(DECODER.decode(each["kind"], json.dumps(each).encode())) for each in known]
 
 
 def index_of(manifests):
@@ -33,6 +36,10 @@ def index_of(manifests):
     for each in related(manifests):
         index.apply(None, each)
     return index
+
+
+def site_of(index):
+    return index.layout(VIEW).site(0)
 
 
 def manifest(kind, **spec):
@@ -46,60 +53,38 @@ def slice_of(devices, driver="d"):
 
 def properties(driver):
     index = index_of([slice_of([{"name": "d0", **SELECTORS["devices"][driver]}], driver)])
-    return index.site("n", {}).devices[0].properties
-
-
-def solutions(world):
-    """Return the picks on each feasible Node, and the Pod's claims."""
-    index = index_of(world["objects"])
-    pod = next(each for each in world["objects"] if each["kind"] == "Pod" and each["metadata"]["name"] == "pod")
-    claims = [index.claims["lab", each["resourceClaimName"]] for each in pod["spec"]["resourceClaims"]]
-    found = {}
-    for node in (each["metadata"] for each in world["objects"] if each["kind"] == "Node"):
-        site = index.site(node["name"], node["labels"])
-        try:
-            found[node["name"]] = Search([each.requests for each in claims], index.classes, site, index.uses, 99).run()
-        except UnusablePoolError:
-            continue
-        except AllocationError:
-            assert world["reason"] == "SchedulerError"
-            return {}, claims
-    return {name: picks for name, picks in found.items() if picks is not None}, claims
-
-
-@pytest.mark.parametrize("path", WORLDS, ids=lambda path: path.stem)
-def test_the_search_finds_the_recorded_nodes_and_devices(path):
-    world = json.loads(path.read_text())
-    found, claims = solutions(world)
-    assert sorted(found) == world["feasible"]
-    if world.get("node"):
-        written = [
-            (write["name"], each["request"], each["pool"], each["device"], each.get("consumedCapacity", {}))
-            for write in world["writes"]
-            if write["resource"] == "resourceclaims/status"
-            for each in write["change"]["status"]["allocation"].get("devices", {}).get("results", ())
-        ]
-        assert [
-            (
-                claims[pick.claim].name,
-                pick.option.name,
-                *pick.device.id[1:],
-                {pick.device.capacity[name].name: amount for name, amount in (pick.share or {}).items()},
-            )
-            for pick in found[world["node"]]
-        ] == [(*head, {name: amount_of(each) for name, each in share.items()}) for *head, share in written]
+    return site_of(index).devices[0].properties
 
 
 def test_the_index_is_empty_after_every_object_is_removed():
     index = DeviceIndex()
-    for path in WORLDS:
-        every = related(json.loads(path.read_text())["objects"])
+    for path in RECORDED:
+        every = related(recorded(path)["objects"])
         for each in every:
             index.apply(None, each)
-        index.site("n1", {})
+        site_of(index)
         for each in every:
             index.apply(each, None)
-        assert not any(vars(index).values())
+        held = (*vars(index).values(), *vars(index.usage).values())
+        assert not any(each for each in held if isinstance(each, dict) and each is not VIEW.pool.facets)
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "device.attributes['d'].id == 1",
+        "device.attributes['d'].?id.orValue(0) == 1",
+        "device.attributes['d']['i' + 'd'] == 1",
+        "device.attributes['d'].exists(name, device.attributes['d'][name] == 1)",
+        "cel.bind(all, device.attributes, all['d'].id == 1)",
+        "device.attributes['d'].size() == 2 && device.attributes['d'].id / 1 == 1",
+        "device . attributes['d'].id == 1",
+    ],
+)
+def test_devices_share_a_verdict_only_if_the_selector_cannot_tell_them_apart(expression):
+    devices = [{"name": f"d{n}", "attributes": {"id": {"int": n}, "other": {"int": 7}}} for n in range(3)]
+    found = site_of(index_of([slice_of(devices)])).devices
+    assert [verdict(expression, each.properties) for each in found] == [False, True, False]
 
 
 @pytest.mark.parametrize("case", SELECTORS["cases"], ids=lambda case: case["name"])
@@ -140,7 +125,7 @@ def search_for_too_many(*, distinct):
     constraints = [{"distinctAttribute": "d/id"}] if distinct else []
     claim = manifest("ResourceClaim", devices={"requests": requests, "constraints": constraints})
     index = index_of([slice_of(devices), manifest("DeviceClass"), claim])
-    return Search([index.claims["", "x"].requests], index.classes, index.site("n", {}), index.uses, 100).run()
+    return Search([index.claims["", "x"].requests], index.classes, site_of(index), index.usage.uses, 100).run()
 
 
 def test_interchangeable_devices_are_tried_once():

@@ -1,0 +1,88 @@
+"""Builds `status.allocation` of a claim from the devices that the search picked."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+from uuid import NAMESPACE_OID, uuid5
+
+import msgspec
+
+from berth_server.kinds.pod.devices.allocator import Pick
+from berth_server.kinds.pod.devices.amounts import format_amount
+from berth_server.kinds.pod.devices.claims import Claim, Class, Option
+from berth_server.kinds.pod.devices.objects import Allocation, Result, Results
+
+_TERMS: Final = "nodeSelectorTerms"
+
+
+def allocation_for(claim: Claim, picks: Sequence[Pick], node: str) -> Allocation:
+    """Return the allocation without its timestamp and configuration. Equal arguments give equal share IDs."""
+    return Allocation(Results([_result(claim, each) for each in picks] or None), _node_selector(picks, node))
+
+
+def chosen_options(claim: Claim, allocation: Allocation) -> list[Option]:
+    """Return the option that the allocation satisfies for each request."""
+    names = {each.request for each in allocation.results}
+    return [option for options in claim.requests.options for option in options if option.name in names]
+
+
+def as_status(claim: Claim, allocation: Allocation, classes: Mapping[str, Class], timestamp: str) -> dict[str, Any]:
+    """Return the allocation as the API stores it.
+
+    An allocation is immutable, and kube-scheduler cannot add a consumer to one that has no timestamp.
+    """
+    found: dict[str, Any] = {"devices": {}, **msgspec.to_builtins(allocation), "allocationTimestamp": timestamp}
+    if config := _config(claim, chosen_options(claim, allocation), classes):
+        found["devices"]["config"] = config
+    return found
+
+
+def _result(claim: Claim, pick: Pick) -> Result:
+    device, option = pick.device, pick.option
+    consumed = {device.capacity[name].name: format_amount(amount) for name, amount in (pick.share or {}).items()}
+    share = f"{claim.uid}/{claim.namespace}/{claim.name}/{option.name}/{device.title}"
+    return Result(
+        option.name,
+        *device.id,
+        admin_access=option.admin or None,
+        tolerations=list(option.tolerations) or None,
+        binding_conditions=device.spec.binding_conditions,
+        binding_failure_conditions=device.spec.binding_failure_conditions,
+        share_id=str(uuid5(NAMESPACE_OID, share)) if pick.share is not None else None,
+        consumed_capacity={**consumed} or None,
+    )
+
+
+def _node_selector(picks: Sequence[Pick], node: str) -> Any:
+    """Select the Node itself if a device is tied to it, or else the Nodes that reach all devices."""
+    this_node = {_TERMS: [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]}
+    merged: dict[str, list[Any]] = {}
+    for device in (each.device for each in picks):
+        terms = (device.reach.node_selector or {}).get(_TERMS, ())
+        # The API allows one term. A file may have more, and those cannot be merged.
+        if device.reach.node_name or device.spec.binds_to_node or len(terms) > 1:
+            return this_node
+        for part in ("matchExpressions", "matchFields"):
+            for requirement in (each for term in terms for each in term.get(part) or ()):
+                if requirement not in merged.setdefault(part, []):
+                    merged[part].append(requirement)
+    return {_TERMS: [merged]} if merged else None
+
+
+def _config(claim: Claim, options: Sequence[Option], classes: Mapping[str, Class]) -> list[dict[str, Any]]:
+    """Return the configuration of the classes, then the claim's entries that apply to a chosen option."""
+    found: list[dict[str, Any]] = []
+    for name in dict.fromkeys(each.device_class for each in options):
+        requests = [each.name for each in options if each.device_class == name]
+        found += [{**each, "source": "FromClass", "requests": requests} for each in _entries(classes[name].config)]
+    for entry in _entries(claim.config):
+        if not entry.get("requests") or any(each.is_in(entry["requests"]) for each in options):
+            found.append({**entry, "source": "FromClaim"})
+    for entry in found:
+        if all(each.is_in(entry.get("requests")) for each in options):
+            entry.pop("requests", None)
+    return found
+
+
+def _entries(config: str) -> list[dict[str, Any]]:
+    entries: list[dict[str, Any]] = msgspec.json.decode(config or "[]")
+    return entries

@@ -1,0 +1,75 @@
+"""Finds what keeps Berth from evaluating or allocating the devices of a Pod."""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from berth_server.kinds.pod.devices import extended
+from berth_server.kinds.pod.devices.claims import Claim, Class
+from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.pod_claims import is_hypothetical, pod_claims
+from berth_server.kinds.pod.devices.reasons import Refusal
+from berth_server.kinds.pod.devices.resources import unlisted
+from berth_server.kinds.pod.devices.selectors import limitation
+from berth_server.kinds.pod.devices.stored import DeviceClass, ResourceClaimTemplate
+from berth_server.kinds.pod.item import routing_of
+from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES, needs_of
+from berth_server.objects.item import Item
+from berth_server.state.view import View
+
+_OFF: Final = "device allocation is off: set kinds.pod.allocateDevices"
+_NOT_GA: Final = "a claim or class uses a field that is not GA"
+
+
+def unevaluable(index: DeviceIndex, claims: Iterable[Claim]) -> str:
+    """Return why Berth cannot search devices for one of the claims, or ""."""
+    for claim in claims:
+        if claim.allocation is not None:
+            continue
+        if claim.requests.alpha:
+            return _NOT_GA
+        for option in (option for options in claim.requests.options for option in options):
+            owner = index.classes.get(option.device_class)
+            if why := _unevaluable(owner, option.selectors):
+                return why
+    return ""
+
+
+def device_blockers(item: Item, view: View) -> Iterator[str]:
+    """Yield the caveat that keeps a Pod with resource claims from being bound, if there is one."""
+    why = f"cannot list {missing}" if (missing := unlisted(view)) else ""
+    claims = [] if why else pod_claims(item, view)
+    if not isinstance(claims, Refusal):
+        why = why or unevaluable(view.index(DeviceIndex), (each.claim for each in claims))
+    if why := why or (_OFF if claims and not routing_of(item).allocates else ""):
+        yield f"{DYNAMIC_RESOURCES} ({why})"
+
+
+def device_caveats(item: Item, view: View) -> Iterator[str]:
+    """Yield the caveats that do not stop a binding. Berth may reject Nodes that kube-scheduler would accept."""
+    needs = needs_of(item)
+    found = list(_of_extended(item, view)) if needs.extended else []
+    has_templates = any(each.template for each in needs.resource_claims)
+    if has_templates and is_hypothetical(item) and view.is_forbidden(ResourceClaimTemplate.kind):
+        found.append("cannot list resourceclaimtemplates")
+    if needs.resource_claims or extended.delegated(item, view):
+        sites = view.index(DeviceIndex).layout(view).sites
+        if any(pool.alpha for site in sites for pool in site.pools):
+            found.append("devices with fields that are not GA are skipped")
+    return (f"{DYNAMIC_RESOURCES} ({each})" for each in dict.fromkeys(found))
+
+
+def _of_extended(item: Item, view: View) -> Iterator[str]:
+    if view.is_forbidden(DeviceClass.kind):
+        if any(extended.lacking(view, each.resource).any() for each in needs_of(item).extended):
+            yield "cannot list deviceclasses"
+        return
+    for owner in extended.backed(item, view).values():
+        why = f"cannot list {missing}" if (missing := unlisted(view)) else _unevaluable(owner, ())
+        if why := why or ("" if routing_of(item).allocates else _OFF):
+            yield why
+
+
+def _unevaluable(owner: Class | None, selectors: tuple[str, ...]) -> str:
+    if owner is None:
+        return ""
+    return _NOT_GA if owner.alpha else next(filter(None, map(limitation, (*owner.selectors, *selectors))), "")

@@ -1,0 +1,192 @@
+"""The writes that allocate, reserve and release ResourceClaims, as values."""
+
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+from typing import Any, Final
+
+import msgspec
+
+from berth_server.framework.binding import Fail, PreBindStep, Send, Wait
+from berth_server.kinds.pod.devices.allocation import as_status, chosen_options
+from berth_server.kinds.pod.devices.allocator import Search
+from berth_server.kinds.pod.devices.claims import Claim, allocation_of
+from berth_server.kinds.pod.devices.conditions import awaited_condition, failed_condition
+from berth_server.kinds.pod.devices.extended import ExtendedClaim
+from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.layout import selected
+from berth_server.kinds.pod.devices.objects import Allocation, Consumer
+from berth_server.kinds.pod.devices.pod_claims import PodClaim, group_of, pod_claims
+from berth_server.kinds.pod.devices.reasons import Refusal
+from berth_server.kinds.pod.devices.stored import EXTENDED_ANNOTATION, ResourceClaim
+from berth_server.kinds.pod.devices.usage import devices_of
+from berth_server.kinds.pod.item import routing_of
+from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES
+from berth_server.objects import wire
+from berth_server.objects.assumptions import Assumption, Assumptions
+from berth_server.objects.clock import SECOND
+from berth_server.objects.item import Item
+from berth_server.objects.timestamps import format_time, micros
+from berth_server.objects.writes import CreateObject, DeleteObject, ExactPatch, ObjectWrite, PatchObject, StatusPatch
+from berth_server.state.view import View
+
+FINALIZER: Final = "resource.kubernetes.io/delete-protection"
+BINDING_TIMEOUT_SECONDS: Final = 600
+"""How long after its allocation a device may take to meet its binding conditions. This is kube-scheduler's default."""
+_POD_STATUS: Final = "extendedResourceClaimStatus"
+_FINALIZERS: Final = (1, 14)
+"""The protobuf field numbers of `metadata.finalizers`."""
+_RESERVED_FOR: Final = (3, 2)
+"""The protobuf field numbers of `status.reservedFor`."""
+_specs: Final = msgspec.json.Decoder(ExtendedClaim)
+
+
+def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
+    """See Reserve.pre_bind. All claims are written first, and then their binding conditions are awaited."""
+    own, row = pod_claims(item, view), view.columns.row_of_name.get(node)
+    if isinstance(own, Refusal):
+        return Fail(own.message)
+    if row is None:
+        return Fail(f"Node {node} is gone")
+    by_key = {each.claim.key: each for each in own}
+    steps = [
+        _extended_step(item, row, each, view, wall)
+        if each.claim not in by_key and not devices_of(each).uid
+        else _step(item, row, by_key.get(each.claim), each, view, wall)
+        for each in assumed
+    ]
+    writes = [write for step in steps if isinstance(step, Send) for write in step.writes]
+    failure = next((step for step in steps if isinstance(step, Fail)), None)
+    if failure is not None:
+        return failure
+    return Send(writes) if writes else next((step for step in steps if step is not None), None)
+
+
+def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWrite]:
+    """See Reserve.roll_back. A claim that no other Pod needs is deallocated, so that it does not keep its devices."""
+    for each in assumed:
+        claim = view.index(DeviceIndex).claims.get(each.claim)
+        if claim is None or not claim.is_meant_by(devices_of(each).uid):
+            continue
+        if claim.stored.extended and claim.stored.controller == item.uid:
+            yield from deleted(claim)
+        elif is_idle(item, claim, view) and FINALIZER in claim.finalizers:
+            yield deallocated(claim)
+        elif any(consumer.uid == item.uid for consumer in claim.consumers):
+            yield _reserved_for(claim, [consumer for consumer in claim.consumers if consumer.uid != item.uid])
+
+
+def is_idle(item: Item, claim: Claim, view: View) -> bool:
+    """Whether a claim is allocated, and reserved only for this Pod, its group or its peers, none of them placed."""
+    if claim.allocation is None or claim.key in view.assumed(DYNAMIC_RESOURCES):
+        return False
+    others = {each.uid for each in claim.consumers} - {item.uid}
+    if others and (group := group_of(item, view)) is not None:
+        members = view.members(group)
+        waiting = {uid for uid in members if not view.is_placed(uid)}
+        others -= waiting | ({group.uid} if waiting == members else set())
+    return not others
+
+
+def deallocated(claim: Claim) -> ObjectWrite:
+    """Return the write that frees a claim's devices."""
+    status = dict.fromkeys(("allocation", "reservedFor", "devices"))
+    return PatchObject(*_target(claim), {"status": status}, "status")
+
+
+def deleted(claim: Claim) -> list[ObjectWrite]:
+    """Return the writes that delete a claim for extended resources."""
+    kept = [each for each in claim.finalizers if each != FINALIZER]
+    unprotect = [] if kept == claim.finalizers else [_with_finalizers(claim, kept)]
+    return unprotect if claim.stored.deleting else [*unprotect, DeleteObject(*_target(claim))]
+
+
+def _step(item: Item, row: int, own: PodClaim | None, assumption: Assumption, view: View, wall: int) -> PreBindStep:
+    assumed = devices_of(assumption)
+    if own is None or not own.claim.is_meant_by(assumed.uid):
+        return Fail(f"claim {'/'.join(assumption.claim)} was replaced")
+    claim, group = own.claim, own.group
+    consumer = (
+        Consumer("", "pods", item.name, item.uid)
+        if group is None
+        else Consumer("scheduling.k8s.io", "podgroups", group.name, group.uid)
+    )
+    if claim.allocation is None:
+        return _allocate(claim, assumption, consumer, row, view, wall)
+    if not selected(claim.allocation.node_selector, view)[row]:
+        return Fail(f"{claim.title} was allocated for other Nodes in the meantime")
+    if failure := failed_condition(claim):
+        return Fail(failure)
+    if not own.is_reserved(item):
+        return Send([_reserved_for(claim, [*claim.consumers, consumer])])
+    if awaited := awaited_condition(claim):
+        if wall - (micros(claim.allocation.allocation_timestamp) or wall) > BINDING_TIMEOUT_SECONDS * SECOND:
+            return Fail(f"device binding timeout: waited {BINDING_TIMEOUT_SECONDS} s for {awaited}")
+        return Wait(awaited, [claim.uid])
+    return None
+
+
+def _extended_step(item: Item, row: int, assumption: Assumption, view: View, wall: int) -> PreBindStep:
+    """Create, allocate and await the claim for extended resources, and then name it in the Pod's status."""
+    assumed, named = devices_of(assumption), routing_of(item).extended_claim
+    if not assumed.extended:
+        return Send([StatusPatch({_POD_STATUS: None})]) if named else None
+    spec, claim = _specs.decode(assumed.extended), view.index(DeviceIndex).claims.get(assumption.claim)
+    if claim is None:
+        owner = {"apiVersion": "v1", "kind": item.kind, "name": item.name, "uid": item.uid, "controller": True}
+        metadata = {"ownerReferences": [owner], "annotations": {EXTENDED_ANNOTATION: "true"}}
+        body = {"metadata": metadata, "spec": {"devices": msgspec.to_builtins(spec.devices)}}
+        return Send([CreateObject(ResourceClaim.kind, *assumption.claim, "", 0, body)])
+    if claim.stored.controller != item.uid or claim.stored.deleting:
+        return Fail(f"{claim.title} is being deleted or belongs to another Pod")
+    step = _step(item, row, PodClaim(claim), assumption, view, wall)
+    if step is None and named != claim.name:
+        status = {"resourceClaimName": claim.name, "requestMappings": msgspec.to_builtins(spec.mappings)}
+        return Send([StatusPatch({_POD_STATUS: status})])
+    return step
+
+
+def _allocate(claim: Claim, assumption: Assumption, consumer: Consumer, row: int, view: View, wall: int) -> Send | Fail:
+    index, others = view.index(DeviceIndex), dict(view.assumed(DYNAMIC_RESOURCES))
+    # Only the assumption that the view shows keeps other claims from these devices.
+    if others.pop(claim.key, assumption) != assumption:
+        return Fail(f"{claim.title} is being allocated for another Pod")
+    index.usage.show(others, frozenset())
+    allocation = allocation_of(devices_of(assumption).allocation)
+    if lost := _lost(claim, allocation, row, view):
+        return Fail(f"{lost}, so it cannot be allocated to {claim.title}")
+    timestamp = format_time(datetime.fromtimestamp(wall // SECOND, UTC))
+    status = {
+        "allocation": as_status(claim, allocation, index.classes, timestamp),
+        "reservedFor": [msgspec.to_builtins(consumer)],
+    }
+    protect = [] if FINALIZER in claim.finalizers else [_with_finalizers(claim, [*claim.finalizers, FINALIZER])]
+    return Send([*protect, PatchObject(*_target(claim), {"status": status}, "status")])
+
+
+def _lost(claim: Claim, allocation: Allocation, row: int, view: View) -> str:
+    """Describe a chosen device that is no longer free, for example because another scheduler has allocated it."""
+    index = view.index(DeviceIndex)
+    site, options = index.layout(view).site(row), {each.name: each for each in chosen_options(claim, allocation)}
+    search, devices = Search((), index.classes, site, index.usage.uses, 0), {each.id: each for each in site.devices}
+    for result in allocation.results:
+        option, device = options[result.request], devices.get(result.device_id)
+        if option.device_class not in index.classes:
+            return f"device class {option.device_class} is gone"
+        if obstacle := "gone" if device is None else search.obstacle(option, device):
+            return f"device {'/'.join(result.device_id)} is now {obstacle}"
+    return ""
+
+
+def _with_finalizers(claim: Claim, finalizers: Sequence[str]) -> ObjectWrite:
+    body = {"metadata": {"finalizers": finalizers}}
+    return ExactPatch(*_target(claim), body, "", _FINALIZERS, [each.encode() for each in finalizers])
+
+
+def _reserved_for(claim: Claim, consumers: Sequence[Consumer]) -> ObjectWrite:
+    body: dict[str, Any] = {"status": {"reservedFor": msgspec.to_builtins(consumers) or None}}
+    values = [wire.strings({1: each.api_group, 3: each.resource, 4: each.name, 5: each.uid}) for each in consumers]
+    return ExactPatch(*_target(claim), body, "status", _RESERVED_FOR, values)
+
+
+def _target(claim: Claim) -> tuple[str, str, str, str, int]:
+    return ResourceClaim.kind, claim.namespace, claim.name, claim.uid, claim.version

@@ -1,0 +1,12 @@
+"""Finds devices that are in two claims, which happens when two schedulers allocate from one pool."""
+
+from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.state.cluster import ClusterState
+
+
+def conflicts(state: ClusterState) -> list[str]:
+    """See Kind."""
+    return [
+        f"device {'/'.join(device)} is in {' and '.join(each.title for each in claims)}"
+        for device, claims in sorted(state.indexes.get(DeviceIndex).conflicts().items())
+    ]

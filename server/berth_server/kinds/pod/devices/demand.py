@@ -1,0 +1,241 @@
+"""What one Pod needs from the devices of each Node, on one view. This is the plugin's PreFilter result."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+import numpy as np
+from msgspec import structs
+
+from berth_server.framework.contracts import Codes
+from berth_server.kinds.pod.devices import extended
+from berth_server.kinds.pod.devices.allocation import allocation_for, chosen_options
+from berth_server.kinds.pod.devices.allocator import (
+    AllocationError,
+    Pick,
+    Search,
+    SearchLimitError,
+    Site,
+    UnusablePoolError,
+)
+from berth_server.kinds.pod.devices.claims import Claim, Option, allocation_of
+from berth_server.kinds.pod.devices.conditions import failed_condition
+from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.inventory import INCOMPLETE
+from berth_server.kinds.pod.devices.layout import UNKNOWN, Layout, Results, selected
+from berth_server.kinds.pod.devices.objects import Allocation
+from berth_server.kinds.pod.devices.pod_claims import is_hypothetical, released_claims, unused_name
+from berth_server.kinds.pod.devices.reasons import Reason, Refusal
+from berth_server.kinds.pod.devices.stored import to_json
+from berth_server.kinds.pod.devices.usage import AssumedDevices, devices_of
+from berth_server.kinds.pod.item import routing_of
+from berth_server.kinds.pod.node_terms import Mask
+from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES
+from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
+from berth_server.objects.item import Item
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows, View
+
+NODE_STEPS: Final = 2_000
+"""The backtracking steps that the search may take on one Node."""
+_CALL_STEPS: Final = 10_000
+"""After this many steps in one call, each further Node gets only _FEW_STEPS, so that other Pods do not wait long."""
+_FEW_STEPS: Final = 16
+_MAX_OPTIONS: Final = 8
+"""The API's limit on the length of a prioritized list."""
+
+
+@dataclass(frozen=True, slots=True)
+class Variant:
+    """The claims of the Pod on some Nodes. Nodes differ only in the extended resources that they advertise."""
+
+    rows: Mask | None
+    """None means all Nodes."""
+    pending: Sequence[Claim] = ()
+    """The claims that need an allocation."""
+    allocated: Sequence[tuple[Claim, Allocation]] = ()
+    extended: tuple[str, str] = ("", "")
+    """The name of the claim for extended resources, and its ExtendedClaim as JSON."""
+    in_the_way: Claim | None = None
+    """A claim that an earlier attempt created for other extended resources than these Nodes need."""
+
+
+@dataclass(frozen=True, slots=True)
+class Solution:
+    """The result of the search on one Site."""
+
+    code: int
+    picks: Sequence[Pick] = ()
+    message: str = ""
+    steps: int = 0
+
+
+@dataclass(eq=False)
+class Demand:
+    """Evaluates Nodes when a caller asks for them, because a selector's error counts only on Nodes that are reached."""
+
+    item: Item
+    view: View
+    _assumed: Mapping[ClaimKey, Assumption]
+    refusal: Refusal | None = None
+    variants: list[Variant] = field(default_factory=list)
+    error: str = ""
+    """The message of the last error that `filter` met."""
+
+    def __post_init__(self) -> None:
+        self.index = self.view.index(DeviceIndex)
+        self._released = released_claims(self.view)
+
+    def add(self, rows: Mask | None, claims: Sequence[Claim], extra: Claim | None, spec: str) -> None:
+        """Add a variant. `extra` and `spec` describe its claim for extended resources, if it needs one."""
+        self._show()
+        made = extended.existing(self.index, self.item)
+        if made is not None and (extra is None or made.stored.deleting or made.requests.spec != extra.requests.spec):
+            self.variants.append(Variant(rows, in_the_way=made))
+            return
+        if extra is not None and made is None and is_hypothetical(self.item):
+            extra = replace(extra, name=unused_name(self.item, "", self._assumed))
+        extra = made or extra
+        found = [(each, self._allocation(each)) for each in (*claims, *(() if extra is None else (extra,)))]
+        pending = [claim for claim, allocation in found if allocation is None]
+        allocated = [(claim, allocation) for claim, allocation in found if allocation is not None]
+        self.refusal = self.refusal or next(filter(None, map(self._refusal, pending)), None)
+        self.variants.append(Variant(rows, pending, allocated, ("" if extra is None else extra.name, spec)))
+
+    def filter(self, rows: Rows) -> Codes:
+        """Return a code for each row. As in kube-scheduler, an error on one of them rejects all."""
+        codes = np.zeros(len(rows), np.uint8)
+        if self.refusal is not None:
+            return codes + np.uint8(self.refusal.reason)
+        for variant in self.variants:
+            own = np.arange(len(rows)) if variant.rows is None else np.flatnonzero(variant.rows[rows])
+            if variant.in_the_way is not None:
+                codes[own] = Reason.UNAVAILABLE
+                continue
+            for claim, allocation in variant.allocated:
+                reaches = self.available(claim, allocation)[rows[own]]
+                codes[own[~reaches]] = Reason.UNAVAILABLE
+                own = own[reaches]
+            if variant.pending:
+                codes[own] = self._searched(variant, rows[own])
+        if (wrong := np.flatnonzero(codes == Reason.INVALID)).size:
+            self.error = self.solve(int(rows[wrong[0]])).message
+            codes[:] = Reason.INVALID
+        return codes
+
+    def score(self, rows: Rows) -> Int64s:
+        """Return the sum of the ranks of the chosen options of prioritized lists, for rows that are feasible."""
+        scores = np.zeros(len(rows), np.int64)
+        for variant in self.variants if self.refusal is None else ():
+            options = [each for claim in variant.pending for each in claim.requests.options]
+            known = _rank(option for pair in variant.allocated for option in chosen_options(*pair))
+            if options and (known or any("/" in each[0].name for each in options)):
+                own = slice(None) if variant.rows is None else variant.rows[rows]
+                self._searched(variant, rows[own])
+                layout, results = self._results(variant)
+                scores[own] = results.scores[layout.site_of[rows[own]]] + known
+        return scores
+
+    def reserve(self, row: int) -> Assumptions:
+        """Return an assumption for each of the Pod's claims on a feasible row."""
+        variant, node = self.variant(row), self.view.columns.names[row]
+        picks = self.solve(row).picks if variant.pending else ()
+        chosen = [
+            (claim, allocation_for(claim, [each for each in picks if each.claim == number], node))
+            for number, claim in enumerate(variant.pending)
+        ]
+        found = []
+        for claim, allocation in (*variant.allocated, *chosen):
+            text = to_json(structs.replace(allocation, allocation_timestamp=None))
+            name, spec = variant.extended
+            value = AssumedDevices("", text, spec) if claim.name == name else AssumedDevices(claim.uid, text)
+            found.append(Assumption(DYNAMIC_RESOURCES, claim.key, value))
+        if (stale := routing_of(self.item).extended_claim) and not variant.extended[0]:
+            found.append(Assumption(DYNAMIC_RESOURCES, (self.item.namespace, stale), AssumedDevices("", "")))
+        return tuple(found)
+
+    def variant(self, row: int) -> Variant:
+        """Return the variant of one Node."""
+        return next(each for each in self.variants if each.rows is None or each.rows[row])
+
+    def available(self, claim: Claim, allocation: Allocation) -> Mask:
+        """Return the Nodes on which an allocated claim can be used."""
+        if failed_condition(claim):
+            return np.zeros(len(self.view.columns), np.bool_)
+        return selected(allocation.node_selector, self.view)
+
+    def search(self, claims: Sequence[Claim], site: Site, steps: int = NODE_STEPS) -> Search:
+        """Return a search on this view. It is valid until another Demand is used."""
+        self._show()
+        return Search([each.requests for each in claims], self.index.classes, site, self.index.usage.uses, steps)
+
+    def solve(self, row: int) -> Solution:
+        """Search one Node without the cache."""
+        claims, site = self.variant(row).pending, self.index.layout(self.view).site(row)
+        return _solved(self.search(claims, site), claims, site)
+
+    def _show(self) -> None:
+        self.index.usage.show(self._assumed, self._released)
+
+    def _allocation(self, claim: Claim) -> Allocation | None:
+        assumption = self._assumed.get(claim.key)
+        stored = self.index.usage.stored(claim)
+        if stored is not None or assumption is None:
+            return stored
+        assumed = devices_of(assumption)
+        return allocation_of(assumed.allocation) if assumed.allocation and claim.is_meant_by(assumed.uid) else None
+
+    def _refusal(self, claim: Claim) -> Refusal | None:
+        """Return why a claim cannot be allocated on any Node."""
+        if claim.requests.error:
+            return Refusal(Reason.INVALID, f"{claim.title}, {claim.requests.error}")
+        if claim.key in self._assumed:
+            return Refusal(Reason.FULL, f"{claim.title} is in the process of being allocated")
+        for option in (option for options in claim.requests.options for option in options):
+            if option.device_class not in self.index.classes:
+                problem = f"request {option.name}: device class {option.device_class} does not exist"
+                return Refusal(Reason.NO_CLASS, f"{claim.title}, {problem}")
+        return None
+
+    def _results(self, variant: Variant) -> tuple[Layout, Results]:
+        layout = self.index.layout(self.view)
+        return layout, layout.results(tuple(each.requests for each in variant.pending))
+
+    def _searched(self, variant: Variant, rows: Rows) -> Codes:
+        """Return the search's code for each row. Only Sites without a cached result are searched."""
+        self._show()
+        layout, results = self._results(variant)
+        sites, spent = layout.site_of[rows], 0
+        shape, classes, uses = [each.requests for each in variant.pending], self.index.classes, self.index.usage.uses
+        for number in dict.fromkeys(sites[results.codes[sites] == UNKNOWN].tolist()):
+            site, steps = layout.sites[number], NODE_STEPS if spent < _CALL_STEPS else _FEW_STEPS
+            found = _solved(Search(shape, classes, site, uses, steps), variant.pending, site)
+            spent += found.steps
+            if found.code != Reason.SEARCH_LIMIT or steps == NODE_STEPS:
+                results.codes[number] = found.code
+                results.scores[number] = _rank(option for _, option in {(e.claim, e.option) for e in found.picks})
+            if found.code == Reason.INVALID:
+                break
+        codes = results.codes[sites]
+        return np.where(codes == UNKNOWN, Reason.SEARCH_LIMIT, codes).astype(np.uint8)
+
+
+def _solved(search: Search, claims: Sequence[Claim], site: Site) -> Solution:
+    budget = search.steps
+    try:
+        picks = search.run()
+    except AllocationError as error:
+        code = Reason.BAD_POOL if isinstance(error, UnusablePoolError) else Reason.INVALID
+        return Solution(code, message=f"{claims[error.claim].title}, {error}")
+    except SearchLimitError:
+        message = f"the search for {', '.join(each.title for each in claims)} gave up after {budget} steps"
+        return Solution(Reason.SEARCH_LIMIT, message=message, steps=budget)
+    if picks is not None:
+        return Solution(0, picks, steps=budget - search.steps)
+    if invalid := next((each for each in site.pools if each.problem not in ("", INCOMPLETE)), None):
+        return Solution(Reason.BAD_POOL, message=f"resource pool {'/'.join(invalid.id)} is {invalid.problem}")
+    return Solution(Reason.INSUFFICIENT, steps=budget - search.steps)
+
+
+def _rank(options: Iterable[Option]) -> int:
+    return sum(_MAX_OPTIONS - each.preference for each in options if "/" in each.name)

@@ -1,0 +1,130 @@
+"""Explains why a Node lacks devices: the request at fault, and how many matching devices are free there."""
+
+from collections import Counter
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+
+from berth_server.framework.contracts import Nearest
+from berth_server.kinds.pod.devices.allocator import Search, Site
+from berth_server.kinds.pod.devices.claims import Claim, Option
+from berth_server.kinds.pod.devices.conditions import failed_condition
+from berth_server.kinds.pod.devices.demand import Demand
+from berth_server.kinds.pod.devices.reasons import Reason
+from berth_server.state.view import Rows
+
+_MAX_EXPRESSION: Final = 120
+
+
+@dataclass(frozen=True, slots=True)
+class _Supply:
+    """The devices that one option finds on one Node, without the Pod's other requests."""
+
+    claim: Claim
+    option: Option
+    of_class: int
+    obstacles: Counter[str]
+    """The matching devices by `Search.obstacle`. The free ones count under ""."""
+
+    @property
+    def needs(self) -> int:
+        return self.option.count or max(self.obstacles.total(), 1)
+
+    @property
+    def distance(self) -> tuple[int, int, int]:
+        """Smaller is nearer: fewer missing devices, then more that match, then more of the class."""
+        return max(self.needs - self.obstacles[""], 0), -self.obstacles.total(), -self.of_class
+
+
+def detail(demand: Demand, row: int, code: int) -> str:
+    """Explain one Node's rejection."""
+    if demand.refusal is not None:
+        return demand.refusal.message
+    if code == Reason.UNAVAILABLE:
+        return _unavailable(demand, row)
+    if code == Reason.INSUFFICIENT:
+        return _shortage(demand, row)
+    if code == Reason.INVALID:
+        return demand.error
+    return demand.solve(row).message or "the search used up its steps on other Nodes"
+
+
+def nearest(demand: Demand, rows: Rows, code: int) -> Nearest:
+    """Return the Node that misses the fewest devices. Other reasons have no nearest Node, only an example."""
+    row = int(rows[0])
+    if demand.refusal is not None or code == Reason.INVALID:
+        return Nearest(-1, detail(demand, row, code))
+    if code == Reason.INSUFFICIENT:
+        _, firsts = np.unique(demand.index.layout(demand.view).site_of[rows], return_index=True)
+        row = min(np.sort(rows[firsts]).tolist(), key=lambda each: _distance(_supplies(demand, each)))
+    return Nearest(row, detail(demand, row, code))
+
+
+def _unavailable(demand: Demand, row: int) -> str:
+    variant = demand.variant(row)
+    if variant.in_the_way is not None:
+        return f"{variant.in_the_way.title} is left from an earlier attempt and has to be deleted"
+    claim, allocation = next(each for each in variant.allocated if not demand.available(*each)[row])
+    pools = ", ".join(dict.fromkeys("/".join(each.device_id[:2]) for each in allocation.results))
+    return failed_condition(claim) or f"{claim.title} is allocated from pool {pools}, for other Nodes"
+
+
+def _supplies(demand: Demand, row: int) -> list[_Supply]:
+    """Return the nearest option of each request."""
+    claims, site = demand.variant(row).pending, demand.index.layout(demand.view).site(row)
+    search = demand.search(claims, site)
+    return [
+        min((_supply(search, site, claim, option) for option in options), key=lambda each: each.distance[0])
+        for claim in claims
+        for options in claim.requests.options
+    ]
+
+
+def _supply(search: Search, site: Site, claim: Claim, option: Option) -> _Supply:
+    of_class = [each for each in site.devices if search.selects(option.without_selectors(), each) is True]
+    matching = (each for each in of_class if not option.selectors or search.selects(option, each) is True)
+    return _Supply(claim, option, len(of_class), Counter(search.obstacle(option, each) for each in matching))
+
+
+def _distance(supplies: list[_Supply]) -> tuple[int, ...]:
+    return tuple(map(sum, zip(*(each.distance for each in supplies), strict=True)))
+
+
+def _shortage(demand: Demand, row: int) -> str:
+    supplies = _supplies(demand, row)
+    worst = max(supplies, key=lambda each: each.distance[0])
+    option, free = worst.option, worst.obstacles[""]
+    wanted = _many(option.count, "device") if option.count else "all devices"
+    text = f"{worst.claim.title}, request {option.name}: needs {wanted} of class {option.device_class}, free {free}"
+    notes = [f"{count} {obstacle}" for obstacle, count in sorted(worst.obstacles.items()) if obstacle]
+    if unmatched := worst.of_class - worst.obstacles.total():
+        notes.append(f"{unmatched} not matching {_short(' && '.join(option.selectors))}")
+    site = demand.index.layout(demand.view).site(row)
+    notes += [f"pool {'/'.join(each.id)} is {each.problem}" for each in site.pools if each.problem]
+    if not worst.distance[0]:
+        notes.append(_together(supplies))
+    return f"{text} ({'; '.join(notes)})" if notes else text
+
+
+def _together(supplies: list[_Supply]) -> str:
+    """Name what keeps requests from being satisfied together when each has enough devices alone."""
+    constraints = dict.fromkeys(
+        f"the same {each.match_attribute}" if each.match_attribute else f"a different {each.distinct_attribute}"
+        for supply in supplies
+        for each in supply.claim.requests.spec.constraints or ()
+    )
+    if constraints:
+        return f"too few have {' and '.join(constraints)}"
+    if len(supplies) == 1:
+        return "they share counters, so they cannot all be allocated"
+    return f"too few for all {len(supplies)} requests together"
+
+
+def _many(count: int, what: str) -> str:
+    return f"{count} {what}{'' if count == 1 else 's'}"
+
+
+def _short(expression: str) -> str:
+    text = " ".join(expression.split())
+    return text if len(text) <= _MAX_EXPRESSION else f"{text[:_MAX_EXPRESSION]}..."

@@ -1,0 +1,120 @@
+"""Maps each Node to the devices that it can reach, and caches the search results for each shape of claims.
+
+A shape is the list of requests that a Pod needs allocated. An allocation outdates only the results of the Sites that
+reach its pools, so the next Pod of the same shape usually searches one Node.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from berth_server.kinds.pod.devices.allocator import Site
+from berth_server.kinds.pod.devices.claims import Requests
+from berth_server.kinds.pod.devices.inventory import Device, DevicePool, PoolId
+from berth_server.kinds.pod.devices.objects import Reach
+from berth_server.kinds.pod.node_terms import any_term
+from berth_server.kinds.pod.selection import compile_node_selector
+from berth_server.objects.faults import Faults
+from berth_server.state.view import Rows, View
+
+UNKNOWN: Final = -1
+_MAX_SHAPES: Final = 64
+Shape = tuple[Requests, ...]
+_Parts = tuple[tuple[DevicePool, int], ...]
+"""The pools that a Node reaches, each with an index into its `parts`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Results:
+    """The results of one shape, with one entry for each Site."""
+
+    codes: NDArray[np.int8]
+    """A filter code, or UNKNOWN."""
+    scores: NDArray[np.int64]
+
+
+class Layout:
+    """The Sites of all Nodes. It is rebuilt when a pool of devices or a Node's labels change."""
+
+    def __init__(self) -> None:
+        self.sites: list[Site] = []
+        self.site_of: Rows = np.zeros(0, np.intp)
+        """Each row's index in `sites`."""
+        self._numbers: dict[_Parts, int] = {}
+        self._reaching: dict[PoolId, list[int]] = {}
+        self._results: dict[Shape, Results] = {}
+
+    def rebuild(self, pools: Iterable[DevicePool], view: View) -> None:
+        """Lay out the view's Nodes. Sites that have not changed keep their results."""
+        reached: list[list[tuple[DevicePool, int]]] = [[] for _ in range(len(view.columns))]
+        for pool in pools:
+            for part, (reach, _) in enumerate(pool.parts):
+                for row in _rows(reach, view):
+                    reached[row].append((pool, part))
+        numbers: dict[_Parts, int] = {}
+        self.site_of = np.array([numbers.setdefault(tuple(each), len(numbers)) for each in reached], np.intp)
+        old = [self._numbers.get(parts, UNKNOWN) for parts in numbers]
+        self.sites = [_site(parts) if at == UNKNOWN else self.sites[at] for parts, at in zip(numbers, old, strict=True)]
+        self._numbers, self._reaching = numbers, {}
+        for number, site in enumerate(self.sites):
+            for pool in site.pools:
+                self._reaching.setdefault(pool.id, []).append(number)
+        # The index UNKNOWN selects the appended entry.
+        self._results = {
+            shape: Results(np.append(each.codes, np.int8(UNKNOWN))[old], np.append(each.scores, 0)[old])
+            for shape, each in self._results.items()
+        }
+
+    def site(self, row: int) -> Site:
+        """Return the devices of one Node."""
+        site: Site = self.sites[self.site_of[row]]
+        return site
+
+    def results(self, shape: Shape) -> Results:
+        """Return the cached results of a shape. The caller fills in those that it needs."""
+        found = self._results.pop(shape, None)
+        if found is None:
+            found = Results(np.full(len(self.sites), UNKNOWN, np.int8), np.zeros(len(self.sites), np.int64))
+            if len(self._results) >= _MAX_SHAPES:
+                del self._results[next(iter(self._results))]
+        self._results[shape] = found
+        return found
+
+    def outdate(self, pool: PoolId) -> None:
+        """Forget the results of the Sites that reach a pool."""
+        if numbers := self._reaching.get(pool):
+            for each in self._results.values():
+                each.codes[numbers] = UNKNOWN
+
+    def outdate_all(self) -> None:
+        """Forget all results."""
+        self._results.clear()
+
+
+def selected(selector: Any, view: View) -> NDArray[np.bool_]:
+    """Return the rows that a NodeSelector of this API selects. None selects all."""
+    if selector is None:
+        return np.ones(len(view.columns), np.bool_)
+    return any_term(view, compile_node_selector(selector, "nodeSelector", Faults()) or ())
+
+
+def _rows(reach: Reach, view: View) -> Iterable[int]:
+    if reach.node_name:
+        row = view.columns.row_of_name.get(reach.node_name)
+        return () if row is None else (row,)
+    if not reach.all_nodes and reach.node_selector is None:
+        return ()
+    rows: list[int] = np.flatnonzero(selected(reach.node_selector, view)).tolist()
+    return rows
+
+
+def _site(parts: _Parts) -> Site:
+    """Order the devices as kube-scheduler does: by pool, with the pools that have binding conditions last."""
+    devices: dict[DevicePool, list[Device]] = {pool: [] for pool, _ in parts}
+    for pool, part in parts:
+        devices[pool] += pool.parts[part][1]
+    pools = sorted(devices, key=lambda pool: (any(each.spec.binding_conditions for each in devices[pool]), pool.id))
+    return Site(tuple(pools), tuple(device for pool in pools for device in devices[pool]))

@@ -1,0 +1,121 @@
+"""Finds the ResourceClaims of a Pod. For a Pod that does not exist yet, it imagines the claims of its templates."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from itertools import count
+
+from berth_server.kinds.pod.devices.claims import MAX_CONSUMERS, Claim, Requests, requests_of_template
+from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.reasons import Reason, Refusal
+from berth_server.kinds.pod.devices.stored import ResourceClaimTemplate
+from berth_server.kinds.pod.item import routing_of
+from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES, needs_of
+from berth_server.objects.assumptions import OF_GROUP, Assumption, ClaimKey
+from berth_server.objects.group import ClaimEntry, Group
+from berth_server.objects.item import Item
+from berth_server.state.view import View
+
+
+@dataclass(frozen=True, slots=True)
+class PodClaim:
+    """A claim that a Pod uses."""
+
+    claim: Claim
+    group: Group | None = None
+    """The Pod's group, if the claim is reserved for the group instead of the Pod."""
+
+    def is_reserved(self, item: Item) -> bool:
+        """Whether the claim lists the Pod, or the group that it is meant for, as a consumer."""
+        uids = (item.uid,) if self.group is None else (item.uid, self.group.uid)
+        return any(each.uid in uids for each in self.claim.consumers)
+
+
+def group_of(item: Item, view: View) -> Group | None:
+    """Return the Pod's PodGroup, or None."""
+    return item.draft_group or (view.group(item.namespace, item.group) if item.group else None)
+
+
+def is_hypothetical(item: Item) -> bool:
+    """Whether the Pod comes from a manifest or is a copy, so that no controller has created its claims."""
+    return not item.uid or not item.version
+
+
+def pod_claims(item: Item, view: View) -> list[PodClaim] | Refusal:
+    """Return the Pod's claims in the order of its spec, or why the Pod cannot use one of them."""
+    index, group = view.index(DeviceIndex), group_of(item, view)
+    found: dict[ClaimKey, PodClaim] = {}
+    for entry in needs_of(item).resource_claims:
+        sharing = group if group is not None and entry in group.claims else None
+        claim = _named(index, item, entry.claim) if entry.claim else _from_template(index, item, entry, sharing, view)
+        if isinstance(claim, Refusal):
+            return claim
+        if claim is None:
+            continue
+        one = found.setdefault(claim.key, PodClaim(claim, sharing))
+        if len(claim.consumers) >= MAX_CONSUMERS and not one.is_reserved(item):
+            return Refusal(Reason.FULL, f"{claim.title} already has {MAX_CONSUMERS} consumers, which is the limit")
+    return list(found.values())
+
+
+def released_claims(view: View) -> frozenset[ClaimKey]:
+    """Return the claims that a what-if frees, because it removes all their consumers."""
+    index, removed, deleted = view.index(DeviceIndex), view.removed, view.deleted
+    return frozenset(
+        claim.key
+        for uid in (*removed, *deleted)
+        for claim in index.linked(uid)
+        if claim.consumers and all(each.uid in removed or each.uid in deleted for each in claim.consumers)
+    )
+
+
+def unused_name(item: Item, suffix: str, assumed: Mapping[ClaimKey, Assumption]) -> str:
+    """Return a name for an imagined claim of the Pod. Copies of a Pod have the same name, so it includes a number."""
+    names = (f"pod/{item.name}/{suffix}/{number}" for number in count(len(assumed)))
+    return next(name for name in names if (item.namespace, name) not in assumed)
+
+
+def _named(index: DeviceIndex, item: Item, name: str) -> Claim | Refusal:
+    claim = index.claims.get((item.namespace, name))
+    if claim is None:
+        return Refusal(Reason.NOT_FOUND, f'resourceclaim "{name}" not found')
+    return Refusal(Reason.DELETING, f'resourceclaim "{name}" is being deleted') if claim.stored.deleting else claim
+
+
+def _from_template(
+    index: DeviceIndex, item: Item, entry: ClaimEntry, group: Group | None, view: View
+) -> Claim | Refusal | None:
+    """Return None if the Pod needs no claim for this entry, or if Berth may not read the template."""
+    name = dict(routing_of(item).made_claims).get(entry.name)
+    if name == "":
+        return None
+    claim = None if name is None else _named(index, item, name)
+    owners = {item.uid, "" if group is None else group.uid} - {""}
+    if isinstance(claim, Claim) and claim.stored.controller in owners:
+        return claim
+    template = view.related(ResourceClaimTemplate.kind, item.namespace, entry.template)
+    is_unknown = template is None and view.is_forbidden(ResourceClaimTemplate.kind)
+    missing = Refusal(Reason.NOT_FOUND, f'resourceclaimtemplate "{entry.template}" not found')
+    if is_hypothetical(item):
+        if template is not None:
+            return _imagined(index, item, entry, group, requests_of_template(template), view)
+        if isinstance(claim, Claim):
+            return _imagined(index, item, entry, group, claim.requests, view)
+        return None if is_unknown else missing
+    if isinstance(claim, Claim):
+        return Refusal(Reason.NOT_OWNED, f"{claim.title} was not created for this Pod or its PodGroup")
+    waits = f'waiting for the resourceclaim controller to create a claim from template "{entry.template}"'
+    return claim or (missing if template is None and not is_unknown else Refusal(Reason.NOT_FOUND, waits))
+
+
+def _imagined(
+    index: DeviceIndex, item: Item, entry: ClaimEntry, group: Group | None, requests: Requests, view: View
+) -> Claim:
+    claim = Claim(item.namespace, "", requests, origin=f"the claim from template {entry.template}")
+    if group is None:
+        return replace(claim, name=unused_name(item, entry.name, view.assumed(DYNAMIC_RESOURCES)))
+    made = (
+        each
+        for each in index.linked(group.uid)
+        if (each.stored.controller, each.stored.entry) == (group.uid, entry.name)
+    )
+    return next(made, replace(claim, name=f"{OF_GROUP}{group.name}/{entry.name}"))

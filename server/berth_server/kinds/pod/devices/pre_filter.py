@@ -1,0 +1,46 @@
+"""Builds a Pod's Demand: its claims, and the devices that are held for others."""
+
+from collections.abc import Mapping
+
+import numpy as np
+
+from berth_server.kinds.pod.devices import extended
+from berth_server.kinds.pod.devices.caveats import unevaluable
+from berth_server.kinds.pod.devices.demand import Demand
+from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.pod_claims import pod_claims
+from berth_server.kinds.pod.devices.reasons import Refusal
+from berth_server.kinds.pod.devices.resources import unlisted
+from berth_server.kinds.pod.item import routing_of
+from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES, needs_of
+from berth_server.objects.assumptions import Assumption, ClaimKey
+from berth_server.objects.item import Item
+from berth_server.state.view import View
+
+
+def demand_of(item: Item, view: View, assumed: Mapping[ClaimKey, Assumption] | None = None) -> Demand | None:
+    """Return None if the Pod needs no devices. Claims that Berth cannot evaluate are skipped, and get a caveat."""
+    index, classes, routing = view.index(DeviceIndex), extended.delegated(item, view), routing_of(item)
+    own = pod_claims(item, view) if needs_of(item).resource_claims and not unlisted(view) else []
+    if isinstance(own, Refusal):
+        return Demand(item, view, {}, own)
+    claims = [each.claim for each in own if not unevaluable(index, [each.claim])]
+    has_leftovers = routing.allocates and (routing.extended_claim or extended.existing(index, item))
+    if not claims and not classes and not has_leftovers:
+        return None
+    demand = Demand(item, view, _held(item, view, {each.key for each in claims}) if assumed is None else assumed)
+    for rows, extra, spec in extended.variants(item, view, classes) if classes else [(None, None, "")]:
+        demand.add(rows, claims, extra, spec)
+    return demand
+
+
+def _held(item: Item, view: View, own: set[ClaimKey]) -> Mapping[ClaimKey, Assumption]:
+    """Return the view's assumptions, and the devices that Berth's nominated Pods would get on their Nodes."""
+    held = view.assumed(DYNAMIC_RESOURCES)
+    for row, other in view.nominees:
+        needs, is_peer = needs_of(other), item.group and (other.namespace, other.group) == (item.namespace, item.group)
+        if routing_of(other).holds_devices and (needs.resource_claims or needs.extended) and not is_peer:
+            demand = demand_of(other, view, held)
+            if demand is not None and not demand.filter(np.array([row]))[0]:
+                held = {each.claim: each for each in demand.reserve(row) if each.claim not in own} | dict(held)
+    return held

@@ -1,0 +1,69 @@
+"""The reasons for which DynamicResources rejects a Node."""
+
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Final
+
+
+class Reason(IntEnum):
+    """The filter's codes."""
+
+    NOT_FOUND = 1
+    DELETING = 2
+    NOT_OWNED = 3
+    FULL = 4
+    NO_CLASS = 5
+    INVALID = 6
+    UNAVAILABLE = 7
+    INSUFFICIENT = 8
+    BAD_POOL = 9
+    SEARCH_LIMIT = 10
+
+
+WORDS: Final = {
+    Reason.NOT_FOUND: ("ResourceClaimNotFound", "resourceclaim not found", "its ResourceClaim created"),
+    Reason.DELETING: (
+        "ResourceClaimDeleting",
+        "resourceclaim is being deleted",
+        "a new ResourceClaim in place of the one that is being deleted",
+    ),
+    Reason.NOT_OWNED: (
+        "ResourceClaimNotOwned",
+        "resourceclaim was not created for pod (pod is not owner)",
+        "a ResourceClaim of its own, which a recreated Pod gets",
+    ),
+    Reason.FULL: ("ResourceClaimInUse", "resourceclaim in use", "fewer consumers of its ResourceClaim"),
+    Reason.NO_CLASS: ("DeviceClassNotFound", "device class does not exist", "the DeviceClass of its claim created"),
+    Reason.INVALID: (
+        "InvalidDeviceRequest",
+        "invalid device request or selector",
+        "a fix to the request or selector of its claim",
+    ),
+    Reason.UNAVAILABLE: (
+        "ResourceClaimUnavailable",
+        "resourceclaim not available on the node",
+        "a usable Node that reaches the devices that its claim already has",
+    ),
+    Reason.INSUFFICIENT: ("InsufficientDevices", "cannot allocate all claims", "more matching devices free on a Node"),
+    Reason.BAD_POOL: (
+        "InvalidDevicePool",
+        "invalid resource pools were encountered",
+        "complete and valid ResourceSlices from the driver",
+    ),
+    Reason.SEARCH_LIMIT: (
+        "DeviceSearchLimit",
+        "too many combinations of devices to search",
+        "a claim with fewer alternatives or narrower selectors",
+    ),
+}
+"""Each reason's name, its message (kube-scheduler's, where it has one) and its remedy."""
+REASONS: Final = tuple(name for name, _, _ in WORDS.values())
+REMEDIES: Final = {name: remedy for name, _, remedy in WORDS.values()}
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """A reason that applies to every Node, with a message that names the claim, class or selector."""
+
+    reason: Reason
+    message: str

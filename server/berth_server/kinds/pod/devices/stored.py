@@ -1,0 +1,164 @@
+"""The resources of resource.k8s.io/v1, and their translation to related objects."""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from typing import ClassVar, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from berth_server.kinds.pod.candidate import NODES
+from berth_server.kinds.pod.devices.objects import (
+    ClaimSpec,
+    ClaimStatus,
+    ClassSpec,
+    DeviceClaim,
+    Fields,
+    RuleSpec,
+    SliceSpec,
+)
+from berth_server.objects.related import Related
+from berth_server.objects.resources import ObjectMeta, Resource
+from berth_server.objects.sensitive import OMITTED
+
+EXTENDED_ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
+_ENTRY_ANNOTATION: Final = "resource.kubernetes.io/pod-claim-name"
+
+
+class Owner(Fields, frozen=True):
+    """An entry of `metadata.ownerReferences`."""
+
+    uid: str = ""
+    controller: bool | None = None
+
+
+class ClaimMeta(ObjectMeta, frozen=True, rename="camel"):
+    """`metadata` of a ResourceClaim."""
+
+    owner_references: list[Owner] | None = None
+    finalizers: list[str] | None = None
+
+
+class ResourceSlice(Resource, frozen=True):
+    """Some of the devices or counters of a driver's pool."""
+
+    kind: ClassVar[str] = "ResourceSlice"
+    spec: SliceSpec = SliceSpec()
+
+
+class DeviceClass(Resource, frozen=True):
+    """Selectors and configuration that requests refer to by name."""
+
+    kind: ClassVar[str] = "DeviceClass"
+    spec: ClassSpec = ClassSpec()
+
+
+class DeviceTaintRule(Resource, frozen=True):
+    """A taint that an administrator puts on devices."""
+
+    kind: ClassVar[str] = "DeviceTaintRule"
+    spec: RuleSpec = RuleSpec()
+
+
+class ResourceClaim(Resource, frozen=True):
+    """A request for devices, and its allocation."""
+
+    kind: ClassVar[str] = "ResourceClaim"
+    metadata: ClaimMeta
+    spec: ClaimSpec = ClaimSpec()
+    status: ClaimStatus | None = None
+
+
+class TemplateSpec(Fields, frozen=True):
+    """`spec` of a ResourceClaimTemplate."""
+
+    spec: ClaimSpec = ClaimSpec()
+
+
+class ResourceClaimTemplate(Resource, frozen=True):
+    """The spec from which the controller manager creates a claim for each Pod or PodGroup."""
+
+    kind: ClassVar[str] = "ResourceClaimTemplate"
+    spec: TemplateSpec = TemplateSpec()
+
+
+class StoredClass(Fields, frozen=True):
+    """What the state keeps of a DeviceClass."""
+
+    spec: ClassSpec
+    created: str = ""
+
+
+class StoredClaim(Fields, frozen=True):
+    """What the state keeps of a ResourceClaim."""
+
+    devices: DeviceClaim
+    status: ClaimStatus = ClaimStatus()
+    controller: str = ""
+    """The UID of the controlling owner."""
+    finalizers: list[str] | None = None
+    deleting: bool = False
+    extended: bool = False
+    """Whether a scheduler created the claim for the extended resources of its owner."""
+    entry: str = ""
+    """The entry of its owner's `spec.resourceClaims` for which the claim was created from a template."""
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceObject:
+    """The value of a related object of this API group."""
+
+    json: str
+    """A SliceSpec, RuleSpec, StoredClass or StoredClaim, or the DeviceClaim of a template."""
+    config: str = field(default="", metadata=OMITTED)
+    """The driver configuration of a class or claim, as a JSON list. It is opaque and may hold secrets."""
+
+
+def device_related_of(resource: Resource) -> Related | None:
+    """Translate a resource of resource.k8s.io, or return None if the resource is of another type."""
+    metadata, config = resource.metadata, None
+    stored: Fields
+    match resource:
+        case ResourceClaim():
+            config, stored = resource.spec.devices.config, _stored_claim(resource)
+        case ResourceSlice() | DeviceTaintRule():
+            stored = resource.spec
+        case ResourceClaimTemplate():
+            stored = replace(resource.spec.spec.devices, config=None)
+        case DeviceClass():
+            config = resource.spec.config
+            stored = StoredClass(replace(resource.spec, config=None), metadata.creation_timestamp or "")
+        case _:
+            return None
+    value = DeviceObject(to_json(stored), to_json(config) if config else "")
+    return Related(NODES, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
+
+
+def to_json(value: object) -> str:
+    """Encode a value as compact JSON."""
+    return msgspec.json.encode(value).decode()
+
+
+def _stored_claim(claim: ResourceClaim) -> StoredClaim:
+    metadata = claim.metadata
+    return StoredClaim(
+        replace(claim.spec.devices, config=None),
+        claim.status or ClaimStatus(),
+        next((each.uid for each in metadata.owner_references or () if each.controller), ""),
+        metadata.finalizers,
+        metadata.deletion_timestamp is not None,
+        (metadata.annotations or {}).get(EXTENDED_ANNOTATION) == "true",
+        (metadata.annotations or {}).get(_ENTRY_ANNOTATION, ""),
+    )
+
+
+def replica_slices(node: str, name: str, related: Iterable[Related]) -> Iterator[Related]:
+    """Yield copies of a Node's own ResourceSlices for the new Node `name`, in pools of their own."""
+    mark = f'"nodeName":{to_json(node)}'
+    for each in related:
+        if each.kind == ResourceSlice.kind and mark in each.value.json:
+            spec = msgspec.json.decode(each.value.json, type=SliceSpec)
+            if spec.node_name == node:
+                pool = replace(spec.pool, name=name if spec.pool.name == node else f"{name}/{spec.pool.name}")
+                value = DeviceObject(to_json(replace(spec, node_name=name, pool=pool)))
+                yield Related(NODES, each.kind, "", f"{name}/{each.name}", "", 0, value)

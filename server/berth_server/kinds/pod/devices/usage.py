@@ -1,0 +1,101 @@
+"""Tracks which devices are in use: by stored allocations, and by those that reservations and trials assume."""
+
+from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Set as AbstractSet
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import cast
+
+from berth_server.kinds.pod.devices.allocator import Share
+from berth_server.kinds.pod.devices.amounts import amount_of, qualified
+from berth_server.kinds.pod.devices.claims import Claim, allocation_of
+from berth_server.kinds.pod.devices.inventory import DeviceId, PoolId
+from berth_server.kinds.pod.devices.objects import Allocation, Result
+from berth_server.objects.assumptions import Assumption, ClaimKey
+
+_Use = tuple[DeviceId, Share | None]
+
+
+@dataclass(frozen=True, slots=True)
+class AssumedDevices:
+    """The value of an assumption about a ResourceClaim."""
+
+    uid: str
+    """The claim's UID, or empty if the claim does not exist yet."""
+    allocation: str
+    """An Allocation as JSON, without a timestamp. Empty if the Pod only has to drop its reference to the claim."""
+    extended: str = ""
+    """For a claim that backs extended resources, an ExtendedClaim as JSON."""
+
+
+def devices_of(assumption: Assumption) -> AssumedDevices:
+    """Return the value of one of this plugin's assumptions."""
+    return cast("AssumedDevices", assumption.value)
+
+
+class Usage:
+    """The uses of devices as one view sees them. `show` switches to another view, at the cost of the difference."""
+
+    def __init__(self, claims: Mapping[ClaimKey, Claim], changed: Callable[[PoolId], None]) -> None:
+        """`claims` is live. `changed` is called with each pool in which a use begins or ends."""
+        self.uses: dict[DeviceId, list[Share | None]] = {}
+        self._claims = claims
+        self._changed = changed
+        self._counted: dict[ClaimKey, list[_Use]] = {}
+        self._assumed: dict[ClaimKey, Assumption] = {}
+        self._released: AbstractSet[ClaimKey] = frozenset()
+
+    def show(self, assumed: Mapping[ClaimKey, Assumption], released: AbstractSet[ClaimKey]) -> None:
+        """Count these assumptions, and ignore the stored allocations of the `released` claims."""
+        before = self._assumed
+        changed = [key for key, each in assumed.items() if before.get(key) is not each]
+        if changed or len(before) != len(assumed):
+            changed += before.keys() - assumed.keys()
+            self._assumed = dict(assumed)
+        changed += released ^ self._released
+        self._released = released
+        for key in changed:
+            self.recount(key)
+
+    def stored(self, claim: Claim) -> Allocation | None:
+        """Return the claim's stored allocation, unless it is released."""
+        return None if claim.key in self._released else claim.allocation
+
+    def recount(self, key: ClaimKey) -> None:
+        """Update the uses of one claim. A stored allocation overrides an assumption about the same claim."""
+        claim, assumption = self._claims.get(key), self._assumed.get(key)
+        stored = None if claim is None else self.stored(claim)
+        now = list(uses_of(stored))
+        if assumption is not None:
+            assumed = devices_of(assumption)
+            if assumed.allocation and (claim is None or stored is None or not claim.is_meant_by(assumed.uid)):
+                now += uses_of(allocation_of(assumed.allocation))
+        before = self._counted.pop(key, [])
+        if now:
+            self._counted[key] = now
+        if now == before:
+            return
+        for device, share in before:
+            self.uses[device].remove(share)
+            if not self.uses[device]:
+                del self.uses[device]
+        for device, share in now:
+            self.uses.setdefault(device, []).append(share)
+        for pool in {device[:2] for device, _ in (*before, *now)}:
+            self._changed(pool)
+
+
+def uses_of(allocation: Allocation | None) -> Iterator[_Use]:
+    """Yield the devices that an allocation takes. Admin access takes none."""
+    for result in allocation.results if allocation is not None else ():
+        if not result.admin_access:
+            yield result.device_id, _share(result)
+
+
+def _share(result: Result) -> Share | None:
+    """Return the capacity that a result consumes, or None if it is exclusive. A malformed share counts as exclusive."""
+    if result.share_id is not None:
+        with suppress(ValueError):
+            consumed = result.consumed_capacity or {}
+            return {qualified(name, result.driver): amount_of(each) for name, each in consumed.items()}
+    return None

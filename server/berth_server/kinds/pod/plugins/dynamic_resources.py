@@ -1,0 +1,119 @@
+"""Allocates devices to a Pod's ResourceClaims, and to its extended resources that a DeviceClass backs."""
+
+from collections.abc import Callable, Hashable, Sequence
+from typing import ClassVar, Final
+
+import numpy as np
+
+from berth_server.framework.binding import PreBindStep
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Nearest
+from berth_server.kinds.pod.devices import claim_writes, explain, extended
+from berth_server.kinds.pod.devices.demand import Demand
+from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.pod_claims import pod_claims
+from berth_server.kinds.pod.devices.pre_filter import demand_of
+from berth_server.kinds.pod.devices.reasons import REASONS, WORDS, Reason, Refusal
+from berth_server.kinds.pod.devices.release import release
+from berth_server.kinds.pod.item import routing_of
+from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.hints import CHANGED, GONE
+from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES, needs_of
+from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.item import Item
+from berth_server.objects.writes import ObjectWrite
+from berth_server.queue.events import QueueingHint, QueueingHints, Scope
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows, View
+
+_EVENTS: Final = CHANGED | {
+    QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE),
+    QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL),
+}
+
+
+class DynamicResources(Flat):
+    """Filter: Nodes on which all claims can be allocated. Score: Nodes with earlier entries of prioritized lists."""
+
+    NAME: ClassVar[str] = DYNAMIC_RESOURCES
+    ROW_LOCAL: ClassVar[bool] = False
+    DEFAULT_WEIGHT: ClassVar[int] = 2
+    REASONS: ClassVar[tuple[str, ...]] = REASONS
+    MESSAGES: ClassVar[tuple[str, ...]] = tuple(message for _, message, _ in WORDS.values())
+    # Preemption looks for victims only where the removal of a Pod is a hint.
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _EVENTS) | {WORDS[Reason.INSUFFICIENT][0]: _EVENTS | GONE}
+
+    def prepare(self, item: Item, view: View) -> Demand | None:
+        """Find the Pod's claims."""
+        needs = needs_of(item)
+        if not needs.resource_claims and not needs.extended:
+            return None
+        return demand_of(item, view)
+
+    def class_key(self, item: Item) -> Hashable:
+        """Return the Pod's identity if it may own claims, because their allocations can differ."""
+        needs = needs_of(item)
+        if not needs.resource_claims and not needs.extended:
+            return None
+        return item.namespace, item.uid, item.name, item.group, needs.resource_claims, needs.extended, item.status
+
+    def signature(self, item: Item, view: View) -> Hashable:
+        """See Alike. Pods whose claims are their own and still unallocated are alike if the claims have equal specs."""
+        needs = needs_of(item)
+        if not needs.resource_claims and not needs.extended:
+            return None
+        own, routing = pod_claims(item, view), routing_of(item)
+        if (
+            isinstance(own, Refusal)
+            or (item.group and own)
+            or any(each.claim.allocation or each.claim.stored.controller != item.uid for each in own)
+            or extended.existing(view.index(DeviceIndex), item)
+        ):
+            return self.class_key(item)
+        return tuple(each.claim.requests for each in own), needs.extended, routing.allocates
+
+    def filter(self, prepared: Demand, view: View, rows: Rows | slice) -> Codes:
+        """See Filter."""
+        return prepared.filter(np.arange(len(view.columns))[rows] if isinstance(rows, slice) else rows)
+
+    def detail(self, prepared: Demand, view: View, row: int, code: int) -> str:
+        """Name the claim, class or selector at fault."""
+        del view
+        return explain.detail(prepared, row, code)
+
+    def nearest(self, prepared: Demand, view: View, rows: Rows, code: int) -> Nearest:
+        """Return the Node that misses the fewest devices."""
+        del view
+        return explain.nearest(prepared, rows, code)
+
+    def score(self, prepared: Demand, view: View, rows: Rows) -> Int64s:
+        """See Score."""
+        del view
+        return prepared.score(rows)
+
+    def normalize(self, keys: Int64s) -> Int64s:
+        """Scale the keys so that the best Node scores 100."""
+        return keys * MAX_NODE_SCORE // max(int(keys.max(initial=0)), 1)
+
+    def raw(self, prepared: Demand, view: View, row: int) -> int:
+        """Return the sum of 8 for each first choice, 7 for each second choice, and so on."""
+        return int(self.score(prepared, view, np.array([row]))[0])
+
+    def release(self, prepared: Demand, view: View, reached: Callable[[], Rows]) -> Sequence[ObjectWrite]:
+        """See Releaser."""
+        del view
+        return release(prepared, reached)
+
+    def reserve(self, prepared: Demand, view: View, row: int) -> Assumptions:
+        """See Reserve."""
+        del view
+        return prepared.reserve(row)
+
+    def pre_bind(self, item: Item, candidate: Candidate, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
+        """See Reserve."""
+        return claim_writes.next_step(item, candidate.name, assumed, view, wall)
+
+    def roll_back(self, item: Item, assumed: Assumptions, view: View) -> Sequence[ObjectWrite]:
+        """See Reserve."""
+        return list(claim_writes.roll_back(item, assumed, view))

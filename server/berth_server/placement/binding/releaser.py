@@ -1,0 +1,68 @@
+"""After a failed attempt, frees the claims that keep an item or its group from fitting."""
+
+from collections.abc import Hashable, Iterable
+from dataclasses import dataclass
+from functools import partial
+
+import numpy as np
+
+from berth_server.framework.binding import Releaser
+from berth_server.framework.contracts import PluginError
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.cycle_state import guarded
+from berth_server.groups.model.tree import leaves
+from berth_server.objects.item import Item
+from berth_server.observability.logging import Log
+from berth_server.placement.binding.claim_writer import ClaimWriter
+from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
+from berth_server.placement.context.reader import Reader
+from berth_server.state.view import Rows
+
+
+@dataclass(eq=False)
+class ClaimReleaser:
+    """A PostFilter that runs the Releaser plugins, and `_next` only if none of them has anything to do."""
+
+    _reader: Reader
+    _writer: ClaimWriter
+    _log: Log
+    _next: PostFilter | None
+
+    async def run(self, request: PostFilterRequest) -> PostFilterResult:
+        """See PostFilter. The writes are not awaited, because their watch events wake the key."""
+        subject, suffix = request.preemptor, ""
+        items: Iterable[Item] = (
+            [subject] if isinstance(subject, Item) else (item for leaf in leaves(subject.tree) for item in leaf.pending)
+        )
+        for item in items:
+            if self._reader.kind(item).may_release(item):
+                try:
+                    suffix = self._release(item, request.profile) or suffix
+                except PluginError:
+                    self._log.exception("internal error while freeing claims", run_uid=item.uid)
+                await request.pause()
+        if suffix or self._next is None:
+            return PostFilterResult(suffix, shared=not suffix)
+        return await self._next.run(request)
+
+    def class_key(self, uid: str) -> Hashable:
+        """See PostFilter."""
+        return None if self._next is None else self._next.class_key(uid)
+
+    def _release(self, item: Item, profile: str) -> str:
+        state = self._reader.state
+        if item.uid not in state.items or state.occupancy.where(item.uid):
+            return ""
+        cycle = self._reader.new_cycle(state.items[item.uid], profile)
+        for plugin, offset, prepared in cycle.cycle_state.filters:
+            if plugin in cycle.profile.reservers and isinstance(plugin, Releaser):
+                reached = partial(_reached, cycle, offset)
+                if writes := guarded(plugin.NAME, plugin.release, prepared, cycle.view, reached):
+                    _ = self._writer.send(writes)
+                    return f"; freeing {writes[0].title}"
+        return ""
+
+
+def _reached(cycle: Cycle, offset: int) -> Rows:
+    codes = cycle.filter()
+    return np.flatnonzero((codes == 0) | (codes > offset))

@@ -1,0 +1,102 @@
+"""Devices in simulations, preemption, dumps and the conflict report."""
+
+import json
+
+import pytest
+
+from berth import whatif
+from berth.v1 import simulation_pb2 as pb
+from berth_server.inspection import gauges
+from berth_server.placement.preemption.planner import Preemption
+from berth_server.rpc.codec.simulation import simulate_question, simulate_response
+from testkit.devices import allocated, claim_template, device_claim, device_class, device_slice, from_template, uses
+from testkit.group_objects import member_pod, pod_group, stage
+from testkit.pods import node_json, pod_json
+from testkit.replays import check_replay, dump_of
+from testkit.simulating import placements, simulate
+from tests.unit.cli.asking import berth
+
+GPU = "example.com/gpu"
+CLASS = device_class(extendedResourceName=GPU)
+NODES = [node_json("n1", cpu="64"), node_json("n2", cpu="64")]
+USER = pod_json("user", on="n1", resourceClaims=uses("held"))
+CLUSTER = [*NODES, CLASS, device_slice("n1", 2), device_slice("n2", 3), claim_template("t"), USER]
+HELD = allocated(device_claim("held"), "n1", users=[USER])
+
+
+def manifest(thing):
+    kept = {key: value for key, value in thing["metadata"].items() if key in ("name", "namespace") and value}
+    return {key: value for key, value in thing.items() if key != "status"} | {"metadata": kept}
+
+
+FROM_TEMPLATE = manifest(pod_json(resourceClaims=from_template("t")))
+EXTENDED = manifest(pod_json(containers=[{"name": "main", "image": "i", "resources": {"limits": {GPU: 1}}}]))
+
+
+@pytest.mark.parametrize("pod", [FROM_TEMPLATE, EXTENDED], ids=["template", "extended resource"])
+@pytest.mark.parametrize(
+    ("changes", "want"),
+    [
+        pytest.param([], {"n1": 1, "n2": 3}, id="as it is"),
+        pytest.param([whatif.add(whatif.node("n1"))], {"n1": 1, "n2": 3, "n1-new-1": 2}, id="a new Node"),
+        pytest.param([whatif.without("pod/ns/user")], {"n1": 2, "n2": 3}, id="without a user"),
+    ],
+)
+async def test_each_simulated_copy_gets_devices_of_its_own(pod, changes, want):
+    (result,) = await simulate(await stage(*CLUSTER, HELD), whatif.step(pod, "max"), changes=changes)
+    assert (placements(result), result.reason) == (want, "InsufficientDevices")
+
+
+async def test_a_drained_pod_takes_its_claim_to_another_node():
+    question = simulate_question(pb.SimulateRequest(changes=[whatif.drain(whatif.node("n1"))]), deadline=None)
+    (result,) = simulate_response(await (await stage(*CLUSTER, HELD)).inspector.simulate(question)).evicted
+    assert placements(result) == {"n2": 1}
+
+
+@pytest.mark.parametrize(("shared", "want"), [(True, 5), (False, 2)], ids=["a claim per gang", "a claim per member"])
+def test_the_objects_in_a_users_files_are_laid_over_the_cluster(tmp_path, shared, want):
+    group = pod_group(**({"resourceClaims": from_template("t")} if shared else {}))
+    members = [member_pod(name, resourceClaims=from_template("t")) for name in "xy"]
+    files = {
+        "app": [manifest(each) for each in (CLASS, claim_template("t"), group, *members)],
+        "cluster": [*NODES, device_slice("n1", 2), device_slice("n2", 3)],
+    }
+    for name, objects in files.items():
+        (tmp_path / name).write_text("".join(map(json.dumps, objects)))
+    said = berth(
+        "simulate", "-f", str(tmp_path / "app"), "--count", "max", "--cluster", str(tmp_path / "cluster"), "-o", "json"
+    )
+    (result,) = json.loads(said.stdout)["results"]
+    assert int(result["placed"]) == want
+
+
+async def test_preemption_evicts_only_the_pod_that_holds_the_device():
+    bystander, urgent = pod_json("bystander", on="n1"), pod_json("urgent", priority=9, resourceClaims=uses("c"))
+    harness = await stage(*NODES, CLASS, device_slice("n1"), USER, HELD, bystander, device_claim("c"), urgent)
+    found = await harness.service.preemption_planner.for_item(harness.service.state.items["ns/urgent"])
+    assert isinstance(found, Preemption)
+    assert [each.name for each in found.items] == ["user"]
+
+
+async def test_a_dump_replays_allocations_and_hides_driver_configuration(tmp_path):
+    claims = [device_claim(name, 2) for name in "abc"]
+    claims[0]["spec"]["devices"]["config"] = [{"opaque": {"driver": "d", "parameters": {"key": "s3cret"}}}]
+    harness = await stage(*CLUSTER, HELD, *claims, *(pod_json(name, resourceClaims=uses(name)) for name in "abc"))
+    await harness.driver.step(wait=0)
+    assert "s3cret" not in (await dump_of(harness, tmp_path)).read_text()
+    for _ in range(3):
+        await harness.drive()
+        await harness.rest()
+    assert (await check_replay(harness, tmp_path)).keys() == {"identical"}
+
+
+async def test_a_device_in_two_claims_is_reported_once():
+    harness = await stage(*CLUSTER, HELD, allocated(device_claim("rival"), "n1", ["d0", "d1"]))
+    for _ in range(2):
+        gauges.refresh(harness.service)
+    assert harness.metric("berth_device_conflicts") == 1
+    assert repr(harness.log.lines).count("gpu.example.com/n1/d0 is in claim ns/held and claim ns/rival") == 1
+    await harness.delete("ResourceClaim", "rival")
+    harness.pump()
+    gauges.refresh(harness.service)
+    assert harness.metric("berth_device_conflicts") == 0
