@@ -19,7 +19,7 @@ from berth_server.inspection.replay.dump import Header
 from berth_server.inspection.replay.registry import Record, Registry
 from berth_server.kinds.pod.admission.policies import Policy
 from berth_server.kinds.pod.candidate import NodeFacts, Unavailable
-from berth_server.kinds.pod.devices.needs import ExtendedRequest
+from berth_server.kinds.pod.device_needs import ExtendedRequest
 from berth_server.kinds.pod.devices.stored import DeviceObject
 from berth_server.kinds.pod.devices.usage import AssumedDevices
 from berth_server.kinds.pod.disks import InlineDisk

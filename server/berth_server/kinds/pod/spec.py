@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import msgspec
 
-from berth_server.kinds.pod.devices.needs import ExtendedRequest, claim_entries, extended_requests
+from berth_server.kinds.pod.device_needs import ExtendedRequest, claim_entries, extended_requests
 from berth_server.kinds.pod.disks import InlineDisk, inline_disks
 from berth_server.kinds.pod.features import required_features
 from berth_server.kinds.pod.objects import Container, PodSpec, PodStatus, Volume

@@ -9,9 +9,9 @@ from typing import Final
 import msgspec
 import numpy as np
 
+from berth_server.kinds.pod.device_needs import ExtendedRequest
 from berth_server.kinds.pod.devices.claims import Claim, Class, Requests, requests_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
-from berth_server.kinds.pod.devices.needs import ExtendedRequest
 from berth_server.kinds.pod.devices.objects import DeviceClaim, DeviceRequest, ExactRequest
 from berth_server.kinds.pod.devices.resources import unlisted
 from berth_server.kinds.pod.devices.selectors import limitation
