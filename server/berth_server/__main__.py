@@ -94,7 +94,7 @@ _FILE: dict[str, Any] = {"metavar": "FILE", "default": ""}
 @click.option("--scheduler-key-file", **_FILE, help="kube-scheduler's path to the key of its client certificate.")
 @click.option("--scheduler-kubeconfig", **_FILE, help="kube-scheduler's path to its kubeconfig (default: in-cluster).")
 def extender_config(**flags: Any) -> None:
-    """Print the KubeSchedulerConfiguration that calls the extender.
+    """Print kube-scheduler's configuration for the extender.
 
     Pass the flags of `serve`, including --extender-listen. The flags after --show describe kube-scheduler's side.
     """

@@ -150,6 +150,8 @@ async def _body(request: web.BaseRequest) -> bytes:
     try:
         if content.is_eof() and content.total_bytes <= MAX_BODY_BYTES:
             return content.read_nowait()  # the usual case, which needs no timer
+        if request.headers.get(hdrs.EXPECT, "").lower() == "100-continue" and request.transport is not None:
+            request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")  # or curl would wait for a second
         async with asyncio.timeout(BODY_SECONDS):
             while chunk := await content.readany():
                 chunks.append(chunk)

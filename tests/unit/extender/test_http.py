@@ -117,6 +117,10 @@ async def test_the_verbs(served, verb, body, want):
     assert [line["outcome"] for _, line in served.audit.lines] == (["BOUND"] if verb == "bind" else [])
 
 
+async def test_a_client_that_expects_100_continue_is_answered(served):
+    assert await served.post("bind", BIND, expect100=True) == (200, {"Error": ""})
+
+
 async def test_a_refused_bind_has_its_reason_in_the_body(served):
     want = f"Berth: Pod ns/p cannot be bound to n1: {RESERVED}."
     assert await served.post("bind", BIND | {"Node": "n1"}) == (200, {"Error": want})
