@@ -24,6 +24,7 @@ from benchmarks.lists import lists
 from benchmarks.measure import Figure, yardstick
 from benchmarks.memory import memory
 from benchmarks.plugins import plugins
+from benchmarks.previews import previews
 from benchmarks.remote_driving import remote_driving
 from benchmarks.serving import serving
 from benchmarks.simulating import simulating
@@ -50,6 +51,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "lists": lists,
     "history": history,
     "simulating": simulating,
+    "previews": previews,
     "watching": watching,
     "cluster": cluster,
     "remote": remote_driving,

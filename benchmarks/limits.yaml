@@ -85,6 +85,22 @@
 - name: longest step, composite of 20 gangs of 100
   goal: "<= 50 ms"
   limit: {at_most: 0.05}
+- name: first preview, which builds the index
+- name: preview, lone Pod, in cold decisions
+  goal: "<= 50"
+  limit: {at_most: 50}
+- name: preview, lone Pod that cannot fit, in cold decisions
+  goal: "<= 50"
+  limit: {at_most: 50}
+- name: preview, lone Pod with anti-affinity, in cold decisions
+  goal: "<= 50"
+  limit: {at_most: 50}
+- name: preview, gang of 8 in one rack
+- name: preview, gang of 16 with anti-affinity
+- name: preview, gang of 200
+- name: longest step of a preview
+  goal: "<= 50 ms"
+  limit: {at_most: 0.05}
 - name: 1,000 waiting gangs of 20 shapes, share of a core
   goal: "<= 5 %"
   limit: {at_most: 0.05}

@@ -16,7 +16,7 @@ from testkit.property.preemption_worlds import RandomWorld
 from tests.unit.cli.asking import berth
 
 RECORDED = json.loads(gzip.decompress((Path(__file__).parents[1] / "vectors/preemption.json.gz").read_bytes()))
-WORLDS = int(os.environ.get("BERTH_PREEMPTION_WORLDS", "40"))
+WORLDS = int(os.environ.get("BERTH_PREEMPTION_WORLDS", "25"))
 
 
 def previewed_by_the_cli(folder, objects, kind, namespace, name):

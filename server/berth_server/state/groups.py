@@ -17,9 +17,11 @@ _Named = tuple[str, str]
 class Groups:
     """Looks up groups by UID or by name, and finds their children and members."""
 
-    __slots__ = ("_by_name", "_by_uid", "_children", "_members")
+    __slots__ = ("_by_name", "_by_uid", "_children", "_members", "version")
 
     def __init__(self) -> None:
+        self.version = 0
+        """Incremented when a group is added, changed or removed."""
         self._by_uid: dict[str, Group] = {}
         self._by_name: dict[tuple[str, str, str], str] = {}
         self._children: dict[_Named, set[str]] = {}
@@ -30,6 +32,7 @@ class Groups:
         name = (group.kind, group.namespace, group.name)
         self.remove(self._by_name.get(name, ""))
         self.remove(group.uid)
+        self.version += 1
         self._by_uid[group.uid] = group
         self._by_name[name] = group.uid
         if group.parent:
@@ -39,6 +42,7 @@ class Groups:
         """Remove a group. Do nothing if it is unknown."""
         group = self._by_uid.pop(uid, None)
         if group is not None:
+            self.version += 1
             del self._by_name[group.kind, group.namespace, group.name]
             if group.parent:
                 _discard(self._children, (group.namespace, group.parent), uid)

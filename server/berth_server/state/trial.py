@@ -18,7 +18,7 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.assumed import Assumed
 from berth_server.state.cluster import ClusterState
 from berth_server.state.occupancy import Place, Presence, presence_of
-from berth_server.state.pool import Columns, Int64s
+from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.targets import Targets
 from berth_server.state.view import View
 from berth_server.state.view_sources import Overlay
@@ -49,6 +49,8 @@ class _Use:
     columns: Columns
     used: Int64s
     stale: set[str]
+    position: int
+    """The position in the pool's log of changes that `used` includes."""
 
 
 class Trial:
@@ -112,6 +114,10 @@ class Trial:
         while len(self._log) > mark:
             self._set(*self._log.pop())
 
+    def drop_checkpoints(self) -> None:
+        """Keep all changes, and free the memory that `undo` would need. Earlier checkpoints become invalid."""
+        self._log.clear()
+
     def view(self, item: Item) -> View:
         """Return the view for a decision on `item`. It is valid until the next await or change of the trial."""
         view = self._state.view(item, self._uids)
@@ -121,7 +127,7 @@ class Trial:
         self._follow_state()
         own = placed.items.get(item.uid, _NOWHERE)
         is_removed = item.uid in removed.items
-        used = self._used(view.columns)
+        used = self._used(view.pool)
         left_out = [*own.items(), *(() if is_removed else self._state.occupancy.where(item.uid).items())]
         if left_out:
             used = used.copy()
@@ -140,16 +146,20 @@ class Trial:
         """Catch up with the state, in which a removed item may have changed, moved or disappeared."""
         if self._generation != self._state.generation:
             self._generation = self._state.generation
-            self._use.clear()
             for uid, presences in list(self._removed.items.items()):
                 if self._state.occupancy.where(str(uid)) is not presences:
                     self._set(self._removed, uid, presences)
 
-    def _used(self, columns: Columns) -> Int64s:
+    def _used(self, pool: Pool) -> Int64s:
         """Return each row's usage with all changes. The array is cached and updated in place."""
+        columns = pool.columns()
         use = self._use.get(columns.key)
-        if use is None or use.columns is not columns:
-            use = self._use[columns.key] = _Use(columns, columns.used.copy(), set(self._delta))
+        changed = None if use is None or use.columns is not columns else pool.changed_since(use.position)
+        if use is None or changed is None:
+            use = self._use[columns.key] = _Use(columns, columns.used.copy(), set(self._delta), pool.position())
+        elif changed:
+            use.stale.update(columns.uids[row] for row in changed)
+            use.position = pool.position()
         while use.stale:
             self._show(use.used, columns, use.stale.pop())
         return use.used

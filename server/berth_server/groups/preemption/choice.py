@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from math import inf
 from typing import Final
 
 from berth_server.groups.algorithm.context import PlacementContext, chunks
@@ -38,7 +39,7 @@ class Choice:
 
 
 async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: bool = False) -> Choice | None:
-    """Return the cheapest preemption that was found, or None. The context's trial is left as it was.
+    """Return the cheapest preemption that was found, or None. The caller must discard the context's trial.
 
     With `alone`, the tree is a leaf that wraps one item without a group. Every member needs a UID. Raises
     ClusterChangedError, PinnedError and PluginError.
@@ -46,7 +47,7 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
     members = [item for leaf in leaves(tree) for item in leaf.pending]
     if not members or is_unresolvable(tree):
         return None
-    trial, mark = context.trial, context.trial.mark()
+    trial = context.trial
     try:
         indexes = await _indexes(context, units, members)
         if not any(len(each.columns) for each in indexes):
@@ -61,8 +62,6 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
         return None if best is None else await _confirmed(scenario, best, leaving)
     except LayoutChangedError:
         raise ClusterChangedError from None
-    finally:
-        await _undo(context, mark)
 
 
 class _Chooser:
@@ -141,10 +140,19 @@ def _required(tree: Tree) -> Iterator[Item]:
 
 def _sample(problem: Problem, best: Solution | None) -> list[str]:
     """Return the most promising candidates on which one item could cost less than `best`."""
-    clean = best is not None and not best.cost.violations
-    problem.admit(best.cost.priority if best is not None and clean else problem.levels[-1], None)
-    rows, _ = problem.ranked(problem.members[0])
-    return [problem.room.columns.uids[row] for row in rows[:MAX_SAMPLE].tolist()]
+
+    def rows(priority: int, items: float) -> list[int]:
+        problem.admit(priority, None)
+        ranked, needs = problem.ranked(problem.members[0])
+        found: list[int] = ranked[needs < items][:MAX_SAMPLE].tolist()
+        return found
+
+    if best is None or best.cost.violations:
+        hopeful = rows(problem.levels[-1], inf)
+    else:
+        lower = [level for level in problem.levels if level < best.cost.priority]
+        hopeful = [*(rows(lower[-1], inf) if lower else ()), *rows(best.cost.priority, best.cost.items)]
+    return [problem.room.columns.uids[row] for row in list(dict.fromkeys(hopeful))[:MAX_SAMPLE]]
 
 
 async def _indexes(context: PlacementContext, units: Units, members: Sequence[Item]) -> list[Occupants]:
@@ -171,14 +179,12 @@ async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]
     victims = await scenario.spare(units.reprieve_order(best.victims), placed, simple=False)
 
     async def can_stay(some: Sequence[str], _: object) -> bool:
-        await scenario.show(victims)
-        mark = trial.mark()
         for uid in some:
             trial.restore(uid)
         if await scenario.holds(victims, placed):
             return True
-        await scenario.show(victims)
-        trial.undo(mark)
+        for uid in some:
+            trial.remove(uid)
         return False
 
     used = {each.candidate for each in placed}
@@ -186,10 +192,3 @@ async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]
     order = sorted(near, key=lambda uid: not used.isdisjoint(units.state.occupancy.where(uid)))
     awaited = tuple(near[uid] for uid in await needed(order, can_stay))
     return Choice(placed, tuple(victims), awaited, cost_of(units, victims))
-
-
-async def _undo(context: PlacementContext, mark: int) -> None:
-    trial = context.trial
-    while trial.mark() > mark:
-        trial.undo(max(trial.mark() - 512, mark))
-        await context.pause()

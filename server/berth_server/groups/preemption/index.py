@@ -36,6 +36,7 @@ class Occupants:
         self._items: list[list[Item]] = [[] for _ in columns.uids]
         self._groups: dict[tuple[str, str], tuple[int | None, set[int]]] = {}
         """For each PodGroup with a member here: the priority that the slots assume, and the rows."""
+        self._groups_version = -1
         self._priority = np.full((0, len(columns)), _EMPTY, np.int64)
         self._sums: dict[str, Floats] = {}
         """Resource -> float64[slots + 1, N]: the sum of the requests in the first k slots."""
@@ -52,7 +53,9 @@ class Occupants:
             shape = (len(self._priority) + 1, len(self.columns))
             self._sums[resource], self._largest[resource] = np.zeros(shape), np.zeros(shape)
             self._outdate(everything)
-        for key, (priority, rows) in list(self._groups.items()):
+        known = [] if self._groups_version == state.groups.version else list(self._groups.items())
+        self._groups_version = state.groups.version
+        for key, (priority, rows) in known:
             if _priority_of(state, key) != priority:
                 del self._groups[key]
                 self._outdate(rows)

@@ -53,7 +53,9 @@ class Problem:
         self.room = Room(view, occupants, resources_of([each.item for each in self.members], view))
         self.levels = [NO_PRIORITY, *sorted(each for each in occupants.priorities if each < scenario.units.priority)]
         size = len(self.members)
-        self.work_limit = min(400 * size**2, 20_000) + 400 * size + len(view.columns)
+        self.ranking_work = len(view.columns) // 50
+        """The work of ranking the rows for one member."""
+        self.work_limit = min(400 * size**2, 20_000) + (400 + 2 * self.ranking_work) * size + len(view.columns)
         """The work that one run of a search may do. It always covers a few greedy placements."""
         self._view = view
         self._possible = np.logical_or.reduce([shape.possible for shape in set(shapes.values())])

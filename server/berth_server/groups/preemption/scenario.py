@@ -1,7 +1,7 @@
 """Asks the real filters about hypothetical sets of victims. Every result of a search is confirmed here.
 
 A scenario starts from the cluster without the preemptor's own nominations and without the terminating items of lower
-priority. It leaves the context's trial changed, so the caller must undo the trial afterwards.
+priority. It leaves the context's trial changed, so the caller must discard the trial afterwards.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Container, Iterable, Sequence
@@ -33,10 +33,13 @@ class Scenario:
     async def show(self, victims: Collection[Unit], placed: Sequence[Placed] = ()) -> None:
         """Make the trial show exactly these victims as gone, and these members as placed."""
         trial, wanted = self.context.trial, set(victims)
-        for count, unit in enumerate(self._gone ^ wanted, 1):
-            for item in unit.items:
-                (trial.remove if unit in wanted else trial.restore)(item.uid)
+        changes = ((unit, item) for unit in self._gone ^ wanted for item in unit.items)
+        for count, (unit, item) in enumerate(changes, 1):
+            (trial.remove if unit in wanted else trial.restore)(item.uid)
             if not count % CHUNK:
+                # Pay for the changes now. Thousands at once would make the next view, or the cleanup, a long step.
+                trial.view(item)
+                trial.drop_checkpoints()
                 await self.context.pause()
         self._gone = wanted
         while len(self._placed) > len(placed) or self._placed != list(placed[: len(self._placed)]):
@@ -74,6 +77,7 @@ class Scenario:
             return [unit for unit in victims if not slack.take([unit])]
 
         async def can_stay(some: Sequence[Unit], gone: Collection[Unit]) -> bool:
+            await self.context.pause()
             if not slack.take(some):
                 return False
             if await self.holds(gone, placed):
@@ -120,7 +124,8 @@ class Scenario:
         """Return up to two candidates that can take an item like this one."""
         key = (id(item.spec), id(item.labels), item.namespace)
         if key not in self._movable:
-            cycle = Cycle(self.context.cycle(item).profile, item, self.units.state.view(replace(item, uid="")))
+            new = replace(item, uid="", assigned_name="", assigned_uid="", nominated="")
+            cycle = Cycle(self.context.cycle(item).profile, new, self.units.state.view(new))
             rows = np.flatnonzero(cycle.filter() == 0)[:2].tolist()
             self._movable[key] = [cycle.view.columns.uids[row] for row in rows]
         return self._movable[key]

@@ -11,7 +11,8 @@ from collections.abc import AsyncGenerator, Collection, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import aclosing
 from math import inf
-from typing import Final
+from operator import itemgetter
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
@@ -23,14 +24,23 @@ from berth_server.groups.preemption.steps import Member, Scope, Shape
 from berth_server.groups.preemption.units import Unit
 from berth_server.objects.related import RelatedKey
 
+if TYPE_CHECKING:
+    from berth_server.groups.preemption.index import Floats
+
 MAX_LEVELS: Final = 12
 """How many distinct priorities are tried."""
 BATCH: Final = 6
 """How many rows are priced exactly before the cheapest of them is tried."""
+MAX_SCAN: Final = 200
+"""How many rows the greedy pass prices for one member, while none of them is possible without breaking a budget."""
+MAX_IMPROVING: Final = 23_000
+"""The work spent on improving a greedy solution. It reaches only the last members of a large group."""
 PATIENCE: Final = 300
 """The work spent on solutions that only tie with the best."""
 _STEP: Final = 10
 """The work of one step. Reading a unit or trying a partial cover counts as 1."""
+_VIOLATION: Final = 2.0**30
+"""The price of one eviction beyond a budget, in items."""
 _NO_TIE: Final = (inf,)
 _Undo = tuple[int, int, dict[RelatedKey, int]]
 
@@ -54,6 +64,8 @@ class Search:
         self._placed: list[Placed] = []
         self._spent: dict[RelatedKey, int] = {}
         self._violations = self._items = 0
+        self._prices: dict[Shape, Floats] = {}
+        """What each row cost when the greedy pass last priced it, or 0."""
         self._exhausted: Counter[tuple[Scope, Shape, int]] = Counter()
         """The rows that an equal, earlier member has tried in full, so that later ones need not."""
 
@@ -68,10 +80,12 @@ class Search:
             if self.best is not None and self.best.cost[:2] < (0, level):
                 return
             self.exact &= level in problem.levels[first : first + 1] or len(problem.levels) - first <= MAX_LEVELS
-            self._level, self._work = level, 0
+            self._level, self._work, self._prices = level, 0, {}
             self._floor = self._bound(0, 0, problem.admit(level, self._only))
             for self._greedy in (True, False) if len(problem.members) > 1 else (False,):
                 await self._descend()
+                if self.best is not None:
+                    self._work = max(self._work, problem.work_limit - MAX_IMPROVING)
 
     async def _descend(self) -> None:
         """Walk the tree of choices depth first. A stack of generators replaces recursion, as groups can be large."""
@@ -92,7 +106,7 @@ class Search:
 
     def _choices(self, step: Scope | Member) -> AsyncGenerator[bool, None]:
         """Make each promising choice of a step in turn, yield, and take the choice back."""
-        self._spend(_STEP)
+        self._spend(_STEP + self._problem.ranking_work)
         return self._domains(step) if isinstance(step, Scope) else self._candidates(step)
 
     async def _domains(self, scope: Scope) -> AsyncGenerator[bool, None]:
@@ -110,9 +124,9 @@ class Search:
         if not self._promising(rest):
             return
         shape, tried = problem.shapes[member.item.uid], []
-        async with aclosing(self._options(member, shape)) as options:
+        async with aclosing((self._cheapest if self._greedy else self._options)(member, shape)) as options:
             async for row, covers in options:
-                for cover in covers[:1] if self._greedy else covers:
+                for cover in covers:
                     if self._promising(max(rest, self._with(cover))) and not self._is_tired():
                         undo = self._apply(member, row, cover)
                         yield True
@@ -137,7 +151,7 @@ class Search:
                     continue
                 found = await problem.covers(member, row, self._level, self._only, self._victims, self._placed)
                 self._spend(found.work)
-                self.exact &= found.complete or self._greedy
+                self.exact &= found.complete
                 if covers := sorted(found.covers, key=self._with):
                     priced.append((self._with(covers[0]), len(priced), row, covers))
             for _, _, row, covers in sorted(priced):
@@ -147,6 +161,32 @@ class Search:
             if self._is_tired():
                 return
             await problem.scenario.context.pause()
+
+    async def _cheapest(self, member: Member, shape: Shape) -> AsyncGenerator[tuple[int, list[Cover]], None]:
+        """Yield the cheapest row that a short scan finds.
+
+        The index knows no budgets and no groups, so its best rows may be expensive. Their real prices are remembered,
+        and the next member scans other rows first.
+        """
+        problem, now = self._problem, Cost(self._violations, 0, self._items)
+        rows, needs = problem.ranked(member)
+        prices = self._prices.setdefault(shape, np.zeros(len(problem.room.columns)))
+        needs = np.maximum(needs, prices[rows])
+        best: tuple[float, int, Cover] | None = None
+        for count, at in enumerate(np.argsort(needs, kind="stable")[:MAX_SCAN].tolist()):
+            if best is not None and (best[0] <= needs[at] or (count >= BATCH and best[0] < _VIOLATION)):
+                break
+            row = rows.item(at)
+            found = await problem.covers(member, row, self._level, self._only, self._victims, self._placed)
+            self._spend(found.work)
+            prices[row] = inf
+            if found.covers:
+                cost = self._with(cover := min(found.covers, key=self._with))
+                prices[row] = (cost.violations - now.violations) * _VIOLATION + cost.items - now.items
+                best = min(best or (inf, row, cover), (prices.item(row), row, cover), key=itemgetter(0))
+            await problem.scenario.context.pause()
+        if best is not None:
+            yield best[1], [best[2]]
 
     async def _complete(self) -> None:
         """Record the current placement if it is valid and the best so far."""
@@ -222,6 +262,7 @@ class Search:
             self._victims[unit] = None
         self._placed.append(Placed(member.item, problem.room.columns.uids[row]))
         problem.room.change(problem.ask(member.item), row, cover, 1)
+        self._forget_prices(row, cover)
         return undo
 
     def _revert(self, member: Member, row: int, cover: Sequence[Unit], undo: _Undo) -> None:
@@ -230,3 +271,10 @@ class Search:
             del self._victims[unit]
         self._placed.pop()
         self._problem.room.change(self._problem.ask(member.item), row, cover, -1)
+        self._forget_prices(row, cover)
+
+    def _forget_prices(self, row: int, cover: Sequence[Unit]) -> None:
+        if self._greedy:
+            changed = [row, *(at for unit in cover for at in self._problem.room.freed_by(unit))]
+            for prices in self._prices.values():
+                prices[changed] = 0

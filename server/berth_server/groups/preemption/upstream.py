@@ -6,10 +6,12 @@ It differs in two ways: terminating items count as gone, and every filter is ask
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from functools import cmp_to_key
-from typing import NamedTuple
+from heapq import merge
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
+from berth_server.groups.algorithm.context import CHUNK
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.algorithm.recheck import placed_leaves
 from berth_server.groups.model.outcome import Outcome, Placed
@@ -18,6 +20,15 @@ from berth_server.groups.preemption.cost import Solution, cost_of
 from berth_server.groups.preemption.scenario import Scenario
 from berth_server.groups.preemption.units import Unit, importance
 from berth_server.objects.item import Item
+from berth_server.state.pool import Columns
+from berth_server.state.view import Rows
+
+if TYPE_CHECKING:
+    from berth_server.groups.preemption.index import Floats
+    from berth_server.objects.related import RelatedKey
+
+_RUN: Final = 2048
+"""How many units are sorted in one step."""
 
 
 async def for_item(scenario: Scenario, item: Item, candidates: Iterable[str], *, simple: bool) -> Solution | None:
@@ -39,7 +50,7 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
     for candidate in [each.uid for each in units.state.candidates.values() if each.pool in pools]:
         await context.pause()
         every.update(units.on(candidate))
-    marks = units.marks(sorted(every, key=importance))
+    marks = await _marks(scenario, every)
     await scenario.show(every)
     outcome = await evaluate(context, tree, search=False, skip=True)
     if not outcome.fits:
@@ -53,9 +64,25 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
     simple = all(not each.item.terms and context.cycle(each.item).cycle_state.row_local for each in _templates(placed))
     for each in () if simple else placed:
         near |= await scenario.blockers(each.item, each.candidate)
-    order = sorted((unit for unit in marks if unit in near or not simple), key=lambda u: (u in near, not marks[u]))
+    is_enough = simple or await scenario.holds(near, placed)
+    order = sorted((unit for unit in marks if unit in near or not is_enough), key=lambda u: (u in near, not marks[u]))
     victims = await scenario.spare(order, placed, simple=simple)
     return Solution(placed, tuple(victims), cost_of(units, victims))
+
+
+async def _marks(scenario: Scenario, every: set[Unit]) -> dict[Unit, int]:
+    """Like `Units.marks` in the order of importance, but in short steps."""
+    runs, left = [], list(every)
+    for start in range(0, len(left), _RUN):
+        await scenario.context.pause()
+        runs.append(sorted(left[start : start + _RUN], key=importance))
+    marks: dict[Unit, int] = {}
+    spent: dict[RelatedKey, int] = {}
+    for count, unit in enumerate(merge(*runs, key=importance)):
+        marks[unit] = scenario.units.charge(unit, spent)
+        if not count % CHUNK:
+            await scenario.context.pause()
+    return marks
 
 
 def _templates(placed: Iterable[Placed]) -> Iterable[Placed]:
@@ -66,18 +93,18 @@ class _Bill(NamedTuple):
     """The units on one candidate that no earlier member has condemned."""
 
     violations: int
-    levels: list[tuple[int, int]]
+    levels: tuple[tuple[int, int], ...]
     """(priority, items), from the highest priority."""
     items: int
-    kinds: list[tuple[int, int]]
+    kinds: tuple[tuple[int, int], ...]
 
 
 def _bill(units: list[Unit], marks: Mapping[Unit, int]) -> _Bill:
     levels: Counter[int] = Counter()
     for unit in units:
         levels[unit.priority] += len(unit.items)
-    kinds = [(unit.level, len(unit.items)) for unit in units]
-    return _Bill(sum(marks.get(unit, 0) for unit in units), list(levels.items()), levels.total(), kinds)
+    kinds = tuple((unit.level, len(unit.items)) for unit in units)
+    return _Bill(sum(marks.get(unit, 0) for unit in units), tuple(levels.items()), levels.total(), kinds)
 
 
 def _compare(one: _Bill, other: _Bill) -> int:
@@ -88,39 +115,61 @@ def _compare(one: _Bill, other: _Bill) -> int:
 
 async def _ranked(scenario: Scenario, outcome: Outcome, marks: Mapping[Unit, int]) -> tuple[Placed, ...]:
     """Place the members again in the chosen domains, each on its cheapest bill. Return () if a minimum is missed."""
-    context, units, by_bill = scenario.context, scenario.units, cmp_to_key(_compare)
-    placed: list[Placed] = []
-    condemned: set[Unit] = set()
-    bills: dict[str, _Bill] = {}
+    context, placed, bills = scenario.context, list[Placed](), _Bills(scenario, marks)
     for part in placed_leaves(outcome):
         leaf, before = part.group, len(placed)
         assert isinstance(leaf, Leaf)
         for item in leaf.pending:
-            for uid in _feasible(scenario, item, part, ranked=False):
-                if uid not in bills:
-                    bills[uid] = _bill([unit for unit in units.on(uid) if unit not in condemned], marks)
-                    await context.pause()
             await context.pause()
-            if feasible := [uid for uid in _feasible(scenario, item, part, ranked=True) if uid in bills]:
-                placed.append(Placed(item, min(feasible, key=lambda uid: by_bill(bills[uid]))))
+            columns, rows = _feasible(scenario, item, part)
+            if len(rows):
+                placed.append(Placed(item, await bills.condemn_cheapest(columns, rows)))
                 scenario.place(placed[-1])
-                for unit in set(units.on(placed[-1].candidate)) - condemned:
-                    condemned.add(unit)
-                    for seat in unit.seats:
-                        bills.pop(seat, None)
         if len(placed) - before < leaf.needed:
             return ()
     return tuple(placed)
 
 
-def _feasible(scenario: Scenario, item: Item, part: Outcome, *, ranked: bool) -> list[str]:
-    """Return the candidates in a leaf's domain that a member fits. With `ranked`, the best scores come first."""
+class _Bills:
+    """The bill of each candidate, computed on first use and again after one of its units is condemned."""
+
+    def __init__(self, scenario: Scenario, marks: Mapping[Unit, int]) -> None:
+        self._scenario = scenario
+        self._marks = marks
+        self._condemned: set[Unit] = set()
+        self._bills: dict[str, _Bill] = {}
+        self._heads: dict[int, tuple[Columns, Floats]] = {}
+        """For each layout, the first criteria of each row's bill as float64[3, N]. NaN means not computed."""
+
+    async def condemn_cheapest(self, columns: Columns, rows: Rows) -> str:
+        """Return the candidate with the cheapest bill, the earliest in `rows` among equals, and condemn its units."""
+        units = self._scenario.units
+        _, heads = self._heads.setdefault(id(columns), (columns, np.full((3, len(columns)), np.nan)))
+        for row in rows[np.isnan(heads[0, rows])].tolist():
+            uid = columns.uids[row]
+            bill = self._bills[uid] = _bill(
+                [each for each in units.on(uid) if each not in self._condemned], self._marks
+            )
+            heads[:, row] = (bill.violations, *bill.levels[0]) if bill.items else (-1, 0, 0)
+            await self._scenario.context.pause()
+        for head in heads:
+            rows = rows[head[rows] == head[rows].min()]
+        distinct: dict[_Bill, str] = {}
+        for row in rows.tolist():
+            distinct.setdefault(self._bills[columns.uids[row]], columns.uids[row])
+        chosen = distinct[min(distinct, key=cmp_to_key(_compare))]
+        newly = set(units.on(chosen)) - self._condemned
+        self._condemned |= newly
+        seats = {seat for unit in newly for seat in unit.seats}
+        for layout, known in self._heads.values():
+            known[:, [layout.row_of_uid[seat] for seat in seats if seat in layout.row_of_uid]] = np.nan
+        return chosen
+
+
+def _feasible(scenario: Scenario, item: Item, part: Outcome) -> tuple[Columns, Rows]:
+    """Return the rows in a leaf's domain that a member fits, the best scores first, or only its nominated row."""
     cycle = scenario.context.cycle(item)
     rows = scenario.context.rows(cycle.view, part.region)
     rows = rows[cycle.filter(rows) == 0]
     nominated = cycle.view.columns.row_of_name.get(item.nominated, -1)
-    if nominated in rows:
-        rows = np.array([nominated])
-    elif ranked:
-        rows = rows[cycle.score(rows).order()]
-    return [cycle.view.columns.uids[row] for row in rows.tolist()]
+    return cycle.view.columns, np.array([nominated]) if nominated in rows else rows[cycle.score(rows).order()]

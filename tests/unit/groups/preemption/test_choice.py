@@ -6,8 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from testkit.builders import metadata
-from testkit.pods import node_json, pod_json
+from berth_server.groups.preemption.index import occupants
+from berth_server.groups.preemption.problem import Problem
+from berth_server.groups.preemption.scenario import Scenario
+from berth_server.groups.preemption.search import Search
+from berth_server.groups.preemption.units import Rules, Units
+from testkit.builders import ago, metadata
+from testkit.group_objects import member_pod, pod_group
+from testkit.pods import budget_json, node_json, pod_json
 from testkit.preemption import World
 
 WORLDS = json.loads(gzip.decompress((Path(__file__).parents[3] / "vectors/preemption.json.gz").read_bytes()))
@@ -53,3 +59,60 @@ def _fits(world, gone, placement):
             return False
         context.trial.place(item, candidate)
     return True
+
+
+def _member(name, node, group="g"):
+    return member_pod(name, group, cpu="2", on=node)
+
+
+PINNED = {"nodeSelector": {"pool": "full"}}
+TIES = {
+    "can-run-elsewhere": lambda spared, evicted: [
+        pod_json("spared", cpu="2", on=spared, **PINNED),
+        pod_json("evicted", cpu="2", on=evicted),
+    ],
+    "gang-stays-at-its-minimum": lambda spared, evicted: [
+        *(pod_group(name, 1) for name in ("small", "large")),
+        _member("spared", spared, "small"),
+        _member("evicted", evicted, "large"),
+        _member("sibling", "free", "large"),
+    ],
+    "gang-before-elsewhere": lambda spared, evicted: [
+        pod_group("g", 1),
+        _member("spared", spared),
+        pod_json("evicted", cpu="2", on=evicted, **PINNED),
+    ],
+    "latest-start": lambda spared, evicted: [
+        pod_json("spared", cpu="2", on=spared, status={"startTime": ago(50)}),
+        pod_json("evicted", cpu="2", on=evicted, status={"startTime": ago(5)}),
+    ],
+}
+
+
+@pytest.mark.parametrize("kind", ["Pod", "PodGroup"])
+@pytest.mark.parametrize("nodes", [("n1", "n2"), ("n2", "n1")], ids=["first", "second"])
+@pytest.mark.parametrize("running", TIES.values(), ids=TIES)
+async def test_ties_between_equal_costs(running, nodes, kind):
+    objects = [node_json("free", cpu="8"), *(node_json(each, labels={"pool": "full"}) for each in nodes)]
+    if kind == "Pod":
+        objects.append(pod_json("job", cpu="2", priority=9, **PINNED))
+    else:
+        objects += [pod_group("job", 2, priority=9), *(member_pod(each, "job", **PINNED) for each in "ab")]
+    assert names(await World([*objects, *running(*nodes)]).choose(kind, "ns", "job")) == {"ns/evicted"}
+
+
+async def test_a_large_gang_finds_the_nodes_without_a_budget():
+    """The index ranks the protected Nodes first, and there are more of them than one batch."""
+    objects = [budget_json(app="safe"), pod_group("job", 12, priority=9)]
+    objects += [member_pod(f"m{at}", "job", cpu="2") for at in range(12)]
+    for at in range(40):
+        objects += [node_json(f"a{at}"), pod_json(f"safe{at}", cpu="2", on=f"a{at}", labels={"app": "safe"})]
+    for at in range(12):
+        objects += [node_json(f"b{at}"), *(pod_json(f"{each}{at}", on=f"b{at}") for each in "xy")]
+    world = World(objects)
+    context, (tree, priority) = world.context(), world.preemptor("PodGroup", "ns", "job")
+    index = await occupants(world.state, world.state.view(tree.pending[0]).pool, ["cpu", "pods"], context.pause)
+    scenario = Scenario(context, Units(world.state, priority, Rules()))
+    search = Search(await Problem.prepare(scenario, tree, {each.uid for each in tree.pending}, index))
+    await search.run()
+    assert search.best.cost == (0, 0, 24)
