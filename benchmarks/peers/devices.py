@@ -13,7 +13,9 @@ _PER_NODE: Final = 8
 
 
 def _new(raw: JSON) -> JSON:
-    return raw | {"metadata": {key: value for key, value in raw["metadata"].items() if key in ("name", "namespace")}}
+    return raw | {
+        "metadata": {key: value for key, value in raw["metadata"].items() if key in ("name", "namespace") and value}
+    }
 
 
 def _slice(node: str) -> JSON:

@@ -27,7 +27,8 @@ PODS = "/api/v1/namespaces/{}/pods"
 NO_FIT = "1  InsufficientCPU  cpu: needs 2, free 1 (n1)"
 EVERYTHING = ["*"]
 ADMISSION = ["limitranges", "resourcequotas", "runtimeclasses", "priorityclasses"]
-STORAGE = ["storageclasses", "csidrivers", "csistoragecapacities", "volumeattachments", "deviceclasses"]
+DEVICES = ["deviceclasses", "resourceslices", "devicetaintrules", "resourceclaims", "resourceclaimtemplates"]
+STORAGE = ["storageclasses", "csidrivers", "csistoragecapacities", "volumeattachments", *DEVICES]
 BUDGETS = ["poddisruptionbudgets"]
 SPREAD = ["services", "replicationcontrollers", "replicasets", "statefulsets"]
 

@@ -81,7 +81,7 @@ class Releaser(Reserve, Protocol):
     """A Reserve plugin that can undo earlier writes which now keep an item from fitting."""
 
     def release(self, prepared: Prepared, view: View, reached: Callable[[], Rows]) -> Sequence[ObjectWrite]:
-        """Return the writes to try once, after an attempt found no place for the item or its group.
+        """Return writes to one claim, to try once, after an attempt found no place for the item or its group.
 
         `reached` computes the rows that pass the earlier filters.
         """

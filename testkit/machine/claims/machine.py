@@ -156,6 +156,8 @@ class ClaimsMachine(FaultRules, RuleBasedStateMachine):
         yield from (f"LEAK: {holder} keeps its assumptions" for holder in service.state.assumed.by_holder)
         yield from (f"LEAK: the attempt of {each.uid} never ends" for each in service.attempts)
         yield from (f"LEAK: the task {task!r} never ends" for task in world.replica.tasks())
+        gone = service.state.items.keys() - set(map(uid_of, world.pods()))
+        yield from (f"SAME: the view still has {uid}" for uid in gone)
         used = Counter(each["spec"].get("nodeName") for each in world.pods())
         for pod in world.pods():
             if "nodeName" not in pod["spec"] and "schedulingGroup" not in pod["spec"]:

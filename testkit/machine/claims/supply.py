@@ -6,6 +6,7 @@ from typing import Final, Protocol
 from berth_server.objects.assumptions import Assumption, ClaimKey
 from berth_server.objects.writes import ObjectWrite, PatchObject
 from testkit.builders import Json
+from testkit.machine.claims.devices import Devices
 from testkit.machine.cluster import Cluster, key_of, uid_of
 from testkit.pods import class_json
 from testkit.volumes import (
@@ -166,4 +167,4 @@ def _claim_name(pod: Json) -> str:
     return str(pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"])
 
 
-SUPPLIES: Final[dict[str, Supply]] = {"volumes": Volumes()}
+SUPPLIES: Final[dict[str, Supply]] = {"volumes": Volumes(), "devices": Devices()}

@@ -71,6 +71,7 @@ class ClaimWriter:
         self._open: dict[_Target, Batch] = {}
         self._requests: set[asyncio.Future[None]] = set()
         self._rewinds = 0
+        self._undoing: dict[Batch, ObjectWrite] = {}
         self.unsettled: set[_Target] = set()
         """The objects with a write that is in flight or has an unknown outcome. `stop` does not clear it."""
 
@@ -88,6 +89,18 @@ class ClaimWriter:
         batch = asyncio.create_task(self._run(writes, targets, holder), name=f"write {writes[0].title}")
         self._open.update(dict.fromkeys(targets, batch))
         return batch
+
+    def undo(self, writes: Sequence[ObjectWrite]) -> None:
+        """Send writes that take something away from one claim. They are dropped if the claim is being written."""
+        if _target(writes[0]) not in self._open:
+            batch = self.send(writes)
+            self._undoing[batch] = writes[0]
+            batch.add_done_callback(self._undoing.pop)
+
+    def undoing(self, assumed: Assumptions) -> ObjectWrite | None:
+        """Return an open write of `undo` to one of these claims. Until it ends, the claim may only look ready."""
+        claims = {each.claim for each in assumed} if self._undoing else ()
+        return next((each for each in self._undoing.values() if (each.namespace, each.name) in claims), None)
 
     def rewound(self) -> None:
         """Stop waiting for written versions, because the store was restored from a backup."""

@@ -132,7 +132,7 @@ class PreBinder:
             for plugin, own in self._plugins(reservation, reservation.pre_bound):
                 writes = guarded(plugin.NAME, plugin.roll_back, item, own, self._reader.state.view(item))
                 for _, of_one_object in groupby(writes, key=lambda write: write.title):
-                    _ = self._writer.send(list(of_one_object))
+                    self._writer.undo(list(of_one_object))
         except PluginError:
             self._telemetry.log.exception("internal error during a rollback", run_uid=item.uid)
 
@@ -190,6 +190,8 @@ class PreBinder:
     def _steps(self, reservation: Reservation, assumed: Assumptions) -> Iterator[PreBindStep]:
         item = self._item(reservation)
         view, wall = self._reader.state.view(item), self._reader.clock.wall()
+        if write := self._writer.undoing(assumed):
+            yield Wait(f"{write.title} to be freed", [write.uid])
         for plugin, own in self._plugins(reservation, assumed):
             try:
                 yield guarded(plugin.NAME, plugin.pre_bind, item, reservation.candidate, own, view, wall)

@@ -58,7 +58,7 @@ class ClaimReleaser:
             if plugin in cycle.profile.reservers and isinstance(plugin, Releaser):
                 reached = partial(_reached, cycle, offset)
                 if writes := guarded(plugin.NAME, plugin.release, prepared, cycle.view, reached):
-                    _ = self._writer.send(writes)
+                    self._writer.undo(writes)
                     return f"; freeing {writes[0].title}"
         return ""
 
