@@ -29,6 +29,7 @@ from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Inva
 from berth_server.kinds.pod.candidate import facts_of
 from berth_server.kinds.pod.objects import POD
 from berth_server.kinds.run.objects import RUN
+from berth_server.state.reservations import State
 from berth_server.placement.service import PlacementService
 
 TICK_SECONDS: Final = 1.0
@@ -101,8 +102,8 @@ class Console:
                     await asyncio.sleep(QUIET_SECONDS)
 
     def _busy(self) -> bool:
-        counts = self._service.work.counts()
-        return bool(counts["active"] or counts["in_flight"] or len(self._service.reservations))
+        service = self._service
+        return not service.work.is_idle() or any(each.state is not State.PRE_BINDING for each in service.reservations)
 
     async def _items(self) -> Items:
         found: list[results.ItemSummary] = []

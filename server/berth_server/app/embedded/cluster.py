@@ -63,11 +63,10 @@ class EmbeddedCluster:
         await self._reacted(ref.kind, version)
 
     async def until_idle(self) -> None:
-        """Wait until no entry of the scheduling queue is active or in flight."""
+        """Wait until no entry of the scheduling queue is active or in flight, except those that wait for claims."""
         while True:
             await asyncio.sleep(_POLL_SECONDS)
-            counts = self._service.work.counts()
-            if not any(counts[state] for state in ("active", "in_flight")):
+            if self._service.work.is_idle():
                 return
 
     async def _reacted(self, kind: str, version: int) -> None:

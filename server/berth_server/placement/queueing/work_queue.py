@@ -132,6 +132,12 @@ class WorkQueue:
         self._reporter.pass_time(now)
         self.notifier.notify()
 
+    def is_idle(self) -> bool:
+        """Whether no key is active, and every attempt in flight waits for another component to prepare its claims."""
+        counts = self.counts()
+        waiting = {each.attempt_id.partition("/")[0] for each in self._reservations if each.waiting_for}
+        return not counts["active"] and counts["in_flight"] <= len(waiting - {""})
+
     def counts(self) -> dict[str, int]:
         """Return how many keys are in each state, and how many events are kept for attempts in flight."""
         states = {state.name.lower(): count for state, count in self._queue.counts().items()}

@@ -72,8 +72,9 @@ def pod_of(owner: JSON, field: str, check: Violations) -> JSON:
 
 
 def with_unmade_claims(pod: JSON, owner: JSON) -> JSON:
-    """Give each volume whose claim would be created for the Pod a persistentVolumeClaim without a claim name."""
-    return _with_volumes(pod, {name: {} for name in claim_templates(pod, owner)})
+    """Give each volume whose claim would be created for the Pod the claim's template instead of its name."""
+    templates = claim_templates(pod, owner).items()
+    return _with_volumes(pod, {name: {"template": {"metadata": at(each, "metadata"), "spec": at(each, "spec")}} for name, (_, each) in templates})
 
 
 def is_numbered(pod: JSON, owner: JSON) -> bool:

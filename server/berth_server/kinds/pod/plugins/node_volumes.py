@@ -18,8 +18,9 @@ from berth_server.kinds.pod.plugins.nodes import Mask, conflicting
 from berth_server.kinds.pod.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.volumes.claims import UNBOUND_IMMEDIATE, Refusal, refusal
 from berth_server.kinds.pod.volumes.facts import NodeDrivers, VolumeFacts, claim_of, volume_of
-from berth_server.kinds.pod.volumes.limits import by_csi_node, crowded, missing_drivers, slots_of
+from berth_server.kinds.pod.volumes.limits import by_csi_node, crowded, missing_drivers, planned_slots, slots_of
 from berth_server.kinds.pod.volumes.sites import reaching
+from berth_server.kinds.pod.volumes.templates import existing_claims
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
@@ -73,13 +74,14 @@ class NodeVolumes(Flat):
     def prepare(self, item: Item, view: View) -> _Verdict | None:
         """Compute the filter result for all Nodes. The checks run backwards, so that the first failure remains."""
         needs = needs_of(item)
-        if not needs.claims and not needs.disks:
+        if not (needs.claims or needs.disks or needs.claim_templates):
             return None
         codes = np.zeros(len(view.columns), np.uint8)
         if refused := refusal(item, view):
             codes[:] = _CODES[refused.reason]
             return _Verdict(codes, refusal=refused)
-        volumes = {use: volume for use in needs.claims if (volume := volume_of(view, claim_of(view, use)))}
+        uses = existing_claims(item)
+        volumes = {use: volume for use in uses if (volume := volume_of(view, claim_of(view, use)))}
         causes: list[tuple[int, Mask, str]] = []
 
         def reject(reason: str, rows: Mask, cause: str) -> None:
@@ -91,11 +93,11 @@ class NodeVolumes(Flat):
                 reject("VolumeZone", ~_zoned(view, volume), f"claim {use.name}")
         for use, volume in volumes.items():
             reject("VolumeNodeAffinity", ~_reachable(view, volume), f"claim {use.name}")
-        wanted = slots_of(view, needs.terms)
+        wanted = slots_of(view, (*uses, *needs.disks)) | planned_slots(item, view)
         codes[list(crowded(view, wanted))] = _CODES["TooManyVolumes"]
         for driver, rows in missing_drivers(view, wanted).items():
             reject("DriverNotInstalled", rows, driver)
-        for use in needs.claims:
+        for use in uses:
             if (claim := claim_of(view, use)) and claim.is_once_pod:
                 reject("ClaimInUse", _in_use(view, use), f"claim {use.name}")
         if needs.disks:
@@ -105,7 +107,7 @@ class NodeVolumes(Flat):
     def class_key(self, item: Item) -> Hashable:
         """Return the claims and disks, and the Pod's UID if it must own a claim."""
         needs = needs_of(item)
-        return needs.claims, needs.disks, item.uid if needs.ephemeral else ""
+        return needs.claims, needs.disks, needs.claim_templates, item.uid if needs.ephemeral else ""
 
     def filter(self, prepared: _Verdict, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""

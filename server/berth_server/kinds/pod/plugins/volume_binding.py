@@ -17,7 +17,7 @@ from berth_server.kinds.pod.spec import VOLUME_BINDING, needs_of
 from berth_server.kinds.pod.volumes.choices import next_step
 from berth_server.kinds.pod.volumes.claims import waiting_class
 from berth_server.kinds.pod.volumes.facts import CLAIM, VOLUME, claim_of
-from berth_server.kinds.pod.volumes.planning import VolumePlan, WaitingClaim
+from berth_server.kinds.pod.volumes.planning import VolumePlan, waiting_claims
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
@@ -42,21 +42,16 @@ class VolumeBinding(Flat):
 
     def prepare(self, item: Item, view: View) -> VolumePlan | None:
         """Plan the waiting claims on all Nodes."""
-        uses = needs_of(item).claims
-        if not uses or view.is_forbidden(VOLUME):
+        needs = needs_of(item)
+        if not (needs.claims or needs.claim_templates) or view.is_forbidden(VOLUME):
             return None
-        waiting = [
-            WaitingClaim(stored, claim, storage_class)
-            for use in uses
-            if (claim := claim_of(view, use))
-            and (storage_class := waiting_class(view, claim))
-            and (stored := view.related_object(CLAIM, use.namespace, use.name))
-        ]
+        waiting = list(waiting_claims(item, view))
         return VolumePlan(view, waiting) if waiting else None
 
     def class_key(self, item: Item) -> Hashable:
-        """Return the claims."""
-        return needs_of(item).claims
+        """Return the claims and their templates."""
+        needs = needs_of(item)
+        return needs.claims, needs.claim_templates
 
     def filter(self, prepared: VolumePlan, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""

@@ -27,6 +27,9 @@ class VolumeChoice:
     """The version of the object to write: the volume, or else the claim."""
     volume: str = ""
     node: str = ""
+    storage_class: str = ""
+    size: int = 0
+    """The class and the bytes to provision."""
 
 
 def next_step(assumed: Assumptions, view: View) -> PreBindStep:

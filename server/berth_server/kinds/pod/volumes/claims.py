@@ -16,6 +16,7 @@ from berth_server.kinds.pod.volumes.facts import (
     volume_of,
 )
 from berth_server.kinds.pod.volumes.objects import CSIDriver, CSIStorageCapacity, StorageClass
+from berth_server.kinds.pod.volumes.templates import existing_claims, planned_claims
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
@@ -35,7 +36,7 @@ def refusal(item: Item, view: View) -> Refusal | None:
     """Return the first problem with the Pod's claims, in the order in which kube-scheduler looks for them."""
     if view.is_forbidden(CLAIM):
         return None
-    uses = [(use, claim_of(view, use)) for use in needs_of(item).claims]
+    uses = [(use, claim_of(view, use)) for use in existing_claims(item)]
     for use, claim in uses:
         if found := _unusable(item, use, claim):
             return found
@@ -51,14 +52,15 @@ def refusal(item: Item, view: View) -> Refusal | None:
 
 def binding_caveats(item: Item, view: View) -> Iterator[str]:
     """Yield a caveat if Berth can neither look up nor choose the volume of a claim. A refused Pod gets none."""
-    uses = needs_of(item).claims
-    if not uses or refusal(item, view):
+    uses, planned = existing_claims(item), planned_claims(item, view).values()
+    if not (uses or planned) or refusal(item, view):
         return
     if view.is_forbidden(CLAIM):
         yield f"{VOLUME_BINDING} (cannot list persistentvolumeclaims)"
     elif view.is_forbidden(VOLUME):
         yield f"{VOLUME_BINDING} (cannot list persistentvolumes)"
-    elif unbound := [claim for use in uses if (claim := claim_of(view, use)) and volume_of(view, claim) is None]:
+    else:
+        unbound = [*planned, *(claim for use in uses if (claim := claim_of(view, use)) and not volume_of(view, claim))]
         if unseen := next(filter(None, (_unlisted(view, claim) for claim in unbound)), ""):
             yield f"{VOLUME_BINDING} (cannot list {unseen})"
         elif count := sum(waiting_class(view, claim) is None for claim in unbound):
@@ -106,8 +108,8 @@ def _not_waiting(view: View, claim: ClaimFacts) -> str:
     if claim.volume:
         return "" if claim.is_completed else f"is being bound to the volume {claim.volume}"
     if not claim.storage_class:
-        return "has no class"
+        return "has no StorageClass"
     found = class_of(view, claim)
     if found is None:
-        return "" if view.is_forbidden(StorageClass.kind) else f"has the class {claim.storage_class}, which is missing"
-    return "" if found.waits else f"has the class {claim.storage_class}, whose binding mode is Immediate"
+        return "" if view.is_forbidden(StorageClass.kind) else f"has the StorageClass {claim.storage_class}, which does not exist"
+    return "" if found.waits else f"has the StorageClass {claim.storage_class}, whose binding mode is Immediate"

@@ -148,7 +148,7 @@ def storage_value(resource: Resource) -> object | None:
     """Return the value to store for a storage object, or None if it is of another type or has no effect."""
     match resource:
         case PersistentVolumeClaim():
-            return _claim(resource)
+            return claim_facts(resource)
         case PersistentVolume():
             return _volume(resource)
         case CSINode():
@@ -194,7 +194,14 @@ def drivers_on(view: View, node: str) -> NodeDrivers | None:
     return found if found is None or isinstance(found, NodeDrivers) else NodeDrivers(found)
 
 
-def _claim(claim: PersistentVolumeClaim) -> ClaimFacts:
+def default_class(classes: Mapping[str, ClassFacts]) -> str:
+    """Return the name of the newest default class, or an empty string. Of equally new ones, the first name wins."""
+    defaults = sorted(name for name, each in classes.items() if each.is_default)
+    return max(defaults, key=lambda name: classes[name].created, default="")
+
+
+def claim_facts(claim: PersistentVolumeClaim) -> ClaimFacts:
+    """Translate a claim."""
     metadata, spec = claim.metadata, claim.spec or PersistentVolumeClaimSpec()
     annotations = metadata.annotations or {}
     return ClaimFacts(

@@ -17,10 +17,11 @@ from berth_server.kinds.pod.volumes.facts import (
     Attachment,
     CapacityReport,
     ClaimFacts,
+    ClassFacts,
     Storage,
     VolumeFacts,
 )
-from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity, VolumeAttachment
+from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity, StorageClass, VolumeAttachment
 from berth_server.objects.related import Related
 
 if TYPE_CHECKING:
@@ -75,10 +76,11 @@ class StorageIndex:
     """Follows the related objects of `KINDS`. Its attributes may be read, but only `apply` changes them."""
 
     KINDS: ClassVar[frozenset[str]] = frozenset(
-        {CLAIM, VOLUME, CSI_NODE, CSIStorageCapacity.kind, VolumeAttachment.kind}
+        {CLAIM, VOLUME, CSI_NODE, StorageClass.kind, CSIStorageCapacity.kind, VolumeAttachment.kind}
     )
 
     def __init__(self) -> None:
+        self.classes: dict[str, ClassFacts] = {}
         self.named_by: dict[ClaimUse, dict[str, VolumeFacts]] = {}
         """The volumes whose `claimRef` names a claim, by claim and volume name."""
         self.provisioning: dict[str, dict[ClaimKey, ClaimFacts]] = {}
@@ -120,6 +122,8 @@ class StorageIndex:
                 self.provisioning.setdefault(value.storage_class, {})[related.namespace, related.name] = value
             case CapacityReport():
                 self.reports.setdefault(value.storage_class, {})[related.namespace, related.name] = value
+            case ClassFacts():
+                self.classes[related.name] = value
             case Attachment():
                 self.attachments[value.target] += 1
 
@@ -137,6 +141,8 @@ class StorageIndex:
                 _discard(self.provisioning, value.storage_class, (related.namespace, related.name))
             case CapacityReport():
                 _discard(self.reports, value.storage_class, (related.namespace, related.name))
+            case ClassFacts():
+                del self.classes[related.name]
             case Attachment():
                 self.attachments[value.target] -= 1
                 if not self.attachments[value.target]:

@@ -12,6 +12,7 @@ from berth_server.kinds.pod.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.volumes.facts import (
     CSI_NODE,
     VOLUME,
+    ClaimFacts,
     NodeDrivers,
     claim_of,
     class_of,
@@ -22,6 +23,7 @@ from berth_server.kinds.pod.volumes.facts import (
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIDriver, VolumeAttachment
 from berth_server.kinds.pod.volumes.sites import cached
+from berth_server.kinds.pod.volumes.templates import planned_claims
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
@@ -40,6 +42,12 @@ class Slot(NamedTuple):
 def slots_of(view: View, terms: Iterable[Hashable]) -> dict[Slot, bool]:
     """Return the volumes of the claims and inline disks among `terms`, each with whether it is an in-tree volume."""
     return dict(filter(None, (_slot(view, term) for term in terms)))
+
+
+def planned_slots(item: Item, view: View) -> dict[Slot, bool]:
+    """Like `slots_of`, for the claims that would be created for a Pod."""
+    planned = planned_claims(item, view).items()
+    return dict(filter(None, (_future_slot(view, f"template {name}", claim) for name, claim in planned)))
 
 
 def missing_drivers(view: View, wanted: dict[Slot, bool]) -> dict[str, Mask]:
@@ -112,10 +120,14 @@ def _slot(view: View, term: Hashable) -> tuple[Slot, bool] | None:
         return None
     if (volume := volume_of(view, claim)) is not None:
         return (Slot(volume.driver, volume.handle), bool(volume.plugin)) if volume.driver else None
+    return _future_slot(view, f"claim {term.namespace}/{term.name}", claim)
+
+
+def _future_slot(view: View, handle: str, claim: ClaimFacts) -> tuple[Slot, bool] | None:
     if (found := class_of(view, claim)) is None:
         return None
     driver = DRIVER_OF_PLUGIN.get(found.provisioner, found.provisioner)
-    return Slot(driver, f"claim {term.namespace}/{term.name}"), driver != found.provisioner
+    return Slot(driver, handle), driver != found.provisioner
 
 
 def _lacks(drivers: NodeDrivers, driver: str) -> bool:

@@ -6,6 +6,7 @@ finds none on a row is provisioned there.
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import count
 from typing import Any, Final
 
 import numpy as np
@@ -22,6 +23,7 @@ from berth_server.kinds.pod.volumes.facts import (
     ClaimFacts,
     ClassFacts,
     VolumeFacts,
+    claim_of,
     driver_named,
 )
 from berth_server.kinds.pod.volumes.index import FreeVolumes, StorageIndex
@@ -29,6 +31,9 @@ from berth_server.kinds.pod.volumes.matching import NO_VOLUME, pre_bound, smalle
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
 from berth_server.kinds.pod.volumes.sites import reaching
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
+from berth_server.kinds.pod.volumes.claims import waiting_class
+from berth_server.kinds.pod.volumes.templates import existing_claims, planned_claims
+from berth_server.objects.item import Item
 from berth_server.objects.quantity import amount
 from berth_server.objects.related import Related
 from berth_server.state.pool import Int64s
@@ -43,7 +48,11 @@ NO_CAPACITY: Final = 2
 class WaitingClaim:
     """A claim that waits for its first consumer, and what it gets on each row."""
 
-    stored: Related
+    name: str
+    key: ClaimKey
+    """The key of its assumption."""
+    uid: str
+    version: int
     facts: ClaimFacts
     storage_class: ClassFacts
     assumed: Any = None
@@ -55,14 +64,24 @@ class WaitingClaim:
     """The size of each volume in `names`."""
 
     @property
-    def key(self) -> ClaimKey:
-        """The claim's namespace and name."""
-        return self.stored.namespace, self.stored.name
-
-    @property
     def title(self) -> str:
         """The claim's name and request, for messages."""
-        return f"claim {self.stored.name} ({amount(self.facts.request.size)} of class {self.facts.storage_class})"
+        return f"claim {self.name} ({amount(self.facts.request.size)} of class {self.facts.storage_class})"
+
+
+def waiting_claims(item: Item, view: View) -> Iterator[WaitingClaim]:
+    """Yield a Pod's claims that wait for their first consumer, including those that would be created for it."""
+    for use in existing_claims(item):
+        if (claim := claim_of(view, use)) and (found := waiting_class(view, claim)):
+            stored = view.related_object(CLAIM, use.namespace, use.name)
+            assert stored is not None
+            yield WaitingClaim(use.name, (use.namespace, use.name), stored.uid, stored.version, claim, found)
+    for name, claim in planned_claims(item, view).items():
+        if found := waiting_class(view, claim):
+            # Each copy of the Pod gets its own claim. No real claim has such a name.
+            assumed = view.assumed(VOLUME_BINDING)
+            keys = ((item.namespace, f"{name}#{number}") for number in count(len(assumed)))
+            yield WaitingClaim(name, next(key for key in keys if key not in assumed), "", 0, claim, found)
 
 
 class VolumePlan:
@@ -111,14 +130,14 @@ class VolumePlan:
                 has = positions != NO_VOLUME
                 sums = np.array([has * claim.facts.request.size, has * claim.sizes[positions * has], has], np.float64)
                 chosen[claim.facts.storage_class] = chosen.get(claim.facts.storage_class, 0) + sums
-        total, count = _unused(list(chosen.values()), len(rows))
+        total, terms = _unused(list(chosen.values()), len(rows))
         if self._provisioned:
             reported = [
                 np.array([sizes[rows], self._capacities[name].scored[rows], sizes[rows]], np.float64)
                 for name, sizes in self._provisioned.items()
             ]
-            total, count = np.where(count > 0, (total, count), _unused(reported, len(rows)))
-        found: Int64s = (2 * total + count) // np.maximum(2 * count, 1)
+            total, terms = np.where(terms > 0, (total, terms), _unused(reported, len(rows)))
+        found: Int64s = (2 * total + terms) // np.maximum(2 * terms, 1)
         return found
 
     def _reject(self, rows: Mask, code: int, text: str, available: Int64s | None = None) -> None:
@@ -131,7 +150,7 @@ class VolumePlan:
         view, facts = self._view, claim.facts
         assumed = claim.assumed = self._assumed[claim.key].value if claim.key in self._assumed else None
         node = facts.selected_node if assumed is None else assumed.node or None
-        if assumed is not None and assumed.claim_uid != claim.stored.uid:
+        if assumed is not None and assumed.claim_uid != claim.uid:
             self._reject(reaching(view, None), NO_MATCH, f"{claim.title} replaces a claim that is still being written")
         elif node is not None:
             elsewhere = np.arange(len(view.columns)) != view.columns.row_of_name.get(node, -1)
@@ -139,7 +158,7 @@ class VolumePlan:
         elif assumed is not None:
             reached = self._only(claim, assumed.volume, view.related(VOLUME, "", assumed.volume))
             self._reject(~reached, NO_MATCH, f"{claim.title} is being bound to the volume {assumed.volume}")
-        elif found := pre_bound(self._index, ClaimUse(*claim.key), claim.stored.uid, facts):
+        elif found := pre_bound(self._index, ClaimUse(*claim.key), claim.uid, facts):
             self._only(claim, *found)
         elif (free := self._index.free(facts.storage_class)) is not None:
             taken = [each.value.volume for each in self._assumed.values()]
@@ -181,9 +200,10 @@ class VolumePlan:
             for key, claim in self._index.provisioning.get(storage_class, {}).items()
         }
         for key, each in self._assumed.items():
-            claim = self._view.related(CLAIM, *key) if each.value.node else None
-            if claim is not None and not claim.volume and claim.storage_class == storage_class:
-                found.setdefault(key, (each.value.node, claim.request.size))
+            if each.value.storage_class == storage_class:
+                claim = self._view.related(CLAIM, *key)
+                if claim is None or not claim.volume:
+                    found.setdefault(key, (each.value.node, each.value.size))
         own = {claim.key for claim in self._claims}
         return (found[key] for key in sorted(found.keys() - own))
 
@@ -192,10 +212,11 @@ class VolumePlan:
         if assumed is not None:
             return assumed
         if claim.positions is None or claim.positions[row] == NO_VOLUME:
-            return VolumeChoice(claim.stored.uid, claim.stored.version, node=self._view.columns.names[row])
+            node, facts = self._view.columns.names[row], claim.facts
+            return VolumeChoice(claim.uid, claim.version, "", node, facts.storage_class, facts.request.size)
         volume = self._view.related_object(VOLUME, "", claim.names[claim.positions[row]])
         assert volume is not None
-        return VolumeChoice(claim.stored.uid, volume.version, volume=volume.name)
+        return VolumeChoice(claim.uid, volume.version, volume=volume.name)
 
 
 def _unused(classes: Sequence[Any], size: int) -> tuple[Int64s, Int64s]:
@@ -203,9 +224,9 @@ def _unused(classes: Sequence[Any], size: int) -> tuple[Int64s, Int64s]:
 
     Each class is float64[3, size]: the requested bytes, the capacity, and a value above 0 where the class counts.
     """
-    total, count = np.zeros(size, np.int64), np.zeros(size, np.int64)
+    total, terms = np.zeros(size, np.int64), np.zeros(size, np.int64)
     for requested, capacity, counts in classes:
         used = np.minimum(MAX_NODE_SCORE * requested // np.maximum(capacity, 1), MAX_NODE_SCORE).astype(np.int64)
         total += (MAX_NODE_SCORE - used) * (capacity > 0) * (counts > 0)
-        count += counts > 0
-    return total, count
+        terms += counts > 0
+    return total, terms

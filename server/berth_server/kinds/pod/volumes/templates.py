@@ -1,0 +1,44 @@
+"""The claims that controllers would create for a Pod that does not exist yet."""
+
+from dataclasses import replace
+from functools import lru_cache
+
+import msgspec
+
+from berth_server.kinds.pod.objects import PersistentVolumeClaim
+from berth_server.kinds.pod.spec import ClaimUse, needs_of
+from berth_server.kinds.pod.volumes.facts import ClaimFacts, claim_facts, claim_of, default_class
+from berth_server.kinds.pod.volumes.index import StorageIndex
+from berth_server.objects.item import Item
+from berth_server.state.view import View
+
+
+def existing_claims(item: Item) -> tuple[ClaimUse, ...]:
+    """Return the claims to look up. The copy of a Pod, which has no UID, does not get the original's ephemeral ones."""
+    needs = needs_of(item)
+    if item.uid or not needs.ephemeral:
+        return needs.claims
+    return tuple(use for use in needs.claims if use not in needs.ephemeral)
+
+
+def planned_claims(item: Item, view: View) -> dict[str, ClaimFacts]:
+    """Return the claims that would be created for a manifest or for the copy of a Pod, by name."""
+    needs, found = needs_of(item), {}
+    for name, template in needs.claim_templates:
+        claim, has_class = _parsed(template)
+        found[name] = claim if has_class else replace(claim, storage_class=default_class(view.index(StorageIndex).classes))
+    for use in () if item.uid else needs.ephemeral:
+        like = claim_of(view, use) or ClaimFacts("")
+        found[use.name] = ClaimFacts("", storage_class=like.storage_class, request=like.request, selector=like.selector)
+    return found
+
+
+@lru_cache(maxsize=64)
+def _parsed(template: bytes) -> tuple[ClaimFacts, bool]:
+    """Return the claim of a template, and whether it states its class. A malformed one has no class."""
+    try:
+        claim = msgspec.json.decode(template, type=PersistentVolumeClaim)
+    except msgspec.ValidationError:
+        return ClaimFacts(""), True
+    facts = claim_facts(claim)
+    return facts, bool(facts.storage_class) or (claim.spec is not None and claim.spec.storage_class_name is not None)
