@@ -24,6 +24,7 @@ from berth.v1.placement_service_pb2 import FilterResponse
 _REASONS: Final = {
     "ClaimNotFound": "PersistentVolumeClaim",
     "VolumeNotFound": "PersistentVolume",
+    "InsufficientStorage": "CSIStorageCapacity",
     "WorkspaceNotFound": "PersistentWorkspace",
     "ResourceClaimNotFound": "ResourceClaim",
     "DeviceClassNotFound": "DeviceClass",
@@ -35,6 +36,7 @@ _MISSING: Final = re.compile(r"\b(\w+) \S+(?: was|, which)? (?:not found|does no
 _TEXTS: Final = ("reason", "reasons", "message", "nearest_miss", "caveats")
 _WORDS: Final = {
     "PersistentVolumeClaim": ("claims", "pvc,pv"),
+    "CSIStorageCapacity": ("capacity reports", "csistoragecapacities"),
     "PersistentVolume": ("PersistentVolumes", "pv"),
 }
 _logger: Final = logging.getLogger(__name__)

@@ -6,7 +6,7 @@ import pytest
 
 import berth
 from berth.testing import Cluster
-from berth.v1.resources_pb2 import RESERVATION_STATE_PRE_BINDING
+from berth.v1.resources_pb2 import RESERVATION_STATE_PRE_BINDING, CandidateRef
 from berth_server.placement.binding.pre_bind import TIMEOUT_SECONDS
 from testkit.group_objects import member_pod, pod_group, stage
 from testkit.pods import class_json, node_json, node_of, pod_json
@@ -36,7 +36,7 @@ async def test_bind_waits_for_the_volume(comes):
     harness = await stage(*CLUSTER, POD)
     pod = berth.pod("c", namespace="ns", uid="ns/c")
     async with connected(harness) as client:
-        held = (await client.reserve(pod, "n1")).reservation
+        held = (await client.reserve(pod, CandidateRef(name="n1", uid="node/n1"))).reservation
         binding = asyncio.create_task(client.bind(held))
         await until_waiting(harness, 1)
         shown = (await client.plan(pod, dry_run=True)).fits.reservation
@@ -54,7 +54,7 @@ async def test_bind_waits_for_the_volume(comes):
 
 async def test_bind_group_continues_when_its_caller_hangs_up():
     harness = await stage(*CLUSTER, *GANG)
-    group = berth.pod_group("g", namespace="ns")
+    group = berth.pod_group("g", namespace="ns", uid=GANG[0]["metadata"]["uid"])
     async with connected(harness) as client:
         assert (await client.reserve_group(group)).held == 2
         first = asyncio.create_task(client.bind_group(group))

@@ -29,8 +29,8 @@ from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Inva
 from berth_server.kinds.pod.candidate import facts_of
 from berth_server.kinds.pod.objects import POD
 from berth_server.kinds.run.objects import RUN
-from berth_server.state.reservations import State
 from berth_server.placement.service import PlacementService
+from berth_server.state.reservations import State
 
 TICK_SECONDS: Final = 1.0
 QUIET_SECONDS: Final = 0.05

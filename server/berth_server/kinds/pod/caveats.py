@@ -22,7 +22,7 @@ def blockers(item: Item, view: View) -> tuple[str, ...]:
     """Return the caveats that could make a Node look feasible when it is not. Berth does not bind a Pod with any."""
     needs = needs_of(item)
     found = needs.caveats
-    if needs.claims or needs.disks:
+    if needs.claims or needs.disks or needs.claim_templates:
         found = (*found, *binding_caveats(item, view), *limit_blockers(item, view))
     if needs.resource_claims:
         found = (*found, *device_blockers(item, view))

@@ -3,7 +3,6 @@
 from collections.abc import Mapping
 from dataclasses import replace
 from math import ceil
-from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -21,7 +20,7 @@ from berth_server.kinds.pod.requests import amounts, is_counted
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.taints import NO_SCHEDULE, Taint
 from berth_server.kinds.pod.terms import HOSTNAME
-from berth_server.kinds.pod.volumes.facts import CLAIM, CSI_NODE, UNSUBMITTED
+from berth_server.kinds.pod.volumes.facts import CLAIM, CSI_NODE, UNSUBMITTED, default_class
 from berth_server.kinds.pod.volumes.objects import StorageClass
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.faults import Faults
@@ -82,10 +81,10 @@ def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, R
         fill(content, ("metadata", "labels"), {"kubernetes.io/metadata.name": content["metadata"]["name"]})
     elif resource == CLAIM:
         fill(content, ("metadata", "annotations"), {UNSUBMITTED: ""})
-        classes = (each for each in related.values() if each.kind == StorageClass.kind and each.value.is_default)
-        # The newest default class wins.
-        if default := max(sorted(classes, key=attrgetter("name")), key=attrgetter("value.created"), default=None):
-            fill(content, ("spec",), {"storageClassName": default.name})
+        if default := default_class(
+            {each.name: each.value for each in related.values() if each.kind == StorageClass.kind}
+        ):
+            fill(content, ("spec",), {"storageClassName": default})
     return Admitted(msgspec.json.encode(content))
 
 

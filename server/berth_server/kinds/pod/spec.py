@@ -104,6 +104,8 @@ class PodNeeds:
     ephemeral: tuple[ClaimUse, ...] = ()
     """The claims of ephemeral volumes, which the Pod must own. They are also in `claims`."""
     disks: tuple[InlineDisk, ...] = ()
+    claim_templates: tuple[tuple[str, bytes], ...] = ()
+    """Only in a manifest: the name of each volume whose claim a controller would create, and that claim as JSON."""
     metadata: tuple[str | int | None, ...] = field(default=(), metadata=PSEUDONYM)
     """What custom plugins read of the metadata. See `framework.metadata`."""
     resource_claims: tuple[ClaimEntry, ...] = ()
@@ -203,6 +205,11 @@ def _parse(manifest: _Manifest) -> PodNeeds:
         host_ports=_host_ports(spec, faults),
         images=_images(spec, containers),
         claims=_claims(manifest, volumes),
+        claim_templates=tuple(
+            (str(each.name), msgspec.json.encode(each.persistent_volume_claim["template"]))
+            for each in volumes
+            if isinstance(each.persistent_volume_claim, dict) and "template" in each.persistent_volume_claim
+        ),
         scheduler_name=spec.scheduler_name or DEFAULT_SCHEDULER,
         gates=_gates(spec.scheduling_gates, faults),
         priority=spec.priority or 0,
@@ -319,7 +326,8 @@ def _caveats(spec: PodSpec) -> tuple[str, ...]:
     found = []
     # A claim without a name occurs in a manifest that has not been submitted yet.
     unmade = sum(
-        isinstance(volume.persistent_volume_claim, dict) and not volume.persistent_volume_claim.get("claimName")
+        isinstance(claim := volume.persistent_volume_claim, dict)
+        and not (claim.get("claimName") or "template" in claim)
         for volume in spec.volumes or ()
     )
     if unmade:

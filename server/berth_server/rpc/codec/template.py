@@ -73,8 +73,11 @@ def pod_of(owner: JSON, field: str, check: Violations) -> JSON:
 
 def with_unmade_claims(pod: JSON, owner: JSON) -> JSON:
     """Give each volume whose claim would be created for the Pod the claim's template instead of its name."""
-    templates = claim_templates(pod, owner).items()
-    return _with_volumes(pod, {name: {"template": {"metadata": at(each, "metadata"), "spec": at(each, "spec")}} for name, (_, each) in templates})
+    sources = {
+        name: {"template": {"metadata": {**at(each, "metadata"), "name": name}, "spec": at(each, "spec")}}
+        for name, (_, each) in claim_templates(pod, owner).items()
+    }
+    return _with_volumes(pod, sources)
 
 
 def is_numbered(pod: JSON, owner: JSON) -> bool:

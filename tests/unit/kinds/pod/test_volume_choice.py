@@ -69,7 +69,11 @@ async def test_the_choice_is_that_of_a_plain_loop_while_volumes_come_and_go(seed
             del volumes[name := rng.choice(sorted(volumes))]
             await harness.change(VOLUME, name, {"spec": {"claimRef": {"name": "other"}}}, "")
         else:
-            size, fast, on = volumes[f"v{number}"] = rng.randint(1, 4), rng.random() < 0.5, rng.sample(NODES, rng.randrange(3))
+            size, fast, on = volumes[f"v{number}"] = (
+                rng.randint(1, 4),
+                rng.random() < 0.5,
+                rng.sample(NODES, rng.randrange(3)),
+            )
             harness.put(labelled(free_volume(f"v{number}", f"{size}Gi", on), fast=str(fast)))
         harness.pump()
         assert choices(state) == plain_choices(volumes, claims)
@@ -131,7 +135,10 @@ CULPRITS = {
         [*DYNAMIC, capacity_report("r", "1Gi", "n2")],
         "claim x (2Gi of class standard) exceeds the free storage of 1Gi (n2)",
     ),
-    "immediate": ([class_json(mode="Immediate")], "claim x has the StorageClass standard, whose binding mode is Immediate"),
+    "immediate": (
+        [class_json(mode="Immediate")],
+        "claim x has the StorageClass standard, whose binding mode is Immediate",
+    ),
     "no class": ([class_json("other")], "claim x has the StorageClass standard, which does not exist"),
 }
 
@@ -145,7 +152,9 @@ def test_why_names_the_claim_and_its_class(tmp_path, things, want):
 TEMPLATE = {"spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}
 DEFAULT = {"metadata": {"annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}}
 EPHEMERAL = [{"name": "data", "ephemeral": {"volumeClaimTemplate": TEMPLATE}}]
-ONE_SLOT = [storage_json("CSINode", name, spec={"drivers": [{"name": "disk", "allocatable": {"count": 1}}]}) for name in NODES]
+ONE_SLOT = [
+    storage_json("CSINode", name, spec={"drivers": [{"name": "disk", "allocatable": {"count": 1}}]}) for name in NODES
+]
 FOR_THREE = {
     "volumes": [merge_patch(LOCAL, DEFAULT), *(free_volume(f"v{number}", on=["n2"]) for number in range(3))],
     "capacity": [merge_patch(class_json(), DEFAULT), reporting_driver(), capacity_report("r", "3Gi", "n2")],
@@ -154,7 +163,10 @@ FOR_THREE = {
 
 
 def workload(kind, replicas):
-    template = {"metadata": {"labels": {"a": "b"}}, "spec": pod_json(volumes=EPHEMERAL if kind == "Deployment" else [])["spec"]}
+    template = {
+        "metadata": {"labels": {"a": "b"}},
+        "spec": pod_json(volumes=EPHEMERAL if kind == "Deployment" else [])["spec"],
+    }
     spec = {"replicas": replicas, "selector": {"matchLabels": {"a": "b"}}, "template": template}
     spec |= {"volumeClaimTemplates": [TEMPLATE | {"metadata": {"name": "data"}}]} if kind == "StatefulSet" else {}
     return {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": "db"}, "spec": spec}
@@ -175,8 +187,11 @@ def test_why_evaluates_the_template_of_a_manifest(tmp_path):
 
 
 def test_a_drained_pod_gets_a_new_ephemeral_volume(tmp_path):
-    owner = {"ownerReferences": [{"uid": "ns/a", "controller": True}], "annotations": {"pv.kubernetes.io/bind-completed": ""}}
+    owner = {
+        "ownerReferences": [{"uid": "ns/a", "controller": True}],
+        "annotations": {"pv.kubernetes.io/bind-completed": ""},
+    }
     claim = merge_patch(waiting_claim("a-data", volumeName="old"), {"metadata": owner})
     old = free_volume("old", on=["n1"], claimRef={"namespace": "ns", "name": "a-data"})
     things = [*FOR_THREE["volumes"], claim, old, pod_json(on="n1", volumes=EPHEMERAL)]
-    assert "on n2" in ask(tmp_path, things, "simulate", "--drain", "n1")
+    assert "on n2" in ask(tmp_path, things, "simulate", "--drain", "node/n1")

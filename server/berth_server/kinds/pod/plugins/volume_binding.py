@@ -15,8 +15,7 @@ from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import STORAGE
 from berth_server.kinds.pod.spec import VOLUME_BINDING, needs_of
 from berth_server.kinds.pod.volumes.choices import next_step
-from berth_server.kinds.pod.volumes.claims import waiting_class
-from berth_server.kinds.pod.volumes.facts import CLAIM, VOLUME, claim_of
+from berth_server.kinds.pod.volumes.facts import VOLUME
 from berth_server.kinds.pod.volumes.planning import VolumePlan, waiting_claims
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate

@@ -111,5 +111,9 @@ def _not_waiting(view: View, claim: ClaimFacts) -> str:
         return "has no StorageClass"
     found = class_of(view, claim)
     if found is None:
-        return "" if view.is_forbidden(StorageClass.kind) else f"has the StorageClass {claim.storage_class}, which does not exist"
+        return (
+            ""
+            if view.is_forbidden(StorageClass.kind)
+            else f"has the StorageClass {claim.storage_class}, which does not exist"
+        )
     return "" if found.waits else f"has the StorageClass {claim.storage_class}, whose binding mode is Immediate"

@@ -16,6 +16,7 @@ from berth_server.kinds.pod.node_terms import Mask
 from berth_server.kinds.pod.spec import VOLUME_BINDING, ClaimUse
 from berth_server.kinds.pod.volumes.capacity import ClassCapacity
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
+from berth_server.kinds.pod.volumes.claims import waiting_class
 from berth_server.kinds.pod.volumes.facts import (
     CLAIM,
     NO_PROVISIONER,
@@ -30,12 +31,10 @@ from berth_server.kinds.pod.volumes.index import FreeVolumes, StorageIndex
 from berth_server.kinds.pod.volumes.matching import NO_VOLUME, pre_bound, smallest
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
 from berth_server.kinds.pod.volumes.sites import reaching
-from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
-from berth_server.kinds.pod.volumes.claims import waiting_class
 from berth_server.kinds.pod.volumes.templates import existing_claims, planned_claims
+from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import amount
-from berth_server.objects.related import Related
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 

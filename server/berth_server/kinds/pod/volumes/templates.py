@@ -26,7 +26,9 @@ def planned_claims(item: Item, view: View) -> dict[str, ClaimFacts]:
     needs, found = needs_of(item), {}
     for name, template in needs.claim_templates:
         claim, has_class = _parsed(template)
-        found[name] = claim if has_class else replace(claim, storage_class=default_class(view.index(StorageIndex).classes))
+        found[name] = (
+            claim if has_class else replace(claim, storage_class=default_class(view.index(StorageIndex).classes))
+        )
     for use in () if item.uid else needs.ephemeral:
         like = claim_of(view, use) or ClaimFacts("")
         found[use.name] = ClaimFacts("", storage_class=like.storage_class, request=like.request, selector=like.selector)
