@@ -37,12 +37,12 @@ async def test_bind_waits_for_the_volume(comes):
     pod = berth.pod("c", namespace="ns", uid="ns/c")
     async with connected(harness) as client:
         held = (await client.reserve(pod, CandidateRef(name="n1", uid="node/n1"))).reservation
-        binding = asyncio.create_task(client.bind(held))
+        binding = asyncio.create_task(client.bind(held.id))
         await until_waiting(harness, 1)
         shown = (await client.plan(pod, dry_run=True)).fits.reservation
         assert (shown.state, "ns/c" in shown.waiting_for) == (RESERVATION_STATE_PRE_BINDING, True)
         with pytest.raises(berth.BerthError, match="is being bound"):
-            await client.release(held)
+            await client.release(held.id)
         if comes:
             await provision(harness)
             assert (await binding).candidate.name == node_of(harness, "c") == "n1"

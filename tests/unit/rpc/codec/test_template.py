@@ -80,15 +80,17 @@ def test_pods_of_a_daemon_set_tolerate_more(host_network: bool, want: int) -> No
 
 
 def test_claims_that_would_be_made_have_no_name() -> None:
-    """StatefulSet claim templates and ephemeral volumes become unnamed claims. A named claim is kept."""
+    """StatefulSet claim templates and ephemeral volumes stay templates. A named claim is kept."""
     named = {"name": "shared", "persistentVolumeClaim": {"claimName": "shared"}}
     template = pod({"volumes": [named, {"name": "scratch", "ephemeral": {"volumeClaimTemplate": {}}}]})
     claims = [{"metadata": {"name": "data"}}]
     found = read({"kind": "StatefulSet", "spec": {"template": template, "volumeClaimTemplates": claims}})
     assert found["spec"]["volumes"] == [
         named,
-        {"name": "scratch", "persistentVolumeClaim": {}},
-        {"name": "data", "persistentVolumeClaim": {}},
+        *(
+            {"name": name, "persistentVolumeClaim": {"template": {"metadata": {"name": name}, "spec": {}}}}
+            for name in ("scratch", "data")
+        ),
     ]
 
 
