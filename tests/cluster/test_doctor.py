@@ -106,6 +106,13 @@ async def test_a_missing_optional_right_is_a_warning(shared_cluster: Cluster) ->
     }
 
 
+async def test_a_missing_right_to_bind_volumes_is_a_warning(shared_cluster: Cluster) -> None:
+    settings = Settings(kubeconfig=str(shared_cluster.kubeconfig("nobody")))
+    found = [each async for each in examine(settings, Config(pods=PodsConfig("schedule", ("berth",))))]
+    about_volumes = [each for each in found if "may not patch persistentvolume" in each.says]
+    assert [(each.state, "so Pods whose claims" in each.says) for each in about_volumes] == [(State.WARNING, True)] * 2
+
+
 async def test_the_other_scheduler_is_named(shared_cluster: Cluster) -> None:
     """Doctor fails if that scheduler renews its Lease in any namespace, unless Berth shares the Lease."""
     name = "kruntimes-scheduler.kruntimes.com"

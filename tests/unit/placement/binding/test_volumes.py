@@ -9,9 +9,11 @@ from berth_server.api.ports import Listing, OutcomeUnknownError, RefusedError
 from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
 from berth_server.objects.followed import Absence
 from berth_server.placement.binding.pre_bind import NOMINATE_SECONDS, TIMEOUT_SECONDS
+from berth_server.placement.preemption.planner import NoPreemption
 from testkit import group_objects
 from testkit.group_objects import composite, member_pod, pod_group
-from testkit.pods import class_json, condition_of, node_json, node_of, pod_json
+from testkit.pods import claim_json, class_json, condition_of, node_json, node_of, pod_json, storage_json
+from testkit.replays import check_replay
 from testkit.volumes import (
     CLAIM,
     SELECTED_NODE,
@@ -304,3 +306,37 @@ async def test_a_missing_right_is_named_and_stops_no_other_pod(stage, kind, reso
     await settle(harness)
     assert condition_of(harness, "a")["message"] == f"not evaluated: VolumeBinding (cannot list {resource})"
     assert (selected(harness), node_of(harness, "b")) == ([None], "n1")
+
+
+async def test_decisions_replay_with_the_volumes_that_were_reserved(stage, tmp_path):
+    volumes = [free_volume(f"v{number}", f"{number}Gi", [f"n{number}"]) for number in (1, 2, 3)]
+    harness = await stage(LOCAL, *volumes, pod_group(), *members("a", "b"), *user("c"), *user("d"))
+    await settle(harness)
+    compared = await check_replay(harness, tmp_path)
+    assert set(compared) == {"identical"}
+    assert compared.total() >= 3
+
+
+BOUND = [claim_json("old", "old"), free_volume("old", claimRef={"namespace": "ns", "name": "old"})]
+ONE_SLOT = storage_json("CSINode", "n2", spec={"drivers": [{"name": "disk", "allocatable": {"count": 1}}]})
+ATTACHED = storage_json(
+    "VolumeAttachment", "va", spec={"attacher": "disk", "nodeName": "n2", "source": {"persistentVolumeName": "old"}}
+)
+VICTIMS = {
+    "where the volume is": ([LOCAL, free_volume("v", on=["n2"])], ["low-n2"]),
+    "no volume anywhere": ([LOCAL], None),
+    "the victim's attachment ends": (
+        [DYNAMIC, reporting_driver(), capacity_report("r", "1Gi", "n2"), ONE_SLOT, ATTACHED],
+        ["low-n2"],
+    ),
+}
+
+
+@pytest.mark.parametrize(("things", "want"), VICTIMS.values(), ids=VICTIMS)
+async def test_preemption_considers_only_nodes_with_a_volume(stage, things, want):
+    low = [
+        pod_json(f"low-{node}", cpu="4", on=node, volumes=mounts("old") * (node == "n2")) for node in ("n1", "n2", "n3")
+    ]
+    harness = await stage(*things, *BOUND, *low, waiting_claim("a"), pod_json("a", priority=9, volumes=mounts("a")))
+    found = await harness.service.preemption_planner.for_item(harness.service.state.items["ns/a"])
+    assert (None if isinstance(found, NoPreemption) else [each.name for each in found.items]) == want
