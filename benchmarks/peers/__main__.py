@@ -12,13 +12,13 @@ from typing import Final
 
 import uvloop
 
-from benchmarks.peers import devices, extender, pods, preemption, report, timing
+from benchmarks.peers import devices, extender, pods, preemption, report, timing, volumes
 from benchmarks.peers.case import Case, World
 from benchmarks.peers.timing import Result
 from testkit.cluster.binaries import MISSING, find, require
 from testkit.cluster.processes import CRDS, Cluster, running
 
-CASES: Final = {case.key: case for module in (pods, devices, extender, preemption) for case in module.CASES}
+CASES: Final = {case.key: case for module in (pods, volumes, devices, extender, preemption) for case in module.CASES}
 
 
 def main() -> int:

@@ -51,7 +51,7 @@ def _world(scale: float) -> World:
 async def _completing(api: Api) -> AsyncIterator[None]:
     """Complete each binding with one write. The real volume controller's rate limit would set the pace of both."""
     version = (await api.send("GET", f"{_VOLUMES}?limit=1"))["metadata"]["resourceVersion"]
-    params, slots = {"watch": "1", "resourceVersion": version}, asyncio.Semaphore(16)
+    params, slots = {"watch": "1", "resourceVersion": version}, asyncio.Semaphore(4)
 
     async def complete(volume: JSON) -> None:
         path = f"/api/v1/namespaces/{NAMESPACE}/persistentvolumeclaims/{volume['spec']['claimRef']['name']}"

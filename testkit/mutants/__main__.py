@@ -18,7 +18,8 @@ _VIOLATION: Final = re.compile(r"history (\d+): ([A-Z]+: .*)")
 
 def machine_of(patch: Path) -> str:
     """Return the flag that selects the state machine for a mutant."""
-    return "--machine=preemption" if patch.stem.startswith("preemption-") else "--machine=placement"
+    prefix = patch.stem.partition("-")[0]
+    return f"--machine={prefix if prefix in ('preemption', 'claims') else 'placement'}"
 
 
 def attack(patch: Path) -> tuple[str, str]:

@@ -53,3 +53,17 @@ def test_no_history_of_preemptions_violates_an_invariant(histories: range) -> No
     events = ["preemptions by Pods", "preemptions by gangs", "members of units evicted"]
     events += ["complete a unit after a failover", "repeated preemptions"] if len(histories) > 10 else []
     assert [event for event in events if not re.search(rf"{event} \| [1-9]", ran.stdout)] == []
+
+
+@pytest.mark.parametrize("histories", [range(10), pytest.param(range(10, 210), marks=pytest.mark.slow)], ids=span)
+def test_no_history_of_claims_violates_an_invariant(histories: range) -> None:
+    """Pods and gangs wait for their claims, and PreBind succeeds, fails and is interrupted."""
+    ran = run_machine("--machine=claims", span(histories))
+    assert ran.returncode == 0, ran.stderr
+    events = [
+        "Pods bound after PreBind",
+        "gangs bound",
+        "PRE_BINDING ended: pre_bind_failed",
+        "PRE_BINDING ended: item_gone",
+    ]
+    assert [event for event in events if event not in ran.stdout] == []
