@@ -152,6 +152,9 @@ class ClaimsMachine(FaultRules, RuleBasedStateMachine):
 
     def _unfinished(self) -> Iterator[str]:
         world, service = self.world, self.world.replica.service
+        for kind in world.kind.kinds.followed:
+            if world.replica.view(kind) is not world.cluster.now(kind):
+                yield f"SAME: the view of {kind} does not catch up"
         yield from (f"LEAK: {each.item.uid} stays {each.state.name}" for each in service.reservations)
         yield from (f"LEAK: {holder} keeps its assumptions" for holder in service.state.assumed.by_holder)
         yield from (f"LEAK: the attempt of {each.uid} never ends" for each in service.attempts)

@@ -76,13 +76,14 @@ class Supply(Protocol):
 
 
 class Volumes:
-    """Local volumes, and a class with a provisioner. See Supply."""
+    """Local volumes, one network volume, and a class with a provisioner. See Supply."""
 
     watches = (CLAIM, VOLUME)
 
     def begin(self, cluster: Cluster) -> None:
         cluster.put(class_json(provisioner=STATIC))
         cluster.put(class_json("dynamic"))
+        cluster.put(free_volume("anywhere"))
 
     def add_unit(self, cluster: Cluster, node: str) -> None:
         cluster.put(free_volume(f"v{cluster.version}", on=[node]))
@@ -134,7 +135,7 @@ class Volumes:
         past = (each.objects for each in cluster.revisions[CLAIM] if each.version <= at)
         claims = (claim for objects in past if (claim := objects.get(("ns", _claim_name(pod)))))
         volumes = filter(None, (cluster.at(VOLUME, at).get(("", each["spec"].get("volumeName"))) for each in claims))
-        return any(_node(each) == node for each in volumes)
+        return any(_node(each) in (node, "") for each in volumes)
 
     def could_be_ready(self, cluster: Cluster, pod: Json, node: str) -> bool:
         claim = cluster.now(CLAIM).get(("ns", _claim_name(pod)))
@@ -160,6 +161,9 @@ def _selected(claim: Json) -> str:
 
 
 def _node(volume: Json) -> str:
+    """Return the only Node that reaches a volume, or an empty string if all do."""
+    if "nodeAffinity" not in volume["spec"]:
+        return ""
     return str(volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0]["values"][0])
 
 
