@@ -107,9 +107,8 @@ class Volumes:
 
     def interfere(self, cluster: Cluster, pick: int) -> None:
         """Another scheduler takes a free volume, a provisioner refuses a Node, or an object is merely touched."""
-        things = [*cluster.now(VOLUME).values(), *cluster.now(CLAIM).values()]
-        if not things:
-            return
+        free = [each for each in cluster.now(VOLUME).values() if not _owner(each)]
+        things = [*cluster.now(VOLUME).values(), *cluster.now(CLAIM).values(), *free * 4]
         thing, patch = things[pick // 2 % len(things)], {}
         if pick % 2 and thing["kind"] == VOLUME and not _owner(thing):
             patch = {"spec": {"claimRef": {"namespace": "ns", "name": FOREIGN, "uid": FOREIGN}}}
