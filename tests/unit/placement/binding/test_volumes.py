@@ -5,14 +5,14 @@ import asyncio
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.ports import Listing, OutcomeUnknownError, RefusedError
-from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
+from berth_server.api.ports import Listing, OutcomeUnknownError
+from berth_server.api.requests import BindGroupRequest, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.objects.followed import Absence
 from berth_server.placement.binding.pre_bind import NOMINATE_SECONDS, TIMEOUT_SECONDS
 from berth_server.placement.preemption.planner import NoPreemption
 from testkit import group_objects
 from testkit.group_objects import composite, member_pod, pod_group
-from testkit.pods import claim_json, class_json, condition_of, node_json, node_of, pod_json, storage_json
+from testkit.pods import claim_json, class_json, condition_of, named, node_json, node_of, pod_json, storage_json
 from testkit.replays import check_replay
 from testkit.volumes import (
     CLAIM,
@@ -106,8 +106,9 @@ async def test_pods_take_different_volumes_and_the_last_waits_for_a_new_one(stag
 
 async def test_a_released_reservation_wakes_the_pod_that_lacked_its_volume(stage):
     harness = await stage(LOCAL, free_volume("v"), *user("a"), *user("b"))
-    harness.store.failures.append(RefusedError("no", code=422, reason="Invalid"))
-    await harness.driver.step(wait=0)
+    await harness.service.plan(PlanRequest(named("a"), "me"))
+    await settle(harness)
+    assert "didn't find available persistent volumes" in condition_of(harness, "b")["message"]
     await harness.delete("Pod", "a")
     await settle(harness, 15, controller=True)
     assert owners(harness) == {"v": "b"}
