@@ -7,7 +7,7 @@
 #   web        python   python-1, python-2      mail
 #   lab        mpi      mpi-1 ... mpi-3         a gang of four Runs
 #
-# Namespace shop has no Runs: its Pods are placed on the Nodes. (The Runtime Pods are there already, and take no room.)
+# Namespaces shop and studio have Pods, which are placed on the Nodes. (The Runtime Pods take no room there.)
 #
 # A pool is a namespace and a runtime, so the two `python` pools have nothing to do with each other.
 #
@@ -1167,3 +1167,75 @@ kind: Run
 metadata: {name: solver-4, namespace: lab, creationTimestamp: "2025-12-31T23:57:00Z",
   annotations: {berth.dev/pod-group-name: solver}}
 spec: {runtime: mpi, resources: {requests: {gpu: "2"}}}
+---
+
+# --- A gang in namespace studio that preempts. Three crawlers hold the memory of worker-5, which it needs -------------
+#
+# With `--play` its gates open after 5 s. It then evicts two of the crawlers, and starts.
+
+apiVersion: scheduling.k8s.io/v1beta1
+kind: PodGroup
+metadata: {name: render, namespace: studio, creationTimestamp: "2025-12-31T23:58:00Z"}
+spec:
+  priority: 1000
+  schedulingPolicy: {gang: {minCount: 2}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: render-0, namespace: studio, creationTimestamp: "2025-12-31T23:58:00Z"}
+spec:
+  schedulerName: berth
+  priority: 1000
+  schedulingGroup: {podGroupName: render}
+  schedulingGates: [{name: berth.dev/play}]
+  affinity:
+    nodeAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        nodeSelectorTerms: [{matchFields: [{key: metadata.name, operator: In, values: [worker-5]}]}]
+  tolerations: [{key: dedicated, operator: Equal, value: batch, effect: NoSchedule}]
+  containers: [{name: main, image: studio/render:1, resources: {requests: {memory: 4Gi}}}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: render-1, namespace: studio, creationTimestamp: "2025-12-31T23:58:00Z"}
+spec:
+  schedulerName: berth
+  priority: 1000
+  schedulingGroup: {podGroupName: render}
+  schedulingGates: [{name: berth.dev/play}]
+  affinity:
+    nodeAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        nodeSelectorTerms: [{matchFields: [{key: metadata.name, operator: In, values: [worker-5]}]}]
+  tolerations: [{key: dedicated, operator: Equal, value: batch, effect: NoSchedule}]
+  containers: [{name: main, image: studio/render:1, resources: {requests: {memory: 4Gi}}}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: crawler-0, namespace: studio, creationTimestamp: "2025-12-31T23:40:00Z"}
+spec:
+  schedulerName: berth
+  nodeName: worker-5
+  tolerations: [{key: dedicated, operator: Equal, value: batch, effect: NoSchedule}]
+  containers: [{name: main, image: studio/crawler:1, resources: {requests: {memory: 5Gi}}}]
+status: {phase: Running}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: crawler-1, namespace: studio, creationTimestamp: "2025-12-31T23:41:00Z"}
+spec:
+  schedulerName: berth
+  nodeName: worker-5
+  tolerations: [{key: dedicated, operator: Equal, value: batch, effect: NoSchedule}]
+  containers: [{name: main, image: studio/crawler:1, resources: {requests: {memory: 5Gi}}}]
+status: {phase: Running}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: crawler-2, namespace: studio, creationTimestamp: "2025-12-31T23:42:00Z"}
+spec:
+  schedulerName: berth
+  nodeName: worker-5
+  tolerations: [{key: dedicated, operator: Equal, value: batch, effect: NoSchedule}]
+  containers: [{name: main, image: studio/crawler:1, resources: {requests: {memory: 5Gi}}}]
+status: {phase: Running}

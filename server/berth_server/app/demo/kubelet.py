@@ -1,6 +1,8 @@
 """Simulates kubelets on an embedded store: bound Pods start, and Pods that run to completion succeed.
 
-Like a kubelet, it only makes conditional status writes. It makes no placement decisions, and must not be used on a real
+It also removes the scheduling gate `berth.dev/play`, so that an example can have Pods that arrive later.
+
+Its writes are conditional. It makes no placement decisions, and must not be used on a real
 cluster.
 """
 
@@ -18,6 +20,9 @@ from berth_server.objects.timestamps import format_time
 
 START_DELAY: Final = 1.0
 """Seconds from a binding to Running."""
+GATE: Final = {"name": "berth.dev/play"}
+GATE_DELAY: Final = 5.0
+"""Seconds until GATE is removed from a Pod."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _ENDING: Final = ("Never", "OnFailure")
 """The restart policies of Pods that run to completion."""
@@ -49,14 +54,28 @@ class Kubelet:
                         self._observe(event.resource, tasks)
 
     def _observe(self, pod: Any, tasks: asyncio.TaskGroup) -> None:
-        """Start a task for a Pod that is bound and still Pending. The task ends by itself if the Pod is deleted."""
-        if not isinstance(pod, Pod) or pod.spec is None or not pod.spec.node_name:
+        """Start a task for a Pending Pod that is bound or has GATE. The task ends by itself if the Pod is deleted."""
+        if not isinstance(pod, Pod) or pod.spec is None:
             return
         uid, phase = pod.metadata.uid, (pod.status.phase if pod.status is not None else None) or "Pending"
-        if phase == "Pending" and uid not in self._lives:
+        if phase == "Pending" and uid not in self._lives and (pod.spec.node_name or self._has_gate(pod)):
             ref = ObjectRef(Pod.kind, pod.metadata.namespace, pod.metadata.name, uid)
-            self._lives[uid] = task = tasks.create_task(self._live(ref))
-            task.add_done_callback(lambda _: self._lives.pop(uid, None))
+            self._lives[uid] = task = tasks.create_task(self._live(ref) if pod.spec.node_name else self._ungate(ref))
+            task.add_done_callback(lambda done: self._lives.get(uid) is done and self._lives.pop(uid))
+
+    def _has_gate(self, pod: Pod) -> bool:
+        with suppress(NotFoundError):
+            raw = self._store.get(ObjectRef(Pod.kind, pod.metadata.namespace, pod.metadata.name))
+            return GATE in (raw["spec"].get("schedulingGates") or ())
+        return False
+
+    async def _ungate(self, ref: ObjectRef) -> None:
+        with suppress(NotFoundError):
+            await self._sleep(GATE_DELAY)
+            raw = self._store.get(ref)
+            raw["spec"]["schedulingGates"] = [each for each in raw["spec"].get("schedulingGates") or () if each != GATE]
+            del self._lives[ref.uid]  # the Pod may be bound before this task has ended
+            await self._store.update(raw)
 
     async def _live(self, ref: ObjectRef) -> None:
         with suppress(NotFoundError):

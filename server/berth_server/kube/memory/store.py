@@ -125,7 +125,7 @@ class EmbeddedStore:
         return resource
 
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
-        """See Store. Like an API server, it sets the PodScheduled condition and keeps the generation."""
+        """See Store. Like an API server, it sets PodScheduled, clears the nomination and keeps the generation."""
         stored = self._find(replace(ref, uid=""))
         if ref.uid and ref.uid != stored.uid:
             raise ConflictError(f"{_named(ref)} has the uid {stored.uid}, not {ref.uid}")
@@ -134,7 +134,7 @@ class EmbeddedStore:
         spec, metadata = old.get("spec") or {}, old["metadata"]
         if spec.get("nodeName") or spec.get("schedulingGates") or metadata.get("deletionTimestamp"):
             raise ConflictError(f"{_named(ref)} is already assigned, gated or terminating")
-        status = old.get("status") or {}
+        status = {key: value for key, value in (old.get("status") or {}).items() if key != "nominatedNodeName"}
         bound = {"type": "PodScheduled", "status": "True", "lastTransitionTime": format_time(self._now())}
         others = [each for each in status.get("conditions") or () if each.get("type") != bound["type"]]
         new = {**old, "spec": {**spec, "nodeName": target}, "status": {**status, "conditions": [*others, bound]}}

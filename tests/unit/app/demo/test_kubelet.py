@@ -47,6 +47,15 @@ async def playing() -> AsyncIterator[Playing]:
     await asyncio.gather(task, return_exceptions=True)
 
 
+async def test_only_its_own_gate_is_removed_and_the_pod_then_starts(playing: Playing) -> None:
+    playing.store.load([pod_json("c", gates=["berth.dev/play"]), pod_json("d", gates=["berth.dev/play", "other"])])
+    await playing.time.run_for(6)
+    assert playing.store.get(ObjectRef("Pod", "ns", "d"))["spec"]["schedulingGates"] == [{"name": "other"}]
+    await playing.bind("c")
+    await playing.time.run_for(2)
+    assert playing.status("c")["phase"] == "Running"
+
+
 async def test_a_bound_pod_runs_and_ends(playing: Playing) -> None:
     """A bound Pod is Running after 1 s and Succeeded after its duration. An unbound Pod stays Pending."""
     await playing.time.run_for(10)

@@ -14,10 +14,13 @@ from berth_server.config.file import parse_config
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
+from berth_server.kube.memory.manifests import load_cluster
+from berth_server.kube.scheme import Scheme
 from berth_server.rpc.codec.history import decisions_responses
 from testkit.pods import node_json, pod_json
-from testkit.preempting import Preempting
+from testkit.preempting import KINDS, Preempting
 from testkit.replays import check_replay, dump_of
+from tests.unit.examples.test_quickstart import QUICKSTART
 from tests.unit.placement.preemption.test_actuation import full, gang, high
 
 
@@ -91,3 +94,14 @@ async def test_a_replay_finds_a_preemption_that_would_not_have_helped(tmp_path):
     victim["uid"] = ({"ns/v0", "ns/v1"} - {victim["uid"]}).pop()
     path.write_text(json.dumps(dump))
     assert [row["comparison"] for row in await embedded.replay(str(path))][1] == "different"
+
+
+async def test_the_gang_of_the_quickstart_preempts():
+    cluster = load_cluster(str(QUICKSTART), Scheme(KINDS.followed, KINDS.decoder))
+    h = await Preempting(*(each for each in cluster.objects if each["kind"] != "Run")).start()
+    await h.drive()
+    assert not h.evicted
+    for name in ("render-0", "render-1"):
+        await h.change("Pod", name, {"spec": {"schedulingGates": None}}, "studio")
+    await h.run_for(3)
+    assert h.evicted == ["crawler-1", "crawler-2"]
