@@ -40,7 +40,7 @@ async def test_a_pod_evicts_the_cheapest_victim_and_is_bound_when_it_has_gone():
     assert target["message"] == "berth: preempting to accommodate a higher priority pod"
     assert h.events.preempted == [("v1", "Preempted by pod ns/high on node n1", "")]
     await h.terminate("v1")
-    assert (h.evicted, node_of(h, "high")) == (["v1"], "n1")
+    assert (h.evicted, h.nominated("high"), node_of(h, "high")) == (["v1"], "", "n1")
     assert (h.metric("berth_evictions_total"), h.metric("berth_preemptions_total", result="scheduled")) == (1, 1)
     assert not h.service.preemption.actuator.ongoing
 
