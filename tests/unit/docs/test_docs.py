@@ -17,6 +17,7 @@ from berth_server.app.wiring import groups_of, kinds_of
 from berth_server.config.file import Config, parse_config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
+from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import FILE_SETTINGS, Settings
 from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
@@ -147,7 +148,11 @@ def test_the_rights_on_the_api_server_are_described() -> None:
     rows = markdown.table(_read(DOCS / "reference" / "permissions.md"), "apiGroup", "resource", "verbs", "when")
     found = {(group.strip('"'), resource, verb) for group, resource, verbs, _ in rows for verb in verbs.split(", ")}
     settings = Settings(auth="kubernetes")
-    config = Config(pods=PodsConfig(mode="schedule", allocate_devices=True), groups=GroupsConfig("v1beta1", "v1beta1"))
+    config = Config(
+        pods=PodsConfig(mode="schedule", allocate_devices=True),
+        groups=GroupsConfig("v1beta1", "v1beta1"),
+        preemption=PreemptionConfig(enabled=True),
+    )
     needed = needed_rights(settings, config, Kinds(kinds_of(settings, config), groups_of(settings, config)), "")
     assert found == {(each.api.group, each.resource, each.verb) for each in needed}
     always = {

@@ -20,6 +20,7 @@ from typing import Final
 from berth.cli.amounts import rounded
 from berth.cli.table import GAP, Table, cut, some
 from berth_server.api import results
+from berth_server.api.decisions import Decision, DecisionsRequest
 from berth_server.api.group_results import GroupSummary
 from berth_server.api.ports import Inspection
 from berth_server.api.requests import ExistingItem, PlanRequest
@@ -86,7 +87,12 @@ class Console:
             await self._quiet()
         items, groups = await self._items(), await roots(self._service.kinds, self._inspector)
         await self._picture(items, groups, driven=driven)
+        seen = ""
         while self._live:
+            decided = await self._service.decisions.read(DecisionsRequest(seen))
+            seen = decided.resume_id
+            for line in preemptions(decided.decisions):
+                self._out(line)
             await asyncio.sleep(TICK_SECONDS)
             before, items = items, await self._items()
             groups_before, groups = groups, await roots(self._service.kinds, self._inspector)
@@ -247,6 +253,15 @@ def news(before: Items, after: Items, clock: str) -> Iterator[str]:
         if names:
             head = f"{'':{len(clock)}}  {what}: "
             yield head + some(names, WIDTH - len(head))
+
+
+def preemptions(decisions: Sequence[Decision]) -> Iterator[str]:
+    """Yield a line for each decision to evict."""
+    for each in decisions:
+        if each.result.preemption is not None and (victims := each.result.preemption.victims):
+            clock = time.strftime("%H:%M:%S", time.localtime(each.wall / 1_000_000))
+            head = f"{clock}  {each.kind} {each.namespace}/{each.name} preempts: "
+            yield head + some([f"{victim.namespace}/{victim.name}" for victim in victims], WIDTH - len(head))
 
 
 def _use(row: results.CandidateSummary) -> str:
