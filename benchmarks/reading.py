@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -31,16 +32,19 @@ def reading() -> Iterator[Figure]:
         whole, tenth, as_yaml = (Path(folder, name) for name in ("whole.json", "tenth.json", "whole.yaml"))
         for path, nodes in ((whole, NODES), (tenth, NODES // 10), (as_yaml, NODES)):
             large_dump.write(path, nodes)
+        # The first round compiles the bytecode, as pip does on installation.
+        kept = {name: value for name, value in os.environ.items() if not name.startswith(("BERTH_", "PYTHON"))}
+        figures = partial(_figures, {**kept, "PYTHONPYCACHEPREFIX": folder, "HOME": folder})
         why = (COMMAND, "why", f"pod/{large_dump.PENDING}", "-n", "default", "--cluster")
-        yield from _figures("large dump, json.load", LOAD, whole)
-        yield from _figures("large dump, berth why", *why, whole)
-        yield from _figures("large dump, berth why, a tenth", *why, tenth)
-        yield from _figures("large dump, berth why, YAML", *why, as_yaml)
+        yield from figures("large dump, json.load", LOAD, whole)
+        yield from figures("large dump, berth why", *why, whole)
+        yield from figures("large dump, berth why, a tenth", *why, tenth)
+        yield from figures("large dump, berth why, YAML", *why, as_yaml)
 
 
-def _figures(name: str, *words: str | Path) -> Iterator[Figure]:
+def _figures(environment: dict[str, str], name: str, *words: str | Path) -> Iterator[Figure]:
     command = [sys.executable, "-c", MEASURE, *words]
-    rounds = (subprocess.check_output(command, text=True).split() for _ in range(ROUNDS))  # noqa: S603 - ours
+    rounds = (subprocess.check_output(command, text=True, env=environment).split() for _ in range(ROUNDS))  # noqa: S603 - ours
     seconds, kibibytes = min((float(cpu), int(memory)) for cpu, memory in rounds)
     yield Figure(f"{name}: CPU", seconds, f"{seconds:.2f} s")
     yield Figure(f"{name}: memory", kibibytes / 1024, f"{kibibytes / 1024:,.0f} MiB")

@@ -48,7 +48,13 @@ def main() -> None:
         sys.stdout.write(f"wheel[cli,server], Berth's chart on the demo:\n{_first_run(home)}")
         _run(home, "bin/pip", "uninstall", "--yes", "berth-scheduler")
         commit = _run(ROOT, "git", "rev-parse", "HEAD").strip()
-        _run(home, "bin/pip", "install", "--no-compile", f"berth-scheduler[cli,server] @ git+{ROOT.as_uri()}@{commit}")
+        _run(
+            home,
+            "bin/pip",
+            "install",
+            "--no-compile",
+            f"berth-scheduler[cli,server] @ git+file://localhost{ROOT}@{commit}",
+        )
         sys.stdout.write(f"git URL, Berth's chart on the demo:\n{_first_run(home)}")
 
 

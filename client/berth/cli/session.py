@@ -209,6 +209,9 @@ def _without_collections() -> "Iterator[None]":
     try:
         yield
     finally:
+        # This moves all objects to the oldest generation, so that the next collection does not scan them either.
+        gc.freeze()
+        gc.unfreeze()
         if was_enabled:
             gc.enable()
 

@@ -16,22 +16,25 @@ _LABELS: Final = {
     "jobset.sigs.k8s.io/jobset-name": "JobSet",
     "leaderworkerset.sigs.k8s.io/name": "LeaderWorkerSet",
 }
+_READ: Final = ("pod-template-hash", *_LABELS)
 
 
 def owners_of(metadata: PodMeta) -> tuple[str, ...]:
     """Return the `Kind/name` of the workloads that a Pod belongs to, top first."""
-    controller = next((each for each in metadata.owner_references or () if each.controller), None)
-    if controller is None or not (controller.kind and controller.name):
-        return ()
-    kind, name, labels = controller.kind, controller.name, metadata.labels or {}
-    above = [f"{owner}/{labels[label]}" for label, owner in _LABELS.items() if label in labels]
-    if kind == "ReplicaSet" and name.endswith(suffix := f"-{labels.get('pod-template-hash')}"):
-        above.append(f"Deployment/{name.removesuffix(suffix)}")
-    elif kind == "Job" and (generated := _OF_CRON_JOB.fullmatch(name)):
-        above.append(f"CronJob/{generated[1]}")
-    return _shared((*above, f"{kind}/{name}"))
+    for each in metadata.owner_references or ():
+        if each.controller:
+            return _owners(each.kind, each.name, *map((metadata.labels or {}).get, _READ))
+    return ()
 
 
 @lru_cache(maxsize=8192)
-def _shared(owners: tuple[str, ...]) -> tuple[str, ...]:
-    return owners
+def _owners(kind: str | None, name: str | None, template_hash: str | None, *named: str | None) -> tuple[str, ...]:
+    """The result is cached, so that the Pods of one controller share it. `named` has the values of _LABELS."""
+    if not (kind and name):
+        return ()
+    above = [f"{owner}/{value}" for owner, value in zip(_LABELS.values(), named, strict=True) if value is not None]
+    if kind == "ReplicaSet" and name.endswith(suffix := f"-{template_hash}"):
+        above.append(f"Deployment/{name.removesuffix(suffix)}")
+    elif kind == "Job" and (generated := _OF_CRON_JOB.fullmatch(name)):
+        above.append(f"CronJob/{generated[1]}")
+    return (*above, f"{kind}/{name}")
