@@ -24,6 +24,8 @@ LIMIT: Final = 2 * 2**30
 """The most bytes in one source, after decompression. 150,000 Pods take about half of it as JSON."""
 _GAP: Final = 64 * 2**20
 """The longest text without the word `name`, which every object contains. etcd limits an object to 1.5 MiB."""
+_RATIO: Final = 400
+"""The most that gzip shrinks a large file. Dumps shrink less than 100 times."""
 _NAME: Final = (b"name", "name".encode("utf-16-le"))
 _PIECE: Final = 2**20
 _HEAD: Final = 512
@@ -177,6 +179,10 @@ class _Reader:
             gap = gap + len(piece) if is_text and not any(each in piece for each in _NAME) else 0
             if gap > _GAP:
                 raise ValueError(f"has no Kubernetes object in more than {_GAP >> 20} MiB")
+            if isinstance(stream, gzip.GzipFile) and size > max(
+                _GAP, _RATIO * cast("IO[bytes]", stream.fileobj).tell()
+            ):
+                raise ValueError(f"expands more than {_RATIO} times, which no dump does; decompress it first")
             yield piece
 
     def _check(self, size: int) -> None:

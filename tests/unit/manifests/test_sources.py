@@ -101,3 +101,9 @@ def test_endless_text_without_objects_is_refused_early(monkeypatch):
 
     monkeypatch.setattr(sources, "_GAP", 2**20)
     assert problems("-", Endless()) == ["has no Kubernetes object in more than 1 MiB"]
+
+
+def test_a_gzip_bomb_is_refused_early(monkeypatch):
+    monkeypatch.setattr(sources, "_GAP", 2**20)
+    (problem,) = problems("-", io.BytesIO(gzip.compress(b"name" * 2**20)))
+    assert problem.startswith("expands more than 400 times")

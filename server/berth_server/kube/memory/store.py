@@ -26,7 +26,8 @@ from berth_server.objects.timestamps import format_time
 from berth_server.objects.writes import CreateObject, DeleteObject, ObjectWrite, PatchObject
 
 JSON = dict[str, Any]
-PAGE: Final = 500
+PAGE: Final = 100
+"""Objects in one page of a list. The structs of a small page stay in the CPU's cache until they are used."""
 DEFAULT_HISTORY: Final = 8192
 """Changes kept for each kind: enough for 30 s of heartbeats from 1,000 Pods."""
 
