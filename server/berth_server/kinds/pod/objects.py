@@ -5,6 +5,7 @@ Fields that may be malformed in a manifest (selectors, quantities, tolerations) 
 decodes.
 """
 
+from operator import attrgetter
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -84,8 +85,8 @@ class Volume(msgspec.Struct, frozen=True, rename="camel"):
     @property
     def bears(self) -> bool:
         """Whether the volume affects filtering or the ImageLocality score."""
-        sources = (self.persistent_volume_claim, self.ephemeral, self.image, *self.certificates)
-        return any(each is not None for each in (*sources, *(getattr(self, disk) for disk in INLINE_DISKS)))
+        sources = _SOURCES(self)
+        return sources.count(None) < len(sources) or bool(self.certificates)
 
 
 INLINE_DISKS: Final = (
@@ -98,6 +99,7 @@ INLINE_DISKS: Final = (
     "rbd",
 )
 """The Volume fields that declare a disk inline."""
+_SOURCES: Final = attrgetter("persistent_volume_claim", "ephemeral", "image", *INLINE_DISKS)
 
 
 class PodSpec(resources.PodSpec, frozen=True, rename="camel"):
