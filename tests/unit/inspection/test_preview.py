@@ -1,6 +1,7 @@
 """PreviewPreemption and Simulate with `preempt`, from the SDK's messages to the redacted response."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
@@ -14,8 +15,9 @@ from berth_server.placement.context import steps
 from berth_server.rpc.codec.preemption import preview_request, preview_response
 from berth_server.rpc.codec.simulation import simulate_question, simulate_response
 from testkit.builders import metadata, run
+from testkit.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.group_objects import member_pod, pod_group, stage
-from testkit.pods import budget_json, node_json, pod_json
+from testkit.pods import budget_json, claim_json, node_json, pod_json, storage_json
 from testkit.simulating import observable
 
 URGENT = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": metadata("urgent", "", "u", 1)}
@@ -96,6 +98,39 @@ async def test_a_preview_changes_nothing_and_agrees_with_a_simulation(objects, w
     assert list(result.preemption.victims) == list(answer.victims)
     assert sum(each.count for each in result.placements) == placed
     assert observable(harness) | {"cached classes": None} == before | {"cached classes": None}
+
+
+def using_devices():
+    """One Node with three devices, of which two are evicted most cheaply for a gang that needs one each."""
+    objects = [node_json(cpu="16"), device_class(), device_slice("n1", 3), pod_group("g", 2, priority=9)]
+    for at, name in enumerate(("kept", "low", "lowest")):
+        user = pod_json(name, on="n1", priority=2 - at, resourceClaims=uses(name))
+        objects += [user, allocated(device_claim(name), "n1", [f"d{at}"], [user])]
+    for name in ("m0", "m1"):
+        objects += [member_pod(name, resourceClaims=uses(name)), device_claim(name)]
+    return objects
+
+
+def using_attach_slots():
+    """One Node that can attach one volume."""
+    objects = [node_json(cpu="16"), pod_json("kept", on="n1"), pod_group("g", 1, priority=9)]
+    objects.append(storage_json("CSINode", "n1", spec={"drivers": [{"name": "disk", "allocatable": {"count": 1}}]}))
+    for name, build in (("low", partial(pod_json, on="n1")), ("m0", member_pod)):
+        volume = storage_json("PersistentVolume", name, spec={"csi": {"driver": "disk", "volumeHandle": name}})
+        mount = {"name": "data", "persistentVolumeClaim": {"claimName": name}}
+        objects += [volume | {"apiVersion": "v1"}, claim_json(name, name), build(name, volumes=[mount])]
+    return objects
+
+
+@pytest.mark.parametrize(
+    ("objects", "expected"),
+    [(using_devices, "EVICTS low lowest"), (using_attach_slots, "EVICTS low")],
+    ids=["devices", "volumes"],
+)
+async def test_victims_free_their_claims(objects, expected):
+    inspector = (await stage(*objects())).inspector
+    (result,) = (await simulate(inspector, whatif.step(GANG))).results
+    assert (told(await preview(inspector, GANG)), told(result.preemption), result.fits) == (expected, expected, True)
 
 
 async def test_a_priority_class_that_is_not_found_is_a_caveat():

@@ -158,7 +158,9 @@ class Problem:
             deficit = tuple(max(short - amount, 0.0) for short, amount in zip(deficit, amounts, strict=True))
         found = self._for_capacity(row, deficit, [unit for unit in local if unit not in blockers])
         covers = [(*blockers, *each) for each in sorted(found.covers, key=len)[:_MAX_VERIFIED]]
-        valid = [each for each in covers if await scenario.passes([*victims, *each], placed, here)]
+        # The search confirms each complete placement. That is enough for an item without a group.
+        is_alone = len(self.members) == 1
+        valid = [each for each in covers if is_alone or await scenario.passes([*victims, *each], placed, here)]
         return Found(valid, complete=False, work=found.work + _ASK_WORK * (1 + len(covers) + 2 * len(blockers)))
 
     async def _blockers(
