@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.api.ports import RefusedError
 from berth_server.placement.extender.checks import CONFLICTS, RESERVED
-from berth_server.placement.extender.waker import MIN_SAMPLE, RETRY_SECONDS
+from berth_server.placement.extender.waker import MIN_SAMPLE, RETRY_SECONDS, WRITERS
 from testkit.pods import node_json, pod_json
 from tests.unit.extender.rig import rig_of, theirs
 
@@ -110,6 +110,26 @@ async def test_a_failed_wake_up_is_repeated():
         await rig.harness.advance(RETRY_SECONDS)
         assert await rig.is_woken()
     assert [rig.harness.metric("berth_extender_wakeups_total", result=each) for each in ("failed", "sent")] == [1, 1]
+
+
+@pytest.mark.parametrize(
+    ("spec", "want"),
+    [pytest.param({}, False, id="alone"), pytest.param({"schedulingGroup": {"podGroupName": "g"}}, True, id="member")],
+)
+async def test_a_pod_that_is_retried_first_needs_no_wake_up(spec, want):
+    """Every writer is busy with an earlier Pod."""
+    earlier = [f"e{number}" for number in range(WRITERS)]
+    rig = await rig_of(*NODES, HELD, *(theirs(name, cpu="2") for name in earlier), theirs(cpu="2", **spec), held=True)
+    reservation, store = await rig.reserve(), rig.harness.store
+    async with rig.waking():
+        assert all(rig.filter("n1", name=name) for name in [*earlier, "p"])
+        await rig.release(reservation)
+        await rig.harness.rest()
+        assert rig.filter("n1") == {}
+        store.held = False
+        for write in list(store.writes):
+            await store.answer(write)
+        assert await rig.is_woken() is want
 
 
 async def test_a_new_leader_wakes_what_its_predecessor_rejected():

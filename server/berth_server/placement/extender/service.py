@@ -40,6 +40,7 @@ class ExtenderService:
         """See ports.Extender."""
         item = self._item(manifest)
         rejected = self._checks.rejections(item, names)
+        self.waker.retried(item)
         if rejected:
             counts = Counter(rejected.values())
             for reason, count in counts.items():

@@ -29,7 +29,8 @@ ANNOTATION: Final = "berth.dev/woken-at"
 MAX_WAITING: Final = 50_000
 MIN_SAMPLE: Final = 100
 """kube-scheduler offers every feasible Node if there are fewer than this. Otherwise it may offer only a sample."""
-WRITERS: Final = 8
+WRITERS: Final = 2
+"""Few, because the first Pod that is bound makes kube-scheduler retry the others, which then need no write."""
 RETRY_SECONDS: Final = 5.0
 PAUSE_SECONDS: Final = 0.25
 """How long a writer pauses after a failure, which limits the load on a failing API server."""
@@ -73,6 +74,11 @@ class Waker:
         self._has_due = asyncio.Event()
         self._is_failing = False
         telemetry.metrics.extender_waiting.set_function(lambda: len(self._waiting))
+
+    def retried(self, item: Item) -> None:
+        """Cancel the wake-up of an item that is being filtered. A group's cycle may have begun before the change."""
+        if item.group is None:
+            self._due.pop(item.uid, None)
 
     def rejected(self, item: Item, names: Sequence[str], reasons: set[str]) -> None:
         """Record that the item was rejected on all offered candidates."""
