@@ -10,6 +10,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from selenium import webdriver
+from selenium.common import WebDriverException
 from selenium.webdriver.support.wait import WebDriverWait
 
 from testkit import needs
@@ -73,7 +74,8 @@ class Browser:
         return " ".join(self.texts(selector))
 
     def until(self, condition: Callable[[], object]) -> None:
-        WebDriverWait(self.driver, DEADLINE, poll_frequency=0.1).until(lambda _: condition())
+        """Wait for the condition. A script fails if it runs while the page is replaced, so errors are retried."""
+        WebDriverWait(self.driver, DEADLINE, 0.1, ignored_exceptions=[WebDriverException]).until(lambda _: condition())
 
     def errors(self) -> list[str]:
         """Return and clear the warnings and errors of the console."""

@@ -40,12 +40,18 @@ SAYS = {
 }
 
 
-async def test_each_page_and_each_of_its_links(serve):
+async def test_each_page(serve):
     site = await serve()
-    links = set()
     for path, phrases in SAYS.items():
         text = await site.text(path)
         assert [each for each in phrases if each not in text] == [], (path, text)
+
+
+@pytest.mark.slow
+async def test_each_link_leads_to_a_page(serve):
+    site = await serve()
+    links = set()
+    for path in SAYS:
         links |= {each.replace("&amp;", "&") for each in re.findall(r'href="(/[^"]*)"', await site.html(path))}
     assert len(links) > 50
     for each in sorted(links):
