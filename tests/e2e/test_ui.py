@@ -58,6 +58,7 @@ def every_page_works_at_a_narrow_width(browser, demo):
 
 def a_deep_link_restores_the_view(browser, demo):
     path = "/?by=topology.kubernetes.io/zone&resource=memory&domain=zone-b&name=worker-6"
+    browser.open(demo, "/what-if")  # any other page would refresh itself without the cookie
     browser.driver.delete_all_cookies()
     browser.open(demo, path)
     assert browser.driver.current_url == demo.origin + path
