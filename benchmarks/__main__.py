@@ -25,6 +25,7 @@ from benchmarks.measure import Figure, yardstick
 from benchmarks.memory import memory
 from benchmarks.plugins import plugins
 from benchmarks.previews import previews
+from benchmarks.reading import reading
 from benchmarks.remote_driving import remote_driving
 from benchmarks.serving import serving
 from benchmarks.simulating import simulating
@@ -60,6 +61,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "hopeless-gang": hopeless_gang,
     "gang-driving": gang_driving,
     "linting": linting,
+    "reading": reading,
     "starting": starting,
     "web-page": web_page,
 }

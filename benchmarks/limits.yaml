@@ -229,6 +229,18 @@
   limit: {at_least: 0.5, of: "Python, click, gRPC and the messages imported"}
 - name: berth --help
   limit: {at_least: 1.5, of: "Python, click, gRPC and the messages imported"}
+- name: "large dump, json.load: CPU"
+- name: "large dump, json.load: memory"
+- name: "large dump, berth why: CPU"
+  limit: {at_most: 2, of: "large dump, json.load: CPU"}
+- name: "large dump, berth why: memory"
+  limit: {at_most: 1, of: "large dump, json.load: memory"}
+- name: "large dump, berth why, a tenth: CPU"
+  limit: {at_least: 0.0834, of: "large dump, berth why: CPU"}
+- name: "large dump, berth why, a tenth: memory"
+  limit: {at_least: 0.0834, of: "large dump, berth why: memory"}
+- name: "large dump, berth why, YAML: CPU"
+- name: "large dump, berth why, YAML: memory"
 - name: "policy off: small, median wait"
 - name: "policy off: small, longest wait"
 - name: "policy off: gang, median wait"

@@ -2,6 +2,9 @@
 
 import gzip
 import json
+import os
+import subprocess
+import sys
 
 import pytest
 
@@ -110,3 +113,11 @@ def test_a_compressed_dump(tmp_path, on_stdin):
 def test_the_demo_is_a_copy_of_the_quickstart():
     """After a change, run `cp examples/quickstart.yaml client/berth/cli/demo.yaml`."""
     assert (QUICKSTART.parents[1] / "client/berth/cli/demo.yaml").read_text() == QUICKSTART.read_text()
+
+
+def test_the_program_turns_off_the_log_of_grpc_before_it_is_imported():
+    program = "import os, sys; from berth.cli import main; main(['--version'], standalone_mode=False); "
+    program += "print(os.environ['GRPC_VERBOSITY'], 'grpc' in sys.modules)"
+    variables = {name: value for name, value in os.environ.items() if name != "GRPC_VERBOSITY"}
+    said = subprocess.check_output([sys.executable, "-c", program], env=variables, text=True)  # noqa: S603
+    assert said.endswith("NONE False\n")
