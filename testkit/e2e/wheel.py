@@ -1,4 +1,4 @@
-"""Tests a pip install of the wheel, and of the last commit by its git URL: `make test-wheel`. Needs a package index."""
+"""Tests a pip install of the wheel, and of the sources by a git URL: `make test-wheel`. Needs a package index."""
 
 import signal
 import subprocess
@@ -47,15 +47,17 @@ def main() -> None:
         _run(home, "bin/pip", "install", "--no-compile", f"{wheel}[cli,server]")
         sys.stdout.write(f"wheel[cli,server], Berth's chart on the demo:\n{_first_run(home)}")
         _run(home, "bin/pip", "uninstall", "--yes", "berth-scheduler")
-        commit = _run(ROOT, "git", "rev-parse", "HEAD").strip()
-        _run(
-            home,
-            "bin/pip",
-            "install",
-            "--no-compile",
-            f"berth-scheduler[cli,server] @ git+file://localhost{ROOT}@{commit}",
-        )
+        _run(home, "bin/pip", "install", "--no-compile", f"berth-scheduler[cli,server] @ {_git_url(home)}")
         sys.stdout.write(f"git URL, Berth's chart on the demo:\n{_first_run(home)}")
+
+
+def _git_url(home: Path) -> str:
+    """Commit the working tree to a new repository, so that the test needs no history and sees uncommitted changes."""
+    git = ("git", f"--git-dir={home}/repository", "-c", "user.name=test", "-c", "user.email=test@example.com")
+    _run(home, "git", "init", "--quiet", "--bare", "repository")
+    _run(ROOT, *git, "--work-tree=.", "add", "client", "server", "pyproject.toml", "README.md", ".gitignore")
+    _run(ROOT, *git, "--work-tree=.", "commit", "--quiet", "--no-gpg-sign", "--message=Sources")
+    return f"git+file://localhost{home}/repository"
 
 
 def _first_run(home: Path) -> str:
