@@ -39,6 +39,7 @@ WANT_FAMILIES = {
     "berth_partly_bound_oldest_age_seconds": "gauge",
     "berth_leader": "gauge",
     "berth_overcommitted_candidates": "gauge",
+    "berth_device_conflicts": "gauge",
     "berth_overcommits": "counter",
     "berth_events": "counter",
     "berth_extender_rejections": "counter",
