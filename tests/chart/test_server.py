@@ -23,6 +23,7 @@ from testkit.chart.rendering import CHART, Chart, Json, Rendered
 from testkit.generators.chart_values import README, readme
 
 SCHEDULES: Final[Json] = {"kinds": {"pod": {"mode": "schedule"}}}
+ALLOCATES: Final[Json] = {"kinds": {"pod": {"mode": "schedule", "allocateDevices": True}}}
 GROUPS: Final[Json] = {"groups": {"podGroup": "v1beta1", "compositePodGroup": "v1beta1"}}
 MUTUAL: Final[Json] = {"mode": "secret", "secretName": "ours", "clientCertificates": True}
 
@@ -47,6 +48,8 @@ def understood(rendered: Rendered, folder: Path, pod_ip: str = "10.0.0.7") -> tu
         pytest.param({"kinds": {"run": {"mode": "off"}}}, id="Pods only, read"),
         pytest.param({"kinds": {"run": {"mode": "off"}, "pod": {"mode": "schedule"}}}, id="Pods only, scheduled"),
         pytest.param(SCHEDULES, id="Pods scheduled"),
+        pytest.param(ALLOCATES, id="devices allocated"),
+        pytest.param({"role": "reader"} | ALLOCATES, id="reader, with allocation on"),
         pytest.param(GROUPS, id="groups of Runs"),
         pytest.param(SCHEDULES | GROUPS, id="groups of both"),
         pytest.param({"role": "reader"} | SCHEDULES, id="reader"),
