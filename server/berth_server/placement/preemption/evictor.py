@@ -13,7 +13,7 @@ from typing import Final
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, OutcomeUnknownError, RefusedError
 from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.item import Item
-from berth_server.objects.writes import Deletion, EvictionWrites, Write
+from berth_server.objects.writes import EvictionWrites, Write
 from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
@@ -158,9 +158,8 @@ class Evictor:
         if isinstance(error, OutcomeUnknownError):
             eviction.unsure.add(uid)
             self._commit(eviction)
-        # A deletion conflicts only if the name now belongs to another object.
-        is_gone = isinstance(error, NotFoundError) or (isinstance(error, ConflictError) and isinstance(write, Deletion))
-        if error is not None and not is_gone:
+        # A conflict usually means that the name now has another UID, but only the watch can confirm that.
+        if error is not None and not isinstance(error, NotFoundError):
             return False
         victim = eviction.left.pop(uid)
         self._disown(eviction, [uid])

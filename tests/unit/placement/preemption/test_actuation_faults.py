@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.api.ports import OutcomeUnknownError, RefusedError, ThrottledError
+from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
 from testkit.group_objects import member_pod, pod_group
 from testkit.pods import claim_json, node_json, node_of, pod_json, storage_json
 from testkit.preempting import ALL, GRACE_SECONDS, Preempting
@@ -190,9 +190,10 @@ async def test_a_unit_stays_whole_if_its_first_deletion_is_refused():
     assert {h.condition(f"u{i}", MARK)["status"] for i in range(3)} == {"False"}
 
 
-async def test_a_unit_is_completed_after_its_preemptor_has_gone():
+@pytest.mark.parametrize("error", [DENIED, ConflictError("409"), OutcomeUnknownError("timeout")], ids=repr)
+async def test_a_unit_is_completed_after_its_preemptor_has_gone(error):
     h = await Preempting(*unit(), high()).start()
-    h.api.refusals["u2"] = [DENIED] * 4
+    h.api.refusals["u2"] = [error] * 4
     await h.drive()
     assert h.evicted == ["u0", "u1"]
     await h.delete("Pod", "high")
