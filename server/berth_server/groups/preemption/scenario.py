@@ -27,12 +27,16 @@ class Scenario:
         self.units = units
         self._gone: set[Unit] = set()
         self._placed: list[Placed] = []
+        self._asked: tuple[Item, int, Cycle] | None = None
+        """The last cycle of `passes`, with the state's generation. Any change of the trial drops it."""
         self._movable: dict[tuple[int, int, str], list[str]] = {}
         self._blocking: dict[tuple[int, int], dict[str, dict[str | None, set[Unit]]]] = {}
 
     async def show(self, victims: Collection[Unit], placed: Sequence[Placed] = ()) -> None:
         """Make the trial show exactly these victims as gone, and these members as placed."""
         trial, wanted = self.context.trial, set(victims)
+        if wanted != self._gone or self._placed != list(placed):
+            self._asked = None
         changes = ((unit, item) for unit in self._gone ^ wanted for item in unit.items)
         for count, (unit, item) in enumerate(changes, 1):
             (trial.remove if unit in wanted else trial.restore)(item.uid)
@@ -53,7 +57,10 @@ class Scenario:
         """Whether a member passes all filters on its candidate, after the members in `before`."""
         await self.context.pause()
         await self.show(victims, before)
-        return _passes(self.context.cycle(member.item), member.candidate, waived)
+        generation = self.units.state.generation
+        if self._asked is None or self._asked[0] is not member.item or self._asked[1] != generation:
+            self._asked = member.item, generation, self.context.cycle(member.item)
+        return _passes(self._asked[2], member.candidate, waived)
 
     async def holds(self, victims: Collection[Unit], placed: Sequence[Placed]) -> bool:
         """Whether all members, placed in order, pass all filters."""
@@ -143,6 +150,7 @@ class Scenario:
         """Place a member. If it has `passed` the filters, it also takes its volumes and devices."""
         assumed = () if passed is None else passed.reserve(passed.view.columns.row_of_uid[each.candidate])
         self.context.trial.place(each.item, each.candidate, assumed)
+        self._asked = None
         self._placed.append(each)
 
 
