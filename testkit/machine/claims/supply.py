@@ -76,14 +76,15 @@ class Supply(Protocol):
 
 
 class Volumes:
-    """Local volumes, one network volume, and a class with a provisioner. See Supply."""
+    """Local volumes, two network volumes, and a class with a provisioner. See Supply."""
 
     watches = (CLAIM, VOLUME)
 
     def begin(self, cluster: Cluster) -> None:
         cluster.put(class_json(provisioner=STATIC))
         cluster.put(class_json("dynamic"))
-        cluster.put(free_volume("anywhere"))
+        for name in ("anywhere-1", "anywhere-2"):
+            cluster.put(free_volume(name))
 
     def add_unit(self, cluster: Cluster, node: str) -> None:
         cluster.put(free_volume(f"v{cluster.version}", on=[node]))
