@@ -69,13 +69,15 @@ async def search(context: PlacementContext, root: Tree) -> Outcome | Search:
                 return _outcome(layout, placed)
     except _OutOfStepsError:
         return Search.OUT_OF_STEPS
-    return Search.PROVEN
+    return Search.NOT_PROVEN if searcher.has_assumed else Search.PROVEN
 
 
 class _Searcher:
     def __init__(self, context: PlacementContext, root: Tree) -> None:
         self._context = context
         members = [item for leaf in leaves(root) for item in leaf.pending]
+        self.has_assumed = False
+        """Whether a member got volumes or devices. The search tries only their first choice on each candidate."""
         self._steps = STEPS + 2 * len(members)
         self._is_monotone = all(context.is_independent(item) for item in members)
         """Whether placing a member can only take candidates away from the others, so that order does not matter."""
@@ -149,6 +151,7 @@ class _Searcher:
         row = cycle.view.columns.row_of_uid.get(candidate)
         # If the candidate changed during a pause, the commit rejects the decision.
         assumed = () if row is None or cycle.filter_one(row) else cycle.reserve(row)
+        self.has_assumed |= bool(assumed)
         self._context.trial.place(item, candidate, assumed)
         return Placed(item, candidate, assumed)
 

@@ -33,6 +33,7 @@ class Search(Enum):
 
     NOT_NEEDED = ""
     PROVEN = "no other placement of its members fits either"
+    NOT_PROVEN = "not every choice of volumes and devices was tried, so another placement may exist"
     OUT_OF_STEPS = "the search for another placement ran out of steps, so one may exist"
 
 

@@ -2,7 +2,8 @@
 
 import pytest
 
-from berth_server.api.requests import ExistingItem, FilterRequest
+from berth_server.api.requests import ExistingItem, FilterRequest, GroupRef, PlanGroupRequest
+from berth_server.groups.model.outcome import Search
 from testkit.devices import RECORDED, recorded
 from testkit.group_objects import stage
 
@@ -18,3 +19,12 @@ async def test_the_feasible_nodes_and_the_messages_are_the_recorded_ones(path):
     for phrase in ("cannot allocate all claims", "resourceclaim not available on the node"):
         if not world["feasible"] and "members" not in world:
             assert (phrase in answer.diagnosis.message) == (phrase in (world["message"] or ""))
+
+
+async def test_a_gang_that_other_devices_could_fit_is_not_called_impossible():
+    """The first member takes the only device that suits the second, and the search tries no other."""
+    world = recorded(next(path for path in RECORDED if path.stem == "dra-gang-no-backtracking"))
+    group = next(each["metadata"] for each in world["objects"] if each["kind"] == "PodGroup")
+    harness = await stage(*world["objects"])
+    answer = await harness.service.plan_group(PlanGroupRequest(GroupRef("PodGroup", group["namespace"], group["name"])))
+    assert answer.message.endswith(Search.NOT_PROVEN.value)
