@@ -65,6 +65,13 @@ groups:
         annotations:
           summary: The use of a Runtime Pod or Node exceeds its capacity.
           description: Its capacity was lowered, or a second scheduler assigns to it. `berth get candidates -A` shows which one.
+      - alert: BerthFoundADeviceInTwoClaims
+        expr: max(berth_device_conflicts{job="berth-metrics",namespace="berth"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: An exclusive device is allocated to two ResourceClaims.
+          description: Two schedulers probably allocate from one pool. Berth's log names the device and the claims.
       - alert: BerthCannotReadObjects
         expr: max(berth_undecodable_objects{job="berth-metrics",namespace="berth"}) > 0
         for: 5m
