@@ -38,7 +38,6 @@ class Source:
     Attributes:
         namespace: The namespace that pages show unless the URL selects one; empty for all.
         warnings: What a direct read of Kubernetes could not list.
-        taints: The keys of the taints that `cordons` has seen.
     """
 
     def __init__(
@@ -55,7 +54,6 @@ class Source:
         self.namespace = namespace
         self.warnings = warnings
         self.clock = clock
-        self.taints: set[str] = set()
         self._objects = 0
         self._reads: OrderedDict[Hashable, asyncio.Task[Reading[Any]]] = OrderedDict()
 

@@ -136,6 +136,10 @@ class KindEligibility(Protocol):
         """Whether the item's placement stays valid no matter where later items are placed."""
         ...
 
+    def restriction(self, candidate: Candidate) -> str:
+        """Return a state in which the candidate takes only items that tolerate it, such as Cordoned, or ""."""
+        return ""
+
     def shares(self, item: Item) -> Sequence[Share]:
         """Return the item's usage of each resource that counts in a topology domain's score. All weigh the same."""
         return [Share(resource, resource, amount) for resource, amount in item.requests]

@@ -320,13 +320,13 @@ class Inspector:
         )
 
     def _candidate(self, candidate: Candidate) -> results.CandidateSummary:
-        state = self._service.state
+        state, kind = self._service.state, self._service.kinds[candidate.pool.kind]
         use = state.occupancy.ledger.use(candidate.uid)
         capacity = candidate.capacity or {}
         return results.CandidateSummary(
             candidate=candidate.ref,
             pool=candidate.pool,
-            reason=self._service.kinds[candidate.pool.kind].MESSAGES.unavailable[state.availability(candidate)],
+            reason=kind.MESSAGES.unavailable[state.availability(candidate)] or kind.restriction(candidate),
             resources={name: (amount, min(use.get(name, 0), MAX_UNITS)) for name, amount in sorted(capacity.items())},
             node=candidate.node,
             overcommitted=any(use.get(name, 0) > amount for name, amount in capacity.items()),

@@ -10,6 +10,7 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.results import Page
 from testkit.builders import pod, run
 from testkit.harness import Harness
+from testkit.pods import node_json, stage
 
 MANY = 3000
 Listing = Callable[[Harness, str], Coroutine[Any, Any, Page[Any]]]
@@ -91,3 +92,23 @@ async def test_the_waiting_are_listed_by_state_across_steps() -> None:
         "UNSCHEDULABLE": True,
     }
     assert len(rows) == 1200
+
+
+@pytest.mark.parametrize(
+    ("spec", "want"),
+    [
+        pytest.param({}, "", id="ready"),
+        pytest.param({"unschedulable": True}, "Cordoned", id="cordoned"),
+        pytest.param(
+            {"taints": [{"key": "node.kubernetes.io/not-ready", "effect": "NoExecute"}]}, "NotReady", id="down"
+        ),
+        pytest.param(
+            {"taints": [{"key": "node.kubernetes.io/not-ready", "effect": "PreferNoSchedule"}]}, "", id="soft"
+        ),
+        pytest.param({"taints": [{"key": "dedicated", "effect": "NoSchedule"}]}, "", id="dedicated"),
+    ],
+)
+async def test_the_status_of_a_node(spec, want) -> None:
+    harness = await stage(node_json() | {"spec": spec})
+    page = await harness.inspector.list_candidates(kind="Pod", namespace="", pool="", page_size=9, page_token="")
+    assert [each.reason for each in page.rows] == [want]

@@ -6,7 +6,6 @@ from berth import listing
 from berth.cli import columns
 from berth.cli.failures import optional
 from berth.ui.cluster_map import Inventory, map_of
-from berth.ui.cordons import cordons
 from berth.ui.labels import node_labels
 from berth.ui.pages.page import Page, Query, first
 from berth.ui.source import Reading, Source
@@ -52,11 +51,6 @@ async def read_inventory(source: Source, kind: str, namespace: str) -> Inventory
     candidates = [each async for each in listing.candidates(source.client, kind=kind, namespace=namespace)]
     labels = await node_labels(source, [each.node for each in candidates if kind == "Pod"])
     notes = [labels.problem] if labels.problem else []
-    if kind == "Pod" and candidates:
-        with optional(notes, "cordoned and unready Nodes"):
-            reasons = await cordons(source.client, source.session.settings.namespace, source.taints)
-            for each in (each for each in candidates if each.available and each.candidate.name in reasons):
-                each.available, each.reason = False, reasons[each.candidate.name]
     reservations: list[Reservation] = []
     with optional(notes, "reservations"):
         reservations = await first(listing.reservations(source.client, namespace=namespace), _MAX_RESERVATIONS)

@@ -19,6 +19,7 @@ _MAX_IMAGE: Final = 2**40
 """The cap on an image's size, in bytes. The ImageLocality score saturates far below it."""
 NODES: Final = PoolKey(POD, "", "")
 """The key of the single pool (set of candidates) that holds all Nodes."""
+_CONDITION_TAINT: Final = "node.kubernetes.io/"
 
 
 class Unavailable(IntEnum):
@@ -40,6 +41,14 @@ class NodeFacts:
     fault: Fault | None = None
     features: frozenset[str] = frozenset()
     """`status.declaredFeatures`."""
+
+    @property
+    def restriction(self) -> str:
+        """`Cordoned`, the condition for which Kubernetes has tainted the Node (such as `NotReady`), or ""."""
+        if self.unschedulable:
+            return "Cordoned"
+        keys = (each.key for each in self.taints if each.repels and each.key.startswith(_CONDITION_TAINT))
+        return next(keys, "").removeprefix(_CONDITION_TAINT).title().replace("-", "")
 
 
 def facts_of(candidate: Candidate) -> NodeFacts:

@@ -11,7 +11,7 @@ from berth_server.framework.profile import Factory
 from berth_server.kinds.pod import eligibility, hypothetical, preemption, writes
 from berth_server.kinds.pod.admission import policies
 from berth_server.kinds.pod.admission.chain import admit, admit_group
-from berth_server.kinds.pod.candidate import candidate_of
+from berth_server.kinds.pod.candidate import candidate_of, facts_of
 from berth_server.kinds.pod.caveats import blockers, caveats
 from berth_server.kinds.pod.culprits import culprit
 from berth_server.kinds.pod.default_spread import spread_caveats
@@ -116,6 +116,10 @@ class PodKind(Kind):
         """
         needs = needs_of(item)
         return not (needs.affinities.required or needs.spreads)
+
+    def restriction(self, candidate: Candidate) -> str:
+        """See Kind."""
+        return facts_of(candidate).restriction
 
     def shares(self, item: Item) -> Sequence[Share]:
         """See Kind. Uses cpu and memory as NodeResourcesFit does, with defaults for containers without requests."""
