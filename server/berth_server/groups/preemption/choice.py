@@ -188,7 +188,10 @@ async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]
         return False
 
     used = {each.candidate for each in placed}
-    near = {item.uid: item for item in leaving}
-    order = sorted(near, key=lambda uid: not used.isdisjoint(units.state.occupancy.where(uid)))
+    # If only capacity can reject the members, an item elsewhere matters only through terms of its own.
+    is_local = bool(leaving) and scenario.is_simple(placed)
+    where = units.state.occupancy.where
+    near = {item.uid: item for item in leaving if not is_local or item.terms or not used.isdisjoint(where(item.uid))}
+    order = sorted(near, key=lambda uid: not used.isdisjoint(where(uid)))
     awaited = tuple(near[uid] for uid in await needed(order, can_stay))
     return Choice(placed, tuple(victims), awaited, cost_of(units, victims))

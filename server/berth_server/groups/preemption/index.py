@@ -5,7 +5,7 @@ budgets and groups, so it gives only bounds: the search reads the real units of 
 """
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from typing import Final
 
 import numpy as np
@@ -71,6 +71,10 @@ class Occupants:
         sums = np.array([self._sums[each].take(slots) for each in resources])
         largest = np.array([self._largest[each].take(slots) for each in resources])
         return sums.reshape(-1, size), largest.reshape(-1, size)
+
+    def likeness(self, row: int) -> Hashable:
+        """Return a value that is equal for rows whose items come from the same templates and groups."""
+        return frozenset((id(each.spec), id(each.labels), each.group) for each in self._items[row])
 
     def _outdate(self, rows: Iterable[int]) -> None:
         for row in rows:

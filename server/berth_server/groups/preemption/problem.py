@@ -57,6 +57,7 @@ class Problem:
         """The work of ranking the rows for one member."""
         self.work_limit = min(400 * size**2, 20_000) + (400 + 2 * self.ranking_work) * size + len(view.columns)
         """The work that one run of a search may do. It always covers a few greedy placements."""
+        self.likeness = occupants.likeness
         self._view = view
         self._possible = np.logical_or.reduce([shape.possible for shape in set(shapes.values())])
         self._least: dict[Scope, Floats] = {}

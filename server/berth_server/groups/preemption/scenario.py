@@ -97,6 +97,11 @@ class Scenario:
             victims = fewer
         return list(victims)
 
+    def is_simple(self, placed: Iterable[Placed]) -> bool:
+        """Whether only capacity can reject these members, as the trial is now."""
+        templates = {(id(each.item.spec), id(each.item.labels)): each.item for each in placed}.values()
+        return all(not item.terms and self.context.cycle(item).cycle_state.row_local for item in templates)
+
     async def blockers(self, item: Item, candidate: str) -> set[Unit]:
         """Return the units that may keep an item off a candidate through topology, wherever they run."""
         key = (id(item.spec), id(item.labels))

@@ -7,7 +7,7 @@ Its work is limited, so on a large problem it returns the best solution found so
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import AsyncGenerator, Collection, Sequence
+from collections.abc import AsyncGenerator, Collection, Hashable, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import aclosing
 from math import inf
@@ -37,6 +37,8 @@ MAX_IMPROVING: Final = 23_000
 """The work spent on improving a greedy solution. It reaches only the last members of a large group."""
 PATIENCE: Final = 300
 """The work spent on solutions that only tie with the best."""
+MAX_ALIKE: Final = 4
+"""How many rows with items from the same templates are tried for a tie."""
 _STEP: Final = 10
 """The work of one step. Reading a unit or trying a partial cover counts as 1."""
 _VIOLATION: Final = 2.0**30
@@ -66,6 +68,7 @@ class Search:
         self._violations = self._items = 0
         self._prices: dict[Shape, Floats] = {}
         """What each row cost when the greedy pass last priced it, or 0."""
+        self._alike: Counter[Hashable] = Counter()
         self._exhausted: Counter[tuple[Scope, Shape, int]] = Counter()
         """The rows that an equal, earlier member has tried in full, so that later ones need not."""
 
@@ -145,9 +148,9 @@ class Search:
         for start in range(0, len(rows), BATCH):
             priced: list[tuple[Cost, int, int, list[Cover]]] = []
             for row, need in zip(rows[start : start + BATCH].tolist(), needs[start:][:BATCH].tolist(), strict=True):
-                if not self._promising(self._bound(self._violations, self._items, need)):
+                if not self._promising(bound := self._bound(self._violations, self._items, need)):
                     break
-                if self._exhausted[member.scope, shape, row]:
+                if self._exhausted[member.scope, shape, row] or self._is_known_tie(member, row, bound):
                     continue
                 found = await problem.covers(member, row, self._level, self._only, self._victims, self._placed)
                 self._spend(found.work)
@@ -161,6 +164,15 @@ class Search:
             if self._is_tired():
                 return
             await problem.scenario.context.pause()
+
+    def _is_known_tie(self, member: Member, row: int, bound: Cost) -> bool:
+        """Whether a row can only tie with the best solution, and enough rows with items like its own were tried."""
+        key = (member.item.uid, self._problem.likeness(row))
+        self._alike[key] += 1
+        if self.best is None or max(bound, self._floor) < self.best.cost or self._alike[key] <= MAX_ALIKE:
+            return False
+        self._tie_work += _STEP // 2
+        return True
 
     async def _cheapest(self, member: Member, shape: Shape) -> AsyncGenerator[tuple[int, list[Cover]], None]:
         """Yield the cheapest row that a short scan finds.

@@ -61,7 +61,7 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
     # Units far from the members come first, because they can usually all be spared at once.
     near = {unit for each in placed for unit in units.on(each.candidate)}
     await scenario.show(())
-    simple = all(not each.item.terms and context.cycle(each.item).cycle_state.row_local for each in _templates(placed))
+    simple = scenario.is_simple(placed)
     for each in () if simple else placed:
         near |= await scenario.blockers(each.item, each.candidate)
     is_enough = simple or await scenario.holds(near, placed)
@@ -83,10 +83,6 @@ async def _marks(scenario: Scenario, every: set[Unit]) -> dict[Unit, int]:
         if not count % CHUNK:
             await scenario.context.pause()
     return marks
-
-
-def _templates(placed: Iterable[Placed]) -> Iterable[Placed]:
-    return {(id(each.item.spec), id(each.item.labels)): each for each in placed}.values()
 
 
 class _Bill(NamedTuple):

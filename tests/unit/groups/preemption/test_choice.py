@@ -61,6 +61,17 @@ def _fits(world, gone, placement):
     return True
 
 
+async def test_a_terminating_pod_on_another_node_is_awaited_if_it_repels_the_preemptor():
+    term = {"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "job"}}}
+    away = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    objects = [node_json("n1", labels={"zone": "z"}), node_json("n2", labels={"zone": "z"}, unschedulable=True)]
+    objects += [pod_json("job", priority=9, labels={"app": "job"}), pod_json("other", on="n2", terminating=True)]
+    choice = await World([*objects, pod_json("going", on="n2", terminating=True, affinity=away)]).choose(
+        "Pod", "ns", "job"
+    )
+    assert (names(choice), [each.name for each in choice.awaited]) == (set(), ["going"])
+
+
 def _member(name, node, group="g"):
     return member_pod(name, group, cpu="2", on=node)
 
