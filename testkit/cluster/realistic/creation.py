@@ -12,7 +12,7 @@ from testkit.oracle.pods.requests import amount
 
 KINDS: Final = ("Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job", "ReplicationController", "Pod")
 POLICIES: Final = (
-    manifest("LimitRange", "maximum", "c", spec={"limits": [{"type": "Container", "max": {"memory": "8Gi"}}]}),
+    manifest("LimitRange", "maximum", "c", spec={"limits": [{"type": "Container", "max": {"memory": "1Gi"}}]}),
     manifest("PriorityClass", "usual", value=7, globalDefault=True),
     manifest("PriorityClass", "polite", value=500, preemptionPolicy="Never"),
 )
