@@ -1147,7 +1147,9 @@ type CandidateSummary struct {
 	// True if the use of some resource exceeds the capacity.
 	Overcommitted bool `protobuf:"varint,8,opt,name=overcommitted,proto3" json:"overcommitted,omitempty"`
 	// The kind of item that the candidate takes: Run or Pod.
-	Kind          string `protobuf:"bytes,9,opt,name=kind,proto3" json:"kind,omitempty"`
+	Kind string `protobuf:"bytes,9,opt,name=kind,proto3" json:"kind,omitempty"`
+	// Set if an available Node takes only Pods that tolerate its state, such as Cordoned or NotReady.
+	Restriction   string `protobuf:"bytes,10,opt,name=restriction,proto3" json:"restriction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1241,6 +1243,13 @@ func (x *CandidateSummary) GetOvercommitted() bool {
 func (x *CandidateSummary) GetKind() string {
 	if x != nil {
 		return x.Kind
+	}
+	return ""
+}
+
+func (x *CandidateSummary) GetRestriction() string {
+	if x != nil {
+		return x.Restriction
 	}
 	return ""
 }
@@ -3019,7 +3028,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x0elabel_selector\x18\a \x01(\tR\rlabelSelector\"=\n" +
 	"\vResourceUse\x12\x1a\n" +
 	"\bcapacity\x18\x01 \x01(\x03R\bcapacity\x12\x12\n" +
-	"\x04used\x18\x02 \x01(\x03R\x04used\"\xa2\x03\n" +
+	"\x04used\x18\x02 \x01(\x03R\x04used\"\xc4\x03\n" +
 	"\x10CandidateSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x124\n" +
 	"\tcandidate\x18\x02 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x18\n" +
@@ -3029,7 +3038,9 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\tresources\x18\x06 \x03(\v2).berth.v1.CandidateSummary.ResourcesEntryR\tresources\x12\x12\n" +
 	"\x04node\x18\a \x01(\tR\x04node\x12$\n" +
 	"\rovercommitted\x18\b \x01(\bR\rovercommitted\x12\x12\n" +
-	"\x04kind\x18\t \x01(\tR\x04kind\x1aS\n" +
+	"\x04kind\x18\t \x01(\tR\x04kind\x12 \n" +
+	"\vrestriction\x18\n" +
+	" \x01(\tR\vrestriction\x1aS\n" +
 	"\x0eResourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
 	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.ResourceUseR\x05value:\x028\x01\"|\n" +

@@ -79,7 +79,7 @@ def use(row: "inspection_pb.CandidateSummary") -> str:
 
 
 def _available(row: "inspection_pb.CandidateSummary", _now: datetime) -> str:
-    return row.reason or ("Overcommitted" if row.overcommitted else "Available")
+    return row.reason or row.restriction or ("Overcommitted" if row.overcommitted else "Available")
 
 
 def _message(row: Any, _now: datetime) -> str:

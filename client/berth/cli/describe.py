@@ -125,6 +125,7 @@ async def _candidate(client: "Client", namespace: str, kind: str, name: str) -> 
         ("Runtime", found.runtime),
         ("Node", found.node if kind == "candidate" else ""),
         ("Available", "yes" if found.available else f"no: {found.reason}"),
+        ("Restriction", found.restriction),
         ("Overcommitted", "yes" if found.overcommitted else ""),
     ]
     lines = [*_pairs(iter(fields)), "", *_resources(found).lines()]

@@ -167,7 +167,7 @@ def map_of(inventory: Inventory, resource: str = "", by: str = "", *, search: st
         # The server counts held capacity as used, and capacity that is kept for a waiting item as free.
         used = max(total - held[uid], 0)
         reserved = total - used + min(kept[uid], max(capacity - total, 0))
-        unavailable = "" if each.available else each.reason or "Unavailable"
+        unavailable = each.restriction if each.available else each.reason or "Unavailable"
         tile = Tile(each.candidate.name, each.namespace, capacity, used, reserved, unavailable)
         domains[inventory.value(each, by)].append(tile)
     ordered = sorted(domains, key=lambda value: (value is None, value))

@@ -658,6 +658,7 @@ class CandidateSummary(_message.Message):
     NODE_FIELD_NUMBER: _builtins.int
     OVERCOMMITTED_FIELD_NUMBER: _builtins.int
     KIND_FIELD_NUMBER: _builtins.int
+    RESTRICTION_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     runtime: _builtins.str
     available: _builtins.bool
@@ -669,6 +670,8 @@ class CandidateSummary(_message.Message):
     """True if the use of some resource exceeds the capacity."""
     kind: _builtins.str
     """The kind of item that the candidate takes: Run or Pod."""
+    restriction: _builtins.str
+    """Set if an available Node takes only Pods that tolerate its state, such as Cordoned or NotReady."""
     @_builtins.property
     def candidate(self) -> _resources_pb2.CandidateRef: ...
     @_builtins.property
@@ -685,10 +688,11 @@ class CandidateSummary(_message.Message):
         node: _builtins.str = ...,
         overcommitted: _builtins.bool = ...,
         kind: _builtins.str = ...,
+        restriction: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "candidate", b"candidate", "kind", b"kind", "namespace", b"namespace", "node", b"node", "overcommitted", b"overcommitted", "reason", b"reason", "resources", b"resources", "runtime", b"runtime"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "candidate", b"candidate", "kind", b"kind", "namespace", b"namespace", "node", b"node", "overcommitted", b"overcommitted", "reason", b"reason", "resources", b"resources", "restriction", b"restriction", "runtime", b"runtime"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

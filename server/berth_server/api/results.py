@@ -336,6 +336,7 @@ class CandidateSummary:
     """(capacity, used) by resource name."""
     node: str
     overcommitted: bool
+    restriction: str = ""
 
 
 @dataclass(frozen=True, slots=True)

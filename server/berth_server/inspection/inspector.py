@@ -326,7 +326,8 @@ class Inspector:
         return results.CandidateSummary(
             candidate=candidate.ref,
             pool=candidate.pool,
-            reason=kind.MESSAGES.unavailable[state.availability(candidate)] or kind.restriction(candidate),
+            reason=kind.MESSAGES.unavailable[state.availability(candidate)],
+            restriction=kind.restriction(candidate),
             resources={name: (amount, min(use.get(name, 0), MAX_UNITS)) for name, amount in sorted(capacity.items())},
             node=candidate.node,
             overcommitted=any(use.get(name, 0) > amount for name, amount in capacity.items()),

@@ -111,4 +111,4 @@ async def test_the_waiting_are_listed_by_state_across_steps() -> None:
 async def test_the_status_of_a_node(spec, want) -> None:
     harness = await stage(node_json() | {"spec": spec})
     page = await harness.inspector.list_candidates(kind="Pod", namespace="", pool="", page_size=9, page_token="")
-    assert [each.reason for each in page.rows] == [want]
+    assert [(each.reason, each.restriction) for each in page.rows] == [("", want)]

@@ -66,6 +66,7 @@ def candidates_response(page: results.Page[results.CandidateSummary]) -> inspect
             reason=row.reason,
             node=row.node,
             overcommitted=row.overcommitted,
+            restriction=row.restriction,
             kind=row.pool.kind,
         )
         put_candidate(into.candidate, row.candidate)
