@@ -75,8 +75,8 @@ def gang(rule, size=3):
 @pytest.mark.parametrize("rule", RULES)
 @pytest.mark.parametrize(("sizes", "placed"), [((2, 2, 3, 3, 2), 3), ((2,) * 5, 0)], ids=["fits", "hopeless"])
 async def test_the_driver_places_members_in_one_rack_only(rule, sizes, placed, monkeypatch):
-    filled, fill = set(), evaluation.fill
-    monkeypatch.setattr(evaluation, "fill", lambda *given: filled.add(given[2]) or fill(*given))
+    filled, fill = set(), evaluation.fill_sharing
+    monkeypatch.setattr(evaluation, "fill_sharing", lambda *given: filled.add(given[2]) or fill(*given))
     harness = await stage(*racks(*sizes), *gang(rule))
     await harness.drive()
     assert (len(Pods().placed(harness)), len(filled)) == (placed, 1)

@@ -9,6 +9,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.candidate import NODES, candidate_of
+from berth_server.kinds.pod.item import Routing
 from berth_server.kinds.pod.objects import CSINode, Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.related import related_of
@@ -48,6 +49,7 @@ def pod(name: str = "asked", *, on: str = "", cpu: str = "1", **spec: Any) -> It
         labels=found.metadata.labels or {},
         stage=Stage.ACTIVE if on else Stage.PENDING,
         spec=needs,
+        status=Routing("berth"),
         assigned_name=on,
         terms=needs.terms,
     )

@@ -119,7 +119,7 @@ async def test_other_namespaces_cause_only_heartbeats() -> None:
         for _ in range(8):
             await harness.plan("a")
             await harness.advance(4)
-    assert seen == [DecisionsResult([], each) for each in ("test-0", "test-4", "test-8")]
+    assert seen == [DecisionsResult([], each, namespace="other") for each in ("test-0", "test-4", "test-8")]
 
 
 async def test_a_follower_refuses() -> None:
