@@ -1,5 +1,8 @@
 {{- $encrypted := ne .Values.tls.mode "disabled" -}}
 {{- $kinds := dict "pod" (set (deepCopy .Values.kinds.pod) "mode" (include "berth.podMode" .)) -}}
+{{- if not $kinds.pod.allocateDevices -}}
+{{- $_ := unset $kinds.pod "allocateDevices" -}}
+{{- end -}}
 {{- if ne (include "berth.runMode" .) "auto" -}}
 {{- $_ := set $kinds "run" (deepCopy .Values.kinds.run) -}}
 {{- end -}}

@@ -25,7 +25,7 @@
 {{- if get (.Values.config | default dict) "extenderListen" -}}
 {{- fail "config.extenderListen: the roles depend on it: set the value extender.enabled instead" -}}
 {{- end -}}
-{{- range $path := list "role" "events" "auth" "leaseName" "leaseNamespace" "kinds.run.mode" "kinds.pod.mode" "groups.podGroup" "groups.compositePodGroup" "preemption.enabled" -}}
+{{- range $path := list "role" "events" "auth" "leaseName" "leaseNamespace" "kinds.run.mode" "kinds.pod.mode" "kinds.pod.allocateDevices" "groups.podGroup" "groups.compositePodGroup" "preemption.enabled" -}}
 {{- $given := $.Values.config -}}
 {{- range splitList "." $path -}}
 {{- $given = get (kindIs "map" $given | ternary $given dict) . -}}
