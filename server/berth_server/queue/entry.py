@@ -37,6 +37,8 @@ class Entry:
     """Whether the item itself changed, so that it is tried even if its class is blocked."""
     has_waited: bool = False
     """Whether the key has ever been unschedulable."""
+    is_preempting: bool = False
+    """Whether the key waits for victims. Its backoff is then longer, and ends early only before a lower priority."""
     started: float = 0.0
     """When the latest attempt started."""
     is_early: bool = False

@@ -5,7 +5,7 @@ The outcome and the backoff are stored in the queue entry. Only `PendingQueue` m
 
 from math import inf
 
-from berth_server.queue.backoff import ALONE_LIMIT, Jitter, backoff, limit_of
+from berth_server.queue.backoff import ALONE_LIMIT, PREEMPTOR_EXTRA, Jitter, backoff, limit_of
 from berth_server.queue.entry import Entry
 from berth_server.queue.events import QueueingHint, QueueingHints
 from berth_server.queue.key import PendingState
@@ -51,10 +51,12 @@ def note(entry: Entry, outcome: Requeue, now: float, jitter: Jitter) -> PendingS
     """
     if not isinstance(outcome, Error):
         entry.errors = 0
+    entry.is_preempting = isinstance(outcome, Unschedulable) and outcome.is_preempting and not entry.activated
     match outcome:
         case Unschedulable(reasons=reasons, message=message, size=size):
             entry.attempts += 1
             entry.backoff_until = now + backoff(entry.attempts, jitter, limit_of(size))
+            entry.backoff_until += PREEMPTOR_EXTRA * entry.is_preempting
             return entry.set_reasons(PendingState.UNSCHEDULABLE, reasons, message)
         case Held(reason=reason, message=message):
             return entry.set_reasons(PendingState.UNSCHEDULABLE, (reason,), message)

@@ -4,7 +4,7 @@ A key identifies what is scheduled in one attempt: an item (a Pod or a Run) or a
 set of Nodes or Runtime Pods that it can be placed on.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, IntEnum
 from typing import Final
 
@@ -12,6 +12,8 @@ from berth_server.objects.candidate import PoolKey
 
 _ABOVE_ALL: Final = 2**40
 """A level above every priority, which is an int32."""
+_LAST: Final = 2**64
+"""A sort key above all others."""
 
 
 class Rank(IntEnum):
@@ -72,6 +74,10 @@ class QueueKey:
     def order(self) -> tuple[int, int, str]:
         """The sort key for queue order: level, then turn, then UID. A requeued key keeps its position."""
         return -self.level, self.turn, self.uid
+
+    def last_of_level(self) -> "QueueKey":
+        """Return a copy that sorts after the other keys of its level."""
+        return replace(self, sort_key=_LAST)
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,6 +26,8 @@ class Unschedulable:
     """Whether the filters rejected the item, so that the result applies to every key with equal filter inputs."""
     size: int = 1
     """The number of items, if the key is a group."""
+    is_preempting: bool = False
+    """Whether the key waits for victims. It is activated when they are gone, so other events need not hurry it."""
 
     def __post_init__(self) -> None:
         if not self.reasons:

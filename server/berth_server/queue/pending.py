@@ -17,7 +17,7 @@ from typing import Final
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
-from berth_server.queue.backoff import Jitter
+from berth_server.queue.backoff import PREEMPTOR_EXTRA, Jitter
 from berth_server.queue.class_probe import ClassProbe, unlike_others
 from berth_server.queue.entry import Entry
 from berth_server.queue.events import ClusterEvent, QueueingHints
@@ -137,7 +137,7 @@ class PendingQueue:
         """Start attempts on the next keys, at most `limit`.
 
         Keys in `besides` are taken only if there are no others, and keys of the `paused` kinds are not taken. If no key
-        is active, the key whose backoff ends first is taken early, unless it is a group or backs off after an error.
+        is active, the key whose backoff ends first is taken early, with the exceptions of `SubQueues.take_next`.
 
         If a key's class is waiting for an event, the key joins that class and is not returned. After many such keys the
         call returns early, even if `ready` is still true.
@@ -212,7 +212,7 @@ class PendingQueue:
         entry.alone = state is PendingState.UNSCHEDULABLE and not is_verdict
         self._places.enter(entry, state)
         if is_news:
-            self._activate(entry, now, reset=entry.reset)
+            self._activate(entry, now, reset=entry.reset, by_event=True)
         elif state is PendingState.UNSCHEDULABLE:
             self._turns.settle(entry, hints)
         entry.activated = entry.reset = False
@@ -259,7 +259,7 @@ class PendingQueue:
         for known in self._places.waiting.classes():
             if any(hint.kind is ChangeKind.CAPACITY_RELEASED for hint in known.hints) and (first := known.line.head()):
                 yield self._places.entries[first[1]].key
-        yield from self._places.precedence.keys()
+        yield from (self._places.entries[uid].key for uid in self._places.precedence.uids())
 
     def key(self, uid: str) -> QueueKey | None:
         """Return the key with this UID, or None if it is unknown."""
@@ -305,12 +305,16 @@ class PendingQueue:
 
     # --- moves ----------------------------------------------------------------------------------------------------
 
-    def _activate(self, entry: Entry, now: float, *, reset: bool) -> None:
+    def _activate(self, entry: Entry, now: float, *, reset: bool, by_event: bool = False) -> None:
         """Move a waiting key to ACTIVE, or to BACKOFF if its backoff has not ended."""
         if entry.state is PendingState.IN_FLIGHT:
             entry.activated = True
             entry.reset |= reset
             return
+        is_hurried = entry.is_preempting and not by_event
+        if is_hurried:
+            entry.is_preempting = False
+            entry.backoff_until -= PREEMPTOR_EXTRA
         if reset:
             entry.attempts = entry.errors = 0
             entry.backoff_until = -inf
@@ -319,7 +323,7 @@ class PendingQueue:
             return
         stays_away = entry.backoff_until > now and entry.state is not PendingState.RETRY_DELAY
         state = PendingState.BACKOFF if stays_away else PendingState.ACTIVE
-        if state is not entry.state:
+        if state is not entry.state or is_hurried:
             self._places.leave(entry)
             self._places.enter(entry, state)
 

@@ -50,9 +50,9 @@ class Precedence:
                 if not self._lines[pool]:
                     del self._lines[pool]
 
-    def keys(self) -> list[QueueKey]:
-        """Return the woken keys."""
-        return [key for key, _ in self._woken.values()]
+    def uids(self) -> list[str]:
+        """Return the UIDs of the woken keys."""
+        return list(self._woken)
 
     def ahead_of(self, key: QueueKey, now: float) -> str | None:
         """Return the UID of the first woken key that goes before `key`, if the budget allows an early attempt."""

@@ -63,7 +63,7 @@ class SubQueues:
         self.entries: dict[str, Entry] = {}
         self._backoff: _Timers = LazyHeap()
         self._full_backoff: _Timers = LazyHeap()
-        """The backoffs that do not end early when the queue is idle: those after an error, and those of groups."""
+        """The backoffs that do not end early when the queue is idle: after an error, of groups, and of preemptors."""
         self._retry_delay: _Timers = LazyHeap()
         self._active = ActiveQueue()
         self.waiting = UnschedulablePool()
@@ -78,12 +78,13 @@ class SubQueues:
             entry.has_waited = True
             self.precedence.discard(key.uid)
         elif entry.has_waited and not entry.errors and state in _WOKEN:
-            self.precedence.add(key, self._last_attempt)
+            self.precedence.add(key.last_of_level() if entry.is_preempting else key, self._last_attempt)
         match state:
             case PendingState.ACTIVE:
                 self._active.push(key)
             case PendingState.BACKOFF:
-                (self._full_backoff if entry.errors or key.is_group else self._backoff).push(key.uid, entry.order)
+                is_full = entry.errors or key.is_group or entry.is_preempting
+                (self._full_backoff if is_full else self._backoff).push(key.uid, entry.order)
                 self._schedule_wakeup(entry.backoff_until)
             case PendingState.RETRY_DELAY:
                 self._retry_delay.push(key.uid, entry.order)
@@ -120,8 +121,8 @@ class SubQueues:
     def take_next(self, now: float, besides: Container[str] = (), paused: Collection[str] = ()) -> Entry | None:
         """Remove and return the next active entry or, if there is none, the entry whose backoff ends first.
 
-        Groups and keys that back off after an error are not taken early just because no key is active. But a woken key
-        is taken in place of a later key of its pool; see `Precedence`.
+        Groups, preemptors and keys that back off after an error are not taken early just because no key is active. But
+        a woken key is taken in place of a later key of its pool; see `Precedence`.
 
         A key in `besides` is taken only if there is no other. Keys of the `paused` kinds are skipped, and no backoff
         ends early while any kind is paused.

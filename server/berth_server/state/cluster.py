@@ -64,7 +64,7 @@ class ClusterState:
         """Item UID -> candidate name, for reservations that move to a recreated candidate with the same name."""
         self.assumed: Assumed[str] = Assumed()
         """The volumes and devices that are held, by item UID or by the name of a batch of writes."""
-        self.nominations = Nominations(self.groups.priority_of)
+        self.nominations = Nominations(self.groups)
         self.standings = Standings(self.groups.priority_of)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()

@@ -8,9 +8,8 @@ affinity terms, in the filters of its own candidate only. Nominations are keyed 
 not be known. Only `ClusterState` changes them.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Sequence
 from collections.abc import Set as AbstractSet
-from operator import attrgetter
 from typing import Final
 
 import numpy as np
@@ -18,11 +17,15 @@ import numpy as np
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.quantity import MAX_UNITS
+from berth_server.state.groups import Groups
 from berth_server.state.occupancy import Named
 from berth_server.state.pool import Columns, Int64s
 
 Nominee = tuple[int, Item]
 """A nominated item, with the row of its candidate."""
+Held = tuple[Sequence[Nominee], Int64s | None]
+"""Nominees, and the sum of their requests if there are any."""
+NO_NOMINEES: Final[Held] = (), None
 _MOST: Final = MAX_UNITS - 1
 """Caps nominated amounts, so that free capacity minus this still fits an int64."""
 
@@ -30,13 +33,13 @@ _MOST: Final = MAX_UNITS - 1
 class Nominations:
     """The nominated items of each candidate. It must not contain an item that is reserved or assigned."""
 
-    __slots__ = ("_by_name", "_known", "_priority")
+    __slots__ = ("_by_name", "_groups", "_known", "_last")
 
-    def __init__(self, priority: Callable[[Item], int] = attrgetter("priority")) -> None:
-        """`priority` returns an item's effective priority."""
-        self._priority = priority
+    def __init__(self, groups: Groups) -> None:
+        self._groups = groups
         self._by_name: dict[Named, dict[str, Item]] = {}
         self._known: dict[str, Named] = {}
+        self._last: tuple[Columns, tuple[int, int], dict[str, Nominee], Int64s] | None = None
 
     def follow(self, item: Item) -> Named | None:
         """Update an item's nomination. Return the candidate where this may have freed capacity, or None."""
@@ -46,33 +49,50 @@ class Nominations:
             return where
         name = (item.kind, item.pool.namespace, item.nominated)
         self._by_name.setdefault(name, {})[item.uid] = item
-        self._known[item.uid] = name
+        self._known[item.uid], self._last = name, None
         return None if before is not None and where == name and _held(before) == _held(item) else where
 
     def forget(self, uid: str) -> Named | None:
         """Remove an item's nomination. Return the candidate that it was nominated to, or None."""
         name = self._known.pop(uid, None)
         if name is not None:
+            self._last = None
             del self._by_name[name][uid]
             if not self._by_name[name]:
                 del self._by_name[name]
         return name
 
-    def against(self, columns: Columns, item: Item, besides: AbstractSet[str]) -> list[Nominee]:
+    def against(self, columns: Columns, item: Item, besides: AbstractSet[str]) -> Held:
         """Return the other nominated items that `item` must leave capacity for, on the rows of `columns`.
 
         `besides` has the UIDs of items that a what-if `Trial` has placed or removed. Their nominations are ignored.
         """
-        priority, found = self._priority(item), list[Nominee]()
-        for (kind, namespace, name), items in self._by_name.items():
-            row = columns.row_of_name.get(name) if (kind, namespace) == columns.key[:2] else None
-            if row is not None:
-                found += [
-                    (row, other)
-                    for uid, other in items.items()
-                    if uid != item.uid and uid not in besides and self._priority(other) >= priority
-                ]
-        return found
+        every, held = self._from_priority(columns, self._groups.priority_of(item))
+        others = dict(every)
+        rows = {others.pop(uid)[0] for uid in every if uid in besides or uid == item.uid}
+        if not others:
+            return NO_NOMINEES
+        if rows:
+            held, changed = held.copy(), list(rows)
+            held[:, changed] = _held_capacity(columns, [each for each in others.values() if each[0] in rows])[
+                :, changed
+            ]
+        held.flags.writeable = False
+        return list(others.values()), held
+
+    def _from_priority(self, columns: Columns, priority: int) -> tuple[dict[str, Nominee], Int64s]:
+        """Return the nominees of at least this priority by UID, and their requests. The last answer is cached."""
+        key = (priority, self._groups.version)
+        if self._last is None or self._last[0] is not columns or self._last[1] != key:
+            found = {
+                uid: (row, other)
+                for (kind, namespace, name), items in self._by_name.items()
+                if (kind, namespace) == columns.key[:2] and (row := columns.row_of_name.get(name)) is not None
+                for uid, other in items.items()
+                if self._groups.priority_of(other) >= priority
+            }
+            self._last = columns, key, found, _held_capacity(columns, found.values())
+        return self._last[2:]
 
     def on(self, candidate: Candidate) -> list[Item]:
         """Return the items that are nominated to a candidate."""
@@ -90,15 +110,14 @@ class Nominations:
         return len(self._known)
 
 
-def held_capacity(columns: Columns, nominees: Iterable[Nominee]) -> Int64s:
+def _held_capacity(columns: Columns, nominees: Iterable[Nominee]) -> Int64s:
     """Return the sum of the nominees' requests, as int64[resources, candidates]."""
     found = np.zeros(columns.used.shape, np.int64)
     for row, item in nominees:
         for resource, amount in item.requests:
             index = columns.resources.get(resource)
             if index is not None:
-                found[index, row] = min(int(found[index, row]) + amount, _MOST)
-    found.flags.writeable = False
+                found[index, row] = min(found.item(index, row) + amount, _MOST)
     return found
 
 

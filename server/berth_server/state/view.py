@@ -27,7 +27,7 @@ from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.objects.selectors import Selector
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
 from berth_server.state.indexes import RelatedIndex
-from berth_server.state.nominations import Nominee, held_capacity
+from berth_server.state.nominations import NO_NOMINEES
 from berth_server.state.occupancy import Occupancy, Place
 from berth_server.state.placed_terms import PlacedTerms
 from berth_server.state.pool import Columns, Int64s, Pool
@@ -101,8 +101,7 @@ class View:
             if rows := [uid for uid in presences if uid in columns.row_of_uid]:
                 self.used = _without(occupancy, columns, item.uid, rows)
         kept = around.nominations
-        self.nominees: Sequence[Nominee] = kept.against(columns, item, besides) if kept else ()
-        self.nominated: Int64s | None = held_capacity(columns, self.nominees) if self.nominees else None
+        self.nominees, self.nominated = kept.against(columns, item, besides) if kept else NO_NOMINEES
         # An item that has its capacity already keeps it, so that a new standing reservation cannot fail a bind.
         self.standings = around.standings.against(item) if around.standings and not presences else ()
         self.is_owner = bool(around.standings) and around.standings.of_member(item.uid) is not None

@@ -45,6 +45,21 @@ def test_room_is_kept(coming: Item, asker: Item, want: dict[str, int]) -> None:
     assert state.view(asker).shared == (not want)
 
 
+def test_each_view_follows_the_asker_and_every_change() -> None:
+    """Views share a cache, which must neither go stale nor keep what one asker leaves out."""
+    second = replace(item("second"), priority=5, nominated="p1")
+    state = state_of(candidate("p1"), candidate("p2"), COMING, second)
+    asker = replace(item("b"), priority=5)
+    askers = (asker, COMING, asker, replace(asker, priority=6), asker)
+    assert [kept(state, each) for each in askers] == [{"p1": 2}, {"p1": 1}, {"p1": 2}, {}, {"p1": 2}]
+    state.put_item(replace(second, nominated="p2"))
+    assert kept(state, asker) == {"p1": 1, "p2": 1}
+    state.put_candidate(candidate("p0"), monotonic=0, wall=0)
+    assert kept(state, asker) == {"p1": 1, "p2": 1}
+    state.put_item(replace(second, nominated=""))
+    assert kept(state, asker) == {"p1": 1}
+
+
 def test_the_end_of_it_is_told_as_room_that_came_free() -> None:
     """The event also fires when less is kept than before, but never when other items are unaffected."""
     state = state_of(candidate("p1"), candidate("p2"), COMING)

@@ -15,6 +15,7 @@ import numpy as np
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
+from berth_server.framework.profile import Profile
 from berth_server.groups.model.outcome import Region
 from berth_server.groups.model.tree import Leaf, Tree, leaves, seats
 from berth_server.objects.item import Item
@@ -77,6 +78,10 @@ class PlacementContext:
     def cycle(self, item: Item) -> Cycle:
         """Create a scheduling cycle for one member."""
         return self._engines[item.kind].cycle(item, self.trial.view(item))
+
+    def profile_of(self, item: Item) -> Profile:
+        """Return the plugins for an item."""
+        return self._engines[item.kind].profile
 
     def is_independent(self, item: Item) -> bool:
         """Whether a member's placement stays valid no matter where later members are placed."""

@@ -159,7 +159,7 @@ async def _indexes(context: PlacementContext, units: Units, members: Sequence[It
     found = []
     for item in {each.pool: each for each in members}.values():
         view = units.state.view(item)
-        found.append(await occupants(units.state, view.pool, resources_of(members, view), context.pause))
+        found.append(await occupants(units, view.pool, resources_of(members, view), context.pause))
     return found
 
 

@@ -6,11 +6,13 @@ budgets and groups, so it gives only bounds: the search reads the real units of 
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
+from collections.abc import Set as AbstractSet
 from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
+from berth_server.groups.preemption.units import Units
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
@@ -31,6 +33,8 @@ class Occupants:
         """The number of items of each priority."""
         self.terminating: dict[int, list[Item]] = {}
         """The terminating items by row. They have no slot."""
+        self._evicting: AbstractSet[str] = frozenset()
+        """The UIDs of earlier victims that do not terminate yet. They have no slot either."""
         self._position: int | None = None
         self._stale = set(range(len(columns)))
         self._items: list[list[Item]] = [[] for _ in columns.uids]
@@ -43,9 +47,12 @@ class Occupants:
         self._largest: dict[str, Floats] = {}
         """Like `_sums`, with the largest request."""
 
-    async def refresh(self, state: ClusterState, pool: Pool, resources: Iterable[str], pause: Pause) -> None:
+    async def refresh(self, units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> None:
         """Catch up with the state, and index `resources` from now on. `pool` must have this index's layout."""
-        everything = range(len(self.columns))
+        state, everything, row_of = units.state, range(len(self.columns)), self.columns.row_of_uid
+        for uid in self._evicting ^ units.rules.evicting:
+            self._outdate(row_of[each] for each in state.occupancy.where(uid) if each in row_of)
+        self._evicting = units.rules.evicting
         changed = None if self._position is None else pool.changed_since(self._position)
         self._position = pool.position()
         self._stale.update(everything if changed is None else changed)
@@ -92,7 +99,8 @@ class Occupants:
             self.terminating[row] = terminating
         for key in {(each.namespace, each.group) for each in items if each.group}:
             self._groups.setdefault(key, (_priority_of(state, key), set()))[1].add(row)
-        self._write(row, [(state.groups.priority_of(each), each) for each in items if not each.terminating])
+        staying = (each for each in items if not each.terminating and each.uid not in self._evicting)
+        self._write(row, [(state.groups.priority_of(each), each) for each in staying])
 
     def _write(self, row: int, slots: list[tuple[int, Item]]) -> None:
         slots.sort(key=lambda slot: slot[0])
@@ -115,13 +123,13 @@ class Occupants:
             self._largest[resource][1 : len(slots) + 1, row] = np.maximum.accumulate(amounts)
 
 
-async def occupants(state: ClusterState, pool: Pool, resources: Iterable[str], pause: Pause) -> Occupants:
+async def occupants(units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> Occupants:
     """Return the up-to-date index of a pool. The pool keeps it until its layout or a capacity changes."""
     columns = pool.columns()
     found: Occupants | None = pool.derived.get("occupants")
     if found is None:
         found = pool.derived["occupants"] = Occupants(columns)
-    await found.refresh(state, pool, resources, pause)
+    await found.refresh(units, pool, resources, pause)
     return found
 
 

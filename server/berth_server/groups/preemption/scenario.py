@@ -137,7 +137,7 @@ class Scenario:
         key = (id(item.spec), id(item.labels), item.namespace)
         if key not in self._movable:
             new = replace(item, uid="", assigned_name="", assigned_uid="", nominated="")
-            cycle = Cycle(self.context.cycle(item).profile, new, self.units.state.view(new))
+            cycle = Cycle(self.context.profile_of(item), new, self.units.state.view(new))
             rows = np.flatnonzero(cycle.filter() == 0)[:2].tolist()
             self._movable[key] = [cycle.view.columns.uids[row] for row in rows]
         return self._movable[key]

@@ -63,6 +63,8 @@ class CycleResult(Struct, Generic[T_co], frozen=True):
     """The number of items that the cycle tried to place."""
     shared: bool = True
     """Whether an UNSCHEDULABLE result also applies to the keys that have the same signature."""
+    is_preempting: bool = False
+    """Whether the key of an UNSCHEDULABLE result waits for victims."""
 
     def unwrap(self) -> T_co:
         """Return the answer, or raise it if it is an error."""

@@ -7,8 +7,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from msgspec.structs import replace
-
 from berth_server.api import results
 from berth_server.api.errors import PlacementError, plugin_failed
 from berth_server.api.requests import PlanRequest, existing
@@ -86,7 +84,7 @@ class Planner:
         found = await self._post_filter.run(
             PostFilterRequest(item, attempt, result.message, request.owner, request.read.profile, pause)
         )
-        return replace(result, message=result.message + found.suffix, shared=found.shared)
+        return found.applied_to(result)
 
     async def plan_batch(
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool

@@ -216,10 +216,9 @@ class GroupPlacer:
             )
         if plan.outcome is not GroupOutcome.SCHEDULED:
             self._decided(ready, replace(outcome, message=outcome.message + found.suffix))
-        answer, message = ReserveGroupResult(plan), message + found.suffix
-        return CycleResult(
-            status, answer, reasons, message, decision_id=decision_id, size=_size(ready), shared=found.shared
-        )
+        answer = ReserveGroupResult(plan)
+        result: _Result = CycleResult(status, answer, reasons, message, decision_id=decision_id, size=_size(ready))
+        return found.applied_to(result)
 
     def _held_by(
         self, plan: PlanGroupResult, held: Sequence[Reservation], request: ReserveGroupRequest

@@ -119,7 +119,10 @@ class DefaultPreemption:
         async with self._lock:
             self.resume()
             verdict = self._waits(request) or await self._preempt(request)
-        return PostFilterResult() if verdict is None else PostFilterResult(_suffix(request, verdict), not verdict.own)
+        if verdict is None:
+            return PostFilterResult()
+        ongoing = self.actuator.ongoing.get(subject_of(request.preemptor).uid)
+        return PostFilterResult(_suffix(request, verdict), not verdict.own, bool(ongoing and ongoing.awaited))
 
     # --- eligibility ----------------------------------------------------------------------------------------------
 

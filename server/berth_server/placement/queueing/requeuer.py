@@ -110,7 +110,7 @@ class Requeuer:
                 return Left() if attempt.is_group else self._bound(attempt.uid)
             case CycleStatus.UNSCHEDULABLE | CycleStatus.NOT_JUDGED:
                 shared = status is CycleStatus.UNSCHEDULABLE and result.shared
-                return Unschedulable(result.reasons, result.message, shared, size)
+                return Unschedulable(result.reasons, result.message, shared, size, result.is_preempting)
             case CycleStatus.HELD:
                 return Held(result.reasons[0], result.message)
             case CycleStatus.RESERVED_BY_OTHER if attempt.is_group:

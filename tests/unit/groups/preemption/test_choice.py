@@ -122,8 +122,17 @@ async def test_a_large_gang_finds_the_nodes_without_a_budget():
         objects += [node_json(f"b{at}"), *(pod_json(f"{each}{at}", on=f"b{at}") for each in "xy")]
     world = World(objects)
     context, (tree, priority) = world.context(), world.preemptor("PodGroup", "ns", "job")
-    index = await occupants(world.state, world.state.view(tree.pending[0]).pool, ["cpu", "pods"], context.pause)
     scenario = Scenario(context, Units(world.state, priority, Rules()))
+    index = await occupants(scenario.units, world.state.view(tree.pending[0]).pool, ["cpu", "pods"], context.pause)
     search = Search(await Problem.prepare(scenario, tree, {each.uid for each in tree.pending}, index))
     await search.run()
     assert search.best.cost == (0, 0, 24)
+
+
+async def test_the_index_leaves_out_earlier_victims_until_they_are_spared():
+    world = World([node_json("n"), pod_json("a", on="n", priority=1), pod_json("b", on="n", priority=2)])
+    state, pause = world.state, world.context().pause
+    victim = next(each for each in state.items.values() if each.name == "a")
+    for evicting, priorities in ((set(), {1, 2}), ({victim.uid}, {2}), (set(), {1, 2})):
+        index = await occupants(Units(state, 9, Rules(evicting=evicting)), state.view(victim).pool, ["cpu"], pause)
+        assert set(index.priorities) == priorities

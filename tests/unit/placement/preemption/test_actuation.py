@@ -145,6 +145,34 @@ async def test_freed_capacity_is_held_while_other_victims_terminate(priority):
     assert (node_of(h, "high"), node_of(h, "other")) == ("n0", "")
 
 
+@pytest.mark.parametrize("kind", ["Pod", "gang"])
+async def test_a_waiting_preemptor_is_not_retried_for_each_victim_that_goes(kind):
+    victims = [pod_json(f"v{i}", cpu="500m", on="n0") for i in range(4)]
+    h = await Preempting(node_json("n0"), *victims, *([high("g0")] if kind == "Pod" else gang("g", 1, 1))).start()
+    await h.drive()
+    for i in range(3):
+        await h.delete("Pod", f"v{i}")
+        await h.advance(1)
+        assert await h.drive() == 0
+    await h.terminate("v3")
+    assert node_of(h, "g0") == "n0"
+
+
+@pytest.mark.parametrize(
+    ("rival", "seconds", "winner"),
+    [(None, 5, "high"), (99, 0, "high"), (100, 0, "rival")],
+    ids=["after its backoff", "before a lower priority", "not before an equal that has no place"],
+)
+async def test_a_waiting_preemptor_takes_a_node_that_becomes_free(rival, seconds, winner):
+    h = await Preempting(*full(1), high()).start()
+    await h.drive()
+    h.put(node_json("new"))
+    if rival:
+        h.put(high("rival", rival))
+    await h.run_for(seconds)
+    assert node_of(h, winner) == "new"
+
+
 async def test_capacity_is_held_before_the_nomination_is_written():
     h = await Preempting(node_json("n0"), pod_json("a", on="n0"), high(), pod_json("other")).start()
     h.store.held = True

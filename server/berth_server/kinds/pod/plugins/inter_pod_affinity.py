@@ -134,6 +134,7 @@ def _repelling_nominees(item: Item, view: View) -> list[int]:
     return [
         row
         for row, other in view.nominees
+        if other.terms
         for term in needs_of(other).affinities.repelled
         if _selects(term, item, view) and view.domains(term.topology_key).present[row]
     ]
