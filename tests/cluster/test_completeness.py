@@ -34,7 +34,8 @@ def test_every_default_plugin_is_classified(
     assert set(found) == set(table), FIX
     # The gated plugins score topology domains, not Nodes.
     weights = {name: rule.weight for name, rule in table.items() if rule.evaluated and not rule.gate}
-    assert weights == {name: found[name] for name in weights}
+    # kube-scheduler gives the weight 1 to a score plugin that has none in the profile.
+    assert weights == {name: found[name] or int(bool(table[name].score)) for name in weights}
 
 
 @pytest.mark.parametrize("schema", SCHEMAS)
