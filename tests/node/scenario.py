@@ -244,6 +244,25 @@ async def test_a_gang_preempts_running_pods_and_starts(release: Release) -> None
     await until_prints("kubectl get events --field-selector reason=Preempted", "Preempted by podgroup")
 
 
+async def test_a_volume_is_bound_and_another_is_requested(release: Release) -> None:
+    """One Pod starts on an existing volume. The other's claim only gets a Node, because no provisioner runs."""
+    api, storage = release.api, {"accessModes": ["ReadWriteOnce"], "storageClassName": "local"}
+    volume = {"capacity": {"storage": "1Gi"}, "hostPath": {"path": "/tmp"}, **storage}  # noqa: S108 -- never mounted
+    await api.send("POST", "/api/v1/persistentvolumes", {"metadata": {"name": "disk"}, "spec": volume})
+    await until_prints("kubectl get pv disk", "Available")
+    for name, provisioner in (("local", "kubernetes.io/no-provisioner"), ("remote", "disk.example.com")):
+        delayed = {"provisioner": provisioner, "volumeBindingMode": "WaitForFirstConsumer"}
+        await api.send("POST", "/apis/storage.k8s.io/v1/storageclasses", {"metadata": {"name": name}, **delayed})
+        spec = storage | {"storageClassName": name, "resources": {"requests": {"storage": "1Gi"}}}
+        claims = "/api/v1/namespaces/default/persistentvolumeclaims"
+        await api.send("POST", claims, {"metadata": {"name": name}, "spec": spec})
+        volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]
+        await api.create(idle_pod("default", name, schedulerName="berth", volumes=volumes))
+    await until_prints("kubectl get pod local -o jsonpath={.status.phase}", "Running")
+    await until_prints("kubectl get pvc remote -o jsonpath={.metadata.annotations}", "selected-node")
+    await sh("kubectl delete pod remote")
+
+
 async def test_interrupted_binds_are_settled(release: Release) -> None:
     """A Run and a Pod are placed even though their first bind has an unknown outcome."""
     async with interrupting(release.cluster, release.api, "interrupted"):
