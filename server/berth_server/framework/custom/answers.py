@@ -9,6 +9,7 @@ There are two levels, and neither needs to be told about changes:
   simple-form plugin.
 """
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -54,7 +55,7 @@ class _Slots:
         return np.array(self.values, object).T
 
 
-class Answers:
+class Answers(ABC):
     """The cache of one plugin method. Subclasses call the plugin."""
 
     def __init__(self, caller: Caller, reads: Reads, ask: Callable[[Any, Any], Any], *, counts_nominees: bool) -> None:
@@ -111,12 +112,13 @@ class Answers:
                 batches += [(start, (start + end) // 2), ((start + end) // 2, end)]
         return answers[back]
 
+    @abstractmethod
     def _compute(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> Sequence[int] | Codes:
         """Ask the plugin about the slots `at`, which have the capacities and uses `amounts`."""
-        raise NotImplementedError
 
+    @abstractmethod
     def _compute_one(self, item: Values, candidate: Values) -> int:
-        raise NotImplementedError
+        """Ask the plugin about one candidate."""
 
     def _memoize(self, item: Values, candidate: Values) -> int:
         if len(self._memo) >= MAX_MEMO:
