@@ -5,6 +5,7 @@ import pytest
 from testkit.cluster.agreement import Agreement
 from testkit.cluster.api import admin
 from testkit.cluster.binaries import Binaries
+from testkit.cluster.gates import admission_flags
 from testkit.cluster.kube_scheduler import extended
 from testkit.cluster.processes import running
 from testkit.needs import skip
@@ -14,7 +15,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(900)]
 
 WORLDS = 300
 # Keep the generated Pods and Nodes unchanged: no admission plugin adds taints, defaults or finalizers.
-FLAGS = ("--disable-admission-plugins=TaintNodesByCondition,RuntimeClass,StorageObjectInUseProtection,Priority",)
+FLAGS = admission_flags("RuntimeClass", "StorageObjectInUseProtection", "Priority")
 
 
 async def test_agrees_with_kube_scheduler(

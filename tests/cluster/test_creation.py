@@ -13,6 +13,7 @@ from berth_server.inspection.simulate.creator import Creator
 from berth_server.rpc.codec.simulation import simulate_question, simulate_response
 from testkit.cluster.api import admin
 from testkit.cluster.controllers import WORKLOADS, controlling
+from testkit.cluster.gates import admission_flags
 from testkit.cluster.processes import running
 from testkit.cluster.realistic.creation import KINDS, POLICIES, placement_fields, workload
 from testkit.cluster.realistic.objects import Objects, eventually
@@ -22,8 +23,6 @@ from testkit.pods import stage
 from tests.conftest import base_seed
 
 MANIFESTS = int(os.environ.get("BERTH_CREATED_MANIFESTS") or 100)
-# No kubelet runs that would make the Nodes ready.
-FLAGS = ("--disable-admission-plugins=TaintNodesByCondition",)
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600 + MANIFESTS)]
 
@@ -31,7 +30,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600 + M
 async def test_predicted_pods_equal_stored_pods(binaries, tmp_path_factory):
     rng, folder = Random(base_seed()), tmp_path_factory.mktemp("creation")
     manifests = [workload(rng, f"w{number}", KINDS[number % len(KINDS)]) for number in range(MANIFESTS)]
-    with running(binaries, folder, folder / "none", flags=FLAGS) as cluster:
+    with running(binaries, folder, folder / "none", flags=admission_flags()) as cluster:
         async with admin(cluster) as api:
             objects = Objects(api)
             await objects.begin()

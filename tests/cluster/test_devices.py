@@ -10,7 +10,7 @@ from berth_server.config.kinds import PodsConfig
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving
 from testkit.cluster.controllers import DEVICES, controlling
-from testkit.cluster.gates import workload_flags
+from testkit.cluster.gates import scheduling_flags, workload_flags
 from testkit.cluster.processes import running
 from testkit.cluster.realistic.objects import eventually
 from testkit.cluster.recorded import Replayer
@@ -52,7 +52,7 @@ BETTER = {
 @pytest.fixture(scope="module")
 def cluster(binaries, tmp_path_factory):
     folder = tmp_path_factory.mktemp("devices")
-    flags = (*workload_flags(), "--disable-admission-plugins=TaintNodesByCondition,PodGroupProtection")
+    flags = scheduling_flags("PodGroupProtection")
     with running(binaries, folder, folder / "none", flags=flags) as started:
         yield started
 

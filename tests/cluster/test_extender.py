@@ -12,7 +12,7 @@ import yaml
 import berth
 from testkit.cluster.api import admin
 from testkit.cluster.extender import GROUPS, all_pods, create, flood, message, node, pod, reserve_gang, until_pods
-from testkit.cluster.gates import workload_flags
+from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.processes import free_port, running
 from testkit.e2e.process import ANY_PORT, COMMAND, process
@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 @pytest.fixture(scope="module")
 def cluster(binaries, tmp_path_factory):
     folder = tmp_path_factory.mktemp("extender")
-    flags = (*workload_flags(), "--disable-admission-plugins=TaintNodesByCondition")
+    flags = scheduling_flags()
     with running(binaries, folder, folder / "none", flags=flags) as started:
         yield started
 

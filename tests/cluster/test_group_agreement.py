@@ -15,7 +15,7 @@ import pytest
 from berth_server.groups.algorithm import evaluation
 from testkit.cluster.api import JSON, Api, admin
 from testkit.cluster.binaries import Binaries
-from testkit.cluster.gates import workload_flags
+from testkit.cluster.gates import scheduling_flags, workload_flags
 from testkit.cluster.group_agreement import DIFFERENT, UNDECIDED, Comparison, Result, result_of, served
 from testkit.cluster.group_worlds import WORLD, World
 from testkit.cluster.kruntimes import in_parallel
@@ -45,11 +45,10 @@ async def test_groups_agree_with_kube_scheduler(
         skip("there is no kube-scheduler beside the API server: unset KUBEBUILDER_ASSETS and run make apiserver")
     # The search places groups that kube-scheduler refuses, and has its own test against brute force.
     monkeypatch.setattr(evaluation, "search_for", no_search)
-    versions, gates = workload_flags()
-    flags = (versions, gates, "--disable-admission-plugins=TaintNodesByCondition")
+    _, gates = workload_flags()
     seed = base_seed() if "BERTH_GROUP_WORLDS" in os.environ else 1000
     worlds = [World(seed + number) for number in range(first, min(first + A_CLUSTER, WORLDS))]
-    with running(binaries, tmp_path, tmp_path / "none", flags=flags) as cluster:
+    with running(binaries, tmp_path, tmp_path / "none", flags=scheduling_flags()) as cluster:
         async with admin(cluster) as api:
             await in_parallel(_create(api, world) for world in worlds)
             before = await _objects(api)

@@ -7,6 +7,7 @@ import pytest
 from testkit.cluster.api import admin
 from testkit.cluster.binaries import Binaries
 from testkit.cluster.controllers import DEVICES, VOLUMES, WORKLOADS, controlling
+from testkit.cluster.gates import admission_flags
 from testkit.cluster.kube_scheduler import extended
 from testkit.cluster.processes import running
 from testkit.cluster.realistic.comparison import Comparison
@@ -15,8 +16,6 @@ from testkit.needs import skip
 from tests.conftest import base_seed
 
 WORLDS = int(os.environ.get("BERTH_REALISTIC_WORLDS") or 30)
-# No kubelet runs that would make the Nodes ready.
-FLAGS = ("--disable-admission-plugins=TaintNodesByCondition",)
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(300 + 20 * WORLDS)]
 
@@ -29,7 +28,7 @@ async def test_agrees_on_realistic_worlds(
         skip("there is no kube-scheduler beside the API server: unset KUBEBUILDER_ASSETS and run make apiserver")
     folder = tmp_path_factory.mktemp("realistic")
     different: list[str] = []
-    with running(binaries, folder, folder / "none", flags=FLAGS) as cluster:
+    with running(binaries, folder, folder / "none", flags=admission_flags()) as cluster:
         async with admin(cluster) as api, extended(binaries.scheduler, cluster, folder) as extender:
             with controlling(cluster, *WORKLOADS, *VOLUMES, *DEVICES):
                 objects = Objects(api)

@@ -16,7 +16,7 @@ from testkit.cluster.api import admin
 from testkit.cluster.berth import serving
 from testkit.cluster.controllers import VOLUMES, controlling
 from testkit.cluster.gangs import create_group
-from testkit.cluster.gates import workload_flags
+from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.processes import running
 from testkit.cluster.realistic.objects import Objects, eventually
 from testkit.group_objects import member_pod
@@ -38,7 +38,7 @@ DIFFERENT = {"volume-capacity-not-summed", "volume-gang-capacity", "volume-gang-
 @pytest.fixture(scope="module")
 def cluster(binaries, tmp_path_factory):
     folder = tmp_path_factory.mktemp("volumes")
-    flags = (*workload_flags(), "--disable-admission-plugins=TaintNodesByCondition,StorageObjectInUseProtection")
+    flags = scheduling_flags("StorageObjectInUseProtection")
     with running(binaries, folder, folder / "none", flags=flags) as cluster:
         yield cluster
 
