@@ -49,6 +49,49 @@ async def test_placed_pods(manifest, objects, want):
     assert (await ask(manifest, objects=objects)).results[0].placed == want
 
 
+def pod_level(resources, *containers, **spec):
+    named = [{"name": f"c{number}", "resources": each} for number, each in enumerate(containers)]
+    return workload(resources=resources, containers=named, **spec)
+
+
+ONE, TWO, LIMIT = {"requests": {"cpu": "1"}}, {"requests": {"cpu": "2"}}, {"limits": {"cpu": "1"}}
+PAGES = {"limits": {"hugepages-2Mi": "2Mi"}, "requests": {"hugepages-2Mi": "0"}}
+INIT = {"name": "i", **CPU}
+BELOW = "the Pod's cpu request of 1 is below the 2 of its containers"
+
+
+@pytest.mark.parametrize(
+    ("manifest", "objects", "want"),
+    [
+        pytest.param(pod_level(TWO, ONE, ONE), [], "", id="equal-to-the-sum"),
+        pytest.param(pod_level(ONE, ONE, ONE), [], BELOW, id="below-the-sum"),
+        pytest.param(pod_level(ONE, LIMIT, LIMIT), [], BELOW, id="requests-default-to-limits"),
+        pytest.param(pod_level(ONE, {}), [limit_range(defaultRequest={"cpu": "2"})], BELOW, id="limit-range"),
+        pytest.param(pod_level(ONE, ONE, initContainers=[INIT]), [], "", id="init-container"),
+        pytest.param(pod_level(ONE, ONE, initContainers=[INIT | {"restartPolicy": "Always"}]), [], BELOW, id="sidecar"),
+        pytest.param(pod_level(TWO | LIMIT, {}), [], "the Pod requests 2 cpu, above its limit of 1", id="own-limit"),
+        pytest.param(pod_level(LIMIT, ONE, ONE), [], "the Pod requests 2 cpu, above its limit of 1", id="only-a-limit"),
+        pytest.param(
+            pod_level(LIMIT, ONE | {"limits": {"cpu": "2"}}),
+            [],
+            "the Pod's cpu limit of 1 is below the 2 of container c0",
+            id="container-limit",
+        ),
+        pytest.param(pod_level(LIMIT, *[LIMIT | {"requests": {"cpu": "0.5"}}] * 2), [], "", id="overcommitted-limits"),
+        pytest.param(
+            pod_level(PAGES, PAGES, PAGES),
+            [],
+            "the Pod's hugepages-2Mi limit of 2Mi is below the 4Mi of its containers",
+            id="huge-pages",
+        ),
+    ],
+)
+async def test_pod_level_resources_must_cover_the_containers(manifest, objects, want):
+    (result,) = (await ask(manifest, objects=objects)).results
+    assert (result.reason == "Forbidden", result.placed == 0) == (bool(want), bool(want))
+    assert want in result.message
+
+
 async def test_copies_of_all_steps_leave_room_for_a_daemon_set():
     answer = await ask(pod_json("a", cpu="1"), pod_json("b", cpu="1"), workload("DaemonSet", CPU), fill_copies=True)
     assert (answer.fits, answer.copies) == (True, 3)

@@ -1,10 +1,10 @@
-"""The LimitRanger admission plugin: default resources for containers, and their bounds."""
+"""The LimitRanger admission plugin, and the API server's own checks of requests against limits."""
 
 from collections.abc import Iterator, Mapping
 from math import ceil
 
 from berth_server.kinds.pod.admission.policies import JSON
-from berth_server.kinds.pod.admission.values import at, containers, entries, fill, of_pod, parsed
+from berth_server.kinds.pod.admission.values import at, containers, entries, fill, of_containers, of_pod, parsed
 from berth_server.kinds.pod.requests import CPU, MILLI, Amount, Amounts, written
 
 
@@ -34,16 +34,37 @@ def violations(spec: JSON, ranges: Mapping[str, JSON]) -> Iterator[str]:
         )
         for each in containers(spec)
     ]
-    for who, requests, limits in own:
+    level = parsed(at(spec, "resources", "requests")), parsed(at(spec, "resources", "limits"))
+    for who, requests, limits in (*own, ("the Pod", *level)):
         for name, limit in limits.items():
             if requests.get(name, 0) > limit:
                 yield f"{who} requests {_shown(name, requests[name])} {name}, above its limit of {_shown(name, limit)}"
+    if any(level):
+        yield from _below_containers(spec, *level)
     whole = [("the Pod", of_pod(spec, "requests"), of_pod(spec, "limits"))]
     for name, content in ranges.items():
         for rule in entries(at(content, "spec").get("limits")):
             kind = rule.get("type")
             for who, requests, limits in own if kind == "Container" else whole if kind == "Pod" else ():
                 yield from (f"LimitRange {name}: {who} {each}" for each in _outside(rule, requests, limits))
+
+
+def _below_containers(spec: JSON, requests: Amounts, limits: Amounts) -> Iterator[str]:
+    """Compare Pod-level resources with the sum for all containers, or with each limit that can be overcommitted."""
+    pages = {name: each for name, each in of_containers(spec, "limits").items() if name.startswith("hugepages-")}
+    needs = [
+        ("request", requests, "its containers", of_containers(spec, "requests")),
+        ("limit", limits, "its containers", pages),
+        *(
+            ("limit", limits, f"container {each.get('name')}", parsed(at(each, "resources", "limits")))
+            for each in entries(spec.get("containers"))
+        ),
+    ]
+    for field, given, who, needed in needs:
+        for name, need in needed.items():
+            if given.get(name, need) < need:
+                has, wanted = _shown(name, given[name]), _shown(name, need)
+                yield f"the Pod's {name} {field} of {has} is below the {wanted} of {who}"
 
 
 def _outside(rule: JSON, requests: Amounts, limits: Amounts) -> Iterator[str]:
