@@ -73,7 +73,10 @@ def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
     example, lines = cause.example, list(preemption)
     if cause.unschedulable and example.plan.HasField("unschedulable"):
         is_new = any(each.nearest_miss and each.nearest.name for each in example.nearest.reasons)
-        lines = [*(nearest(example) if is_new else ()), *remedies(example.would_fit_if), *preemption]
+        advised = list(remedies(example.would_fit_if))
+        if group := example.plan.unschedulable.group:
+            advised = [f"It is placed with its group: see `berth why group/{group} -n {cause.items[0].namespace}`."]
+        lines = [*(nearest(example) if is_new else ()), *advised, *preemption]
         lines += map(caveat, example.plan.diagnosis.caveats)
     if not lines or cause.count == 1:
         return lines

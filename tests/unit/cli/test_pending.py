@@ -148,6 +148,17 @@ def test_members_that_fit_alone_get_the_cause_of_their_group(tmp_path):
     assert (summary, names) == ("group ns/g: lacks 1 member: cpu 2 of 4 free", ["a", "b"])
 
 
+@pytest.mark.parametrize("scheduler", ["berth", OTHER])
+def test_a_member_does_not_get_the_remedy_of_a_lone_pod(tmp_path, scheduler):
+    members = [pod_json(name, cpu="3", scheduler=scheduler, schedulingGroup={"podGroupName": "g"}) for name in "ab"]
+    cluster = Cluster(tmp_path, node_json(), pod_group("g", 2), *members)
+    assert cluster.ask("why", "-A").stdout.splitlines()[-2:] == [
+        "    Nearest node: n1 (cpu: needs 3, free 2)",
+        "    It is placed with its group: see `berth why group/g -n ns`.",
+    ]
+    assert "wouldFitIf" not in cluster.ask("why", "-A", "-o", "json").stdout
+
+
 @pytest.mark.parametrize(
     ("name", "want"),
     [("both", "Run ns/both"), ("only-pod", "Scheduled by default-scheduler"), ("g", "PodGroup ns/g")],

@@ -2,6 +2,7 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Final
 
 from berth_server.api.errors import PlacementError
@@ -97,7 +98,8 @@ class PendingExplainer:
                 count=len(items),
                 items=[_ref(item) for item in items[: request.max_names]],
                 workloads=[PendingWorkload(*name, count) for name, count in workloads],
-                example=example,
+                # Capacity for one member does not place its group.
+                example=replace(example, would_fit_if=()) if first.group else example,
                 unschedulable=cause.unschedulable,
             )
         return None
