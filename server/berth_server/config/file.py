@@ -34,6 +34,10 @@ _OF_PREEMPTION: Final = (
     "repeatPause",
     "evictionsPerMinute",
 )
+_NO_DEFAULT: Final = (
+    "profiles: none is named default, so the built-in profile is used unless a call names another;"
+    " rename one to default, or put `- name: default` first to keep this"
+)
 _MAX_COUNT: Final = 1_000_000
 _OF_PODS: Final = ("mode", "schedulerNames", "runtimePods", "extendedSchedulers", "allocateDevices")
 
@@ -80,7 +84,7 @@ class Config:
     """The user for each name in a client certificate."""
     groups: GroupsConfig = field(default_factory=GroupsConfig)
     warnings: tuple[str, ...] = ()
-    """One line for each deprecated key."""
+    """One line for each thing that is valid but deprecated or probably not meant."""
     run_mode: RunMode = "auto"
     queue: QueueConfig = field(default_factory=QueueConfig)
     preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
@@ -113,9 +117,11 @@ class _Reader:
                 self._fault(old, f"is the deprecated name of {new}: set only that one")
         current = {renamed.get(key, key): value for key, value in given.items()}
         fields = self._fields(current, "", (*_SECTIONS, *FILE_SETTINGS))
-        settings = {key: fields[key] for key in FILE_SETTINGS if fields.get(key) is not None}
+        settings = MappingProxyType({key: fields[key] for key in FILE_SETTINGS if fields.get(key) is not None})
         profiles = self._profiles(fields.get("profiles"))
+        warnings = [f"{old}: is deprecated: rename it to {new}" for old, new in renamed.items()]
         if all(profile.name != DEFAULT_PROFILE for profile in profiles):
+            warnings += [_NO_DEFAULT] if profiles else []
             profiles = (ProfileConfig(DEFAULT_PROFILE), *profiles)
         certificates = self._certificates(self._object(fields.get("certificateUsers"), "certificateUsers"))
         kinds = self._fields(fields.get("kinds"), "kinds", ("pod", "run"))
@@ -123,11 +129,8 @@ class _Reader:
         if run_mode not in RUN_MODES:
             self._fault("kinds.run.mode", f"must be {', '.join(RUN_MODES)}")
         pods, groups = self._pods(kinds.get("pod")), self._groups(fields.get("groups"))
-        warnings = tuple(f"{old}: is deprecated: rename it to {new}" for old, new in renamed.items())
         queue, preemption = self._queue(fields.get("queue")), self._preemption(fields.get("preemption"))
-        return Config(
-            profiles, MappingProxyType(settings), pods, certificates, groups, warnings, run_mode, queue, preemption
-        )
+        return Config(profiles, settings, pods, certificates, groups, tuple(warnings), run_mode, queue, preemption)
 
     def _preemption(self, data: Any) -> PreemptionConfig:
         fields, default = self._fields(data, "preemption", _OF_PREEMPTION), PreemptionConfig()

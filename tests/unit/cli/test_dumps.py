@@ -58,6 +58,16 @@ def test_a_dump_can_be_piped(dump: Path) -> None:
     assert "run/a   p2" in berth("get", "reservations", "-A", "--cluster", "-", text=text).stdout
 
 
+@pytest.mark.parametrize("line", ["replay {dump}", "get runs --cluster {dump}", "get runs --cluster {files}"])
+@pytest.mark.parametrize(("name", "want"), [("default", 0), ("Default", 1)])
+def test_profiles_without_a_default_get_one_warning(dump: Path, line: str, name: str, want: int) -> None:
+    """The built-in profile then answers, which the author of the file may not expect."""
+    config = dump.with_name("config.yaml")
+    config.write_text(f"profiles: [{{name: {name}}}]")
+    result = berth(*line.format(dump=dump, files=QUICKSTART).split(), "--config", str(config))
+    assert (result.exit_code, result.stderr.count("config.yaml: profiles: none is named default")) == (0, want)
+
+
 def test_another_profile_shows_as_a_difference(dump: Path, tmp_path: Path) -> None:
     """Without LeastLoaded the candidates tie, and the first by name wins."""
     config = tmp_path / "config.yaml"

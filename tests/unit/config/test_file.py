@@ -45,7 +45,15 @@ KNOWN_KEYS = (
         pytest.param("profiles: [{name: default}]", Config(), id="default-by-name"),
         pytest.param(
             "profiles: [{name: packed}]",
-            Config((ProfileConfig("default"), ProfileConfig("packed"))),
+            Config(
+                (ProfileConfig("default"), ProfileConfig("packed")),
+                warnings=(
+                    (
+                        "profiles: none is named default, so the built-in profile is used unless a call names another;"
+                        " rename one to default, or put `- name: default` first to keep this"
+                    ),
+                ),
+            ),
             id="default-is-always-there",
         ),
         pytest.param(

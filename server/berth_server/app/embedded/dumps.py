@@ -43,7 +43,7 @@ def restored_parts(file: File, log: Log, note: Callable[[str], None], config: st
 
     The profiles of the file `config`, if any, replace those of the dump.
     """
-    profiles = read_profiles(config) if config else ()
+    profiles = read_profiles(config, note) if config else ()
     with _reading(file.name):
         dump = read(file.data, RECORDS)
         header = dump.header
@@ -60,7 +60,7 @@ async def replay_file(
     source: str, config: str, progress: Callable[[int, int], None], warn: Callable[[str], None]
 ) -> list[dict[str, Any]]:
     """See `berth.embedded.replay`. Raises StartError."""
-    profiles = read_profiles(config) if config else ()
+    profiles = read_profiles(config, warn) if config else ()
     with _reading(source):
         dump = _load(source)
         if note := dump.version_note():
@@ -99,10 +99,13 @@ def _plugin_notes(dump: Dump, service: PlacementService) -> Iterator[str]:
             yield f"plugin {name} reads annotations, and this dump has only those that its server's plugins read"
 
 
-def read_profiles(path: str) -> tuple[ProfileConfig, ...]:
+def read_profiles(path: str, warn: Callable[[str], None]) -> tuple[ProfileConfig, ...]:
     """Return the profiles of a server configuration file. Raises StartError."""
     with _reading(path):
-        return parse_config(Path(path).read_text(encoding="utf-8", errors="replace")).profiles
+        config = parse_config(Path(path).read_text(encoding="utf-8", errors="replace"))
+    for warning in config.warnings:
+        warn(f"{path}: {warning}")
+    return config.profiles
 
 
 def _load(source: str) -> Dump:

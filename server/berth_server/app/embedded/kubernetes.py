@@ -54,7 +54,8 @@ async def serving(
 ) -> AsyncIterator[tuple[str, list[str]]]:
     """See `berth.embedded.snapshot`. Raises StartError."""
     source, total = Source(kubeconfig, context), 0
-    given = config_of(config_file)
+    warnings: list[str] = []
+    given = config_of(config_file, warnings.append)
 
     def count(objects: int) -> None:
         nonlocal total
@@ -70,7 +71,7 @@ async def serving(
             kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
             scheme = Scheme(kinds.followed, kinds.decoder)
             store = await Lister(connection, scheme, namespace, seconds, count).snapshot()
-        warnings = Gaps(kinds, store.listed).warnings(subjects)
+        warnings += Gaps(kinds, store.listed).warnings(subjects)
     except (CredentialsError, GapError) as error:
         raise StartError(str(error)) from None
     except KubeError as error:

@@ -95,9 +95,9 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
             await server.stop(grace)
 
 
-def config_of(path: str) -> Config:
+def config_of(path: str, warn: Callable[[str], None]) -> Config:
     """Return the default configuration, with the profiles of the file at `path`, if any. Raises StartError."""
-    return Config(read_profiles(path)) if path else Config()
+    return Config(read_profiles(path, warn)) if path else Config()
 
 
 def _build(
@@ -106,7 +106,9 @@ def _build(
     """Return the server's parts, and the kinds about which the files say nothing."""
     if KUBERNETES in sources:
         raise StartError("an embedded server cannot use a live cluster: pass a file, a folder, or -")
-    settings, config = Settings(cluster=sources[0], metrics_listen=None, driver="off"), config_of(config_file)
+    warnings: list[str] = []
+    settings = Settings(cluster=sources[0], metrics_listen=None, driver="off")
+    config = config_of(config_file, warnings.append)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     scheme = Scheme(kinds.followed, kinds.decoder)
     try:
@@ -117,6 +119,8 @@ def _build(
         return restored_parts(error.file, StdlibLog(), reporter.note, config_file), frozenset()
     except ManifestError as error:
         raise StartError(str(error)) from None
+    for warning in warnings:  # not earlier, because a dump reports them itself
+        reporter.note(warning)
     reporter.progress(f"evaluating {len(loaded.objects):,} objects")
     store = EmbeddedStore(scheme)
     store.load(loaded.objects)
