@@ -24,9 +24,10 @@ class PodSetRule(_Strict, frozen=True, kw_only=True):
     template: tuple[str, ...] = ()
     default_template: dict[str, Any] | None = None
     pod_fields: str = ""
+    resources: tuple[str, ...] = ()
     replicas: str = ""
-    default_replicas: int = 1
-    min_replicas: str = ""
+    default_replicas: int | dict[str, int] = 1
+    min_replicas: str | int = 0
     max_replicas: str = ""
     size: str = ""
     max_size: str = ""
@@ -57,7 +58,7 @@ class Embeds(_Strict, frozen=True, kw_only=True):
 
 
 class KindRule(_Strict, frozen=True, kw_only=True):
-    """The description of one kind."""
+    """The description of one kind. Without `pod_sets` and `embeds`, it creates no Pods."""
 
     group: str
     kind: str

@@ -4,7 +4,9 @@ kinds:
     kind: JobSet
     labels: {jobset.sigs.k8s.io/jobset-name: "{name}", jobset.sigs.k8s.io/replicatedjob-name: "{set}"}
     exclusive: {annotation: alpha.jobset.sigs.k8s.io/exclusive-topology, label: jobset.sigs.k8s.io/job-key}
-    caveats: {spec.scheduling: the scheduling policy of the JobSet}
+    caveats:
+      spec.scheduling: the scheduling policy of the JobSet
+      spec.volumeClaimPolicies: the claims that the JobSet creates
     podSets:
       - each: spec.replicatedJobs
         template: [template.spec.template]
@@ -59,13 +61,16 @@ kinds:
     kind: PyTorchJob
     labels: {training.kubeflow.org/job-name: "{name}", training.kubeflow.org/replica-type: "{set}"}
     minimum: spec.runPolicy.schedulingPolicy.minAvailable
+    caveats: {spec.elasticPolicy.metrics: the workers that its autoscaler adds}
     podSets: [{each: spec.pytorchReplicaSpecs, template: [template], size: replicas}]
   - {<<: *training, kind: TFJob, podSets: [{each: spec.tfReplicaSpecs, template: [template], size: replicas}]}
   - {<<: *training, kind: XGBoostJob, podSets: [{each: spec.xgbReplicaSpecs, template: [template], size: replicas}]}
   - {<<: *training, kind: PaddleJob, podSets: [{each: spec.paddleReplicaSpecs, template: [template], size: replicas}]}
   - {<<: *training, kind: JAXJob, podSets: [{each: spec.jaxReplicaSpecs, template: [template], size: replicas}]}
   - {<<: *training, kind: MXJob, podSets: [{each: spec.mxReplicaSpecs, template: [template], size: replicas}]}
-  - {<<: *training, kind: MPIJob, podSets: [{each: spec.mpiReplicaSpecs, template: [template], size: replicas}]}
+  - <<: *training
+    kind: MPIJob
+    podSets: [{each: spec.mpiReplicaSpecs, template: [template], replicas: replicas, defaultReplicas: {worker: 0}}]
   - group: batch.volcano.sh
     kind: Job
     labels: {volcano.sh/job-name: "{name}", volcano.sh/task-spec: "{set}"}
@@ -89,12 +94,37 @@ kinds:
     embeds: {each: spec.components, path: template}
   - group: kruntimes.io
     kind: Runtime
-    labels: {runtime: "{name}"}
-    caveats: {spec: the containers that the Runtime controller adds}
-    podSets: [{template: [spec.template], podFields: spec, replicas: spec.replicas}]
+    labels: {runtime: "{name}", app: "kruntimes-{name}"}
+    caveats: {spec: the container and the default requests that the Runtime controller adds}
+    podSets: [{template: [spec.template], podFields: spec, replicas: spec.replicas, minReplicas: 1}]
+  - group: serving.kserve.io
+    kind: InferenceService
+    labels: {serving.kserve.io/inferenceservice: "{name}"}
+    caveats:
+      spec: the containers and the default requests that KServe adds
+      spec.transformer: its transformer
+      spec.explainer: its explainer
+      spec.predictor.workerSpec: its worker Pods
+    podSets:
+      - name: predictor
+        podFields: spec.predictor
+        resources:
+          - spec.predictor.model.resources
+          - spec.predictor.huggingface.resources
+          - spec.predictor.pytorch.resources
+          - spec.predictor.sklearn.resources
+          - spec.predictor.tensorflow.resources
+          - spec.predictor.triton.resources
+          - spec.predictor.xgboost.resources
+        replicas: spec.predictor.minReplicas
+        minReplicas: 1
   - &monitoring
     group: monitoring.coreos.com
     kind: Prometheus
     caveats: {spec: the containers and volumes that the operator adds}
     podSets: [{podFields: spec, replicas: spec.replicas, size: spec.shards}]
   - {<<: *monitoring, kind: Alertmanager}
+  # These create no Pods, although their schemas and patterns look like Pod templates.
+  - {group: apiextensions.k8s.io, kind: CustomResourceDefinition}
+  - {group: kyverno.io, kind: ClusterPolicy}
+  - {group: kyverno.io, kind: Policy}

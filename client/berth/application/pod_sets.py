@@ -12,6 +12,8 @@ from berth.manifests.places import Path
 _POD_FIELDS: Final = ("nodeSelector", "affinity", "tolerations", "topologySpreadConstraints", "priorityClassName")
 _MAX_COUNT: Final = 2**31 - 1
 _MAX_DEPTH: Final = 16
+_COUNTS: Final = ("replicas", "parallelism", "instances", "count")
+_SIGNS_OF_PODS: Final = frozenset(("replicas", "instances", "image", "container", "containers", "podTemplate"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,13 +77,18 @@ def described(whole: Scope, kind: KindRule) -> Iterator[PodSet]:
             if each.at(rule.unless).value or any(each.at(path).value not in one for path, one in rule.when.items()):
                 continue
             each.note(rule.caveats)
-            replicas = max(each.number(rule.replicas, rule.default_replicas), each.number(rule.min_replicas, 0))
-            replicas = min(replicas, each.number(rule.max_replicas, replicas))
             size = min(each.number(rule.size, 1), each.number(rule.max_size, _MAX_COUNT)) + rule.size_offset
             name = rule.name or text(each.at(rule.name_from).value) or (str(each.path[-1]) if rule.each else "pods")
-            template = _template(each, rule)
+            template, replicas = _template(each, rule), _replicas(each, rule, name.lower())
             parent = get(each.value, *template.path[len(each.path) : -2])
             yield PodSet(name.lower(), template.value, template.path, replicas, max(size, 0), parent)
+
+
+def _replicas(scope: Scope, rule: PodSetRule, name: str) -> int:
+    default, least = rule.default_replicas, rule.min_replicas
+    replicas = scope.number(rule.replicas, default if isinstance(default, int) else default.get(name, 1))
+    replicas = max(replicas, least if isinstance(least, int) else scope.number(least, 0))
+    return min(replicas, scope.number(rule.max_replicas, replicas))
 
 
 def _template(scope: Scope, rule: PodSetRule) -> Scope:
@@ -91,7 +98,8 @@ def _template(scope: Scope, rule: PodSetRule) -> Scope:
     if given is None and rule.pod_fields:
         fields = mapping(scope.at(rule.pod_fields).value)
         spec = {key: fields[key] for key in _POD_FIELDS if key in fields}
-        containers = [{"name": "main", "resources": fields.get("resources") or {}}]
+        resources = next(filter(None, (scope.at(path).value for path in rule.resources)), fields.get("resources"))
+        containers = [{"name": "main", "resources": resources or {}}, *sequence(fields, "containers")]
         return Scope({"spec": {**spec, "containers": containers}}, scope.path, scope.origin)
     given = given or scope.at(rule.template[-1])
     if not mapping(given.value, "spec"):
@@ -100,13 +108,21 @@ def _template(scope: Scope, rule: PodSetRule) -> Scope:
 
 
 def guessed(value: Any, path: Path, replicas: int = 1) -> Iterator[PodSet]:
-    """Yield all that looks like a Pod template. Its count is the product of the `replicas` fields above it."""
+    """Yield all that looks like a Pod template. Its count is the product of the counts above it."""
     if any(isinstance(each, dict) for each in sequence(value, "spec", "containers")):
         yield PodSet("pods", value, path, replicas)
     elif len(path) < _MAX_DEPTH:
-        if type(count := get(value, "replicas")) is int and count >= 0:
-            replicas = min(replicas * count, _MAX_COUNT)
+        count = next((each for key in _COUNTS if type(each := get(value, key)) is int and each >= 0), 1)
+        replicas = min(replicas * count, _MAX_COUNT)
         keys: list[str | int] = [*mapping(value), *range(len(sequence(value)))]
         for key in keys:
             if isinstance(value[key], dict | list) and key != "status":
                 yield from guessed(value[key], (*path, key), replicas)
+
+
+def suggests_pods(value: Any, depth: int = 0) -> bool:
+    """Whether a spec without a Pod template has fields from which operators usually build Pods."""
+    if _SIGNS_OF_PODS & mapping(value).keys() or mapping(value, "resources").keys() & {"requests", "limits"}:
+        return True
+    parts = (*mapping(value).values(), *sequence(value))
+    return depth < _MAX_DEPTH and any(suggests_pods(each, depth + 1) for each in parts)

@@ -3,6 +3,7 @@
 import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, BinaryIO, Final
 
 import msgspec
@@ -69,6 +70,7 @@ class _Reader:
                 raise InputError(f"{each.document.where}: must be an object with kind, metadata and spec")
         self._origins = [Origin(each, text(each.body, "metadata", "namespace") or namespace) for each in found]
         self._runtimes = [each.body for each in found if each.kind in trainer.RUNTIMES]
+        self._autoscalers = [each for each in self._origins if each.source.kind == "HorizontalPodAutoscaler"]
         self._rules = rules
         self._entries: list[Entry] = []
         self._applied: list[Entry] = []
@@ -87,7 +89,7 @@ class _Reader:
                 reference = {"spec": {"runtimeRef": {"kind": source.kind, "name": source.name}}}
                 self._train_job(Scope(reference, (), origin), source.name, 0)
                 self._skipped[source.kind] -= 1
-        entries = gangs.linked(self._entries, self._foreign, self._names)
+        entries = gangs.linked([self._scaled(each) for each in self._entries], self._foreign, self._names)
         self._skipped.update(each.origin.source.kind for each in self._foreign if not each.origin.translated)
         for each in (*entries, *self._applied):
             try:
@@ -119,10 +121,24 @@ class _Reader:
         elif group != trainer.GROUP and (sets := list(pod_sets.guessed(body, whole.path))):
             origin.caveats.append(f"the kind {kind} is unknown, so its Pod counts are guessed; describe it in --kinds")
             self._expand(whole, KindRule(group=group, kind=kind), sets, name)
+        elif _may_create_pods(group, kind, body):
+            self._warnings.append(origin.say(whole.path, "skipped, but it may create Pods; describe it in --kinds"))
         else:
             self._skipped[kind] += 1
-            if get(body, "spec", "replicas") or kind.lower() in map(str.lower, (*TEMPLATES, "Run")):
-                self._warnings.append(origin.say(whole.path, "skipped, but it may create Pods; describe it in --kinds"))
+
+    def _scaled(self, entry: Entry) -> Entry:
+        """Raise the replicas to the minimum of their autoscaler, which leaves a workload with 0 replicas alone."""
+        own = entry.origin.namespace, entry.origin.source.kind, entry.origin.source.name
+        for each in self._autoscalers:
+            target = mapping(each.source.body, "spec", "scaleTargetRef")
+            if own == (each.namespace, target.get("kind"), target.get("name")):
+                least = Scope(each.source.body, (), each).number("spec.minReplicas", 1)
+                replicas = get(entry.manifest, "spec", "replicas")
+                if entry.origin.translated:
+                    entry.origin.caveats.append("its HorizontalPodAutoscaler")
+                elif replicas is None or (type(replicas) is int and 0 < replicas < least):
+                    return replace(entry, manifest=put(entry.manifest, ("spec", "replicas"), max(least, 1)))
+        return entry
 
     def _misspelled(self, group: str, kind: str) -> str:
         """Return the known kind that differs from `kind` only in case, punctuation or the width of its letters."""
@@ -146,7 +162,8 @@ class _Reader:
         self._expand(whole, rule, list(pod_sets.described(whole, rule)), name)
         if len(self._entries) == before:
             self._skipped[rule.kind] += 1
-            self._warnings.append(whole.origin.say(whole.path, "skipped, because it asks for no Pods"))
+            if rule.pod_sets or embeds:
+                self._warnings.append(whole.origin.say(whole.path, "skipped, because it asks for no Pods"))
 
     def _train_job(self, job: Scope, name: str, depth: int) -> None:
         job_set, is_gang = trainer.job_set(job, self._runtimes)
@@ -170,6 +187,11 @@ class _Spec(Scope):
     def at(self, dotted: str) -> Scope:
         found = super().at(dotted)
         return Scope(found.value, (*self.path, *dotted.split(".")[1:]), self.origin)
+
+
+def _may_create_pods(group: str, kind: str, body: JSON) -> bool:
+    is_familiar = kind.lower() in map(str.lower, (*TEMPLATES, "Run"))
+    return is_familiar or (group != trainer.GROUP and pod_sets.suggests_pods(body.get("spec")))
 
 
 def _in_namespace(body: JSON, origin: Origin) -> Any:

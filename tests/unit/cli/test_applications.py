@@ -7,6 +7,7 @@ import pytest
 import yaml
 
 from berth import Client, application
+from berth.application.values import pod_count
 from berth.embedded import serving
 from berth.manifests import files
 from testkit.pods import node_json, pod_json
@@ -62,7 +63,7 @@ TRAIN = made("trainer.kubeflow.org/v1alpha1", "TrainJob", {"runtimeRef": {"name"
 RUNTIME = made("trainer.kubeflow.org/v1alpha1", "ClusterTrainingRuntime", {"template": {"spec": job_set(1, 1)["spec"]}})
 STEP = {"metadata": {"labels": {"trainer.kubeflow.org/trainjob-ancestor-step": "trainer"}}, "spec": {"template": POD}}
 RENAMED = RUNTIME | {"spec": {"template": {"spec": {"replicatedJobs": [{"name": "workers", "template": STEP}]}}}}
-UNKNOWN = made("example.com/v1", "Render", {"pools": [{"count": 3, "pod": POD}]})
+UNKNOWN = made("example.com/v1", "Render", {"pools": [{"width": 3, "pod": POD}]})
 JOB_APART = {"alpha.jobset.sigs.k8s.io/exclusive-topology": "zone"}
 GROUP_APART = {"leaderworkerset.sigs.k8s.io/exclusive-topology": "zone"}
 
@@ -128,6 +129,66 @@ def test_kinds(cluster, manifests, fits, pods):
     assert lines[-1] == f"{fits} of 1 workload fits ({pods}"
 
 
+def mpi(**worker):
+    """Return an MPIJob whose launcher has no count."""
+    sets = {"Launcher": {"template": POD}, "Worker": {"template": POD, **worker}}
+    return made("kubeflow.org/v2beta1", "MPIJob", {"mpiReplicaSpecs": sets})
+
+
+def autoscaler(least, kind="Deployment", **metadata):
+    """Return a HorizontalPodAutoscaler for the workload x."""
+    spec = {"scaleTargetRef": {"kind": kind, "name": "x"}, "minReplicas": least}
+    return made("autoscaling/v2", "HorizontalPodAutoscaler", spec, **metadata)
+
+
+@pytest.mark.parametrize(
+    ("manifests", "want"),
+    [
+        pytest.param([mpi()], 1, id="mpi-has-no-workers-by-default"),
+        pytest.param([mpi(replicas=2)], 3, id="mpi"),
+        pytest.param([made("kruntimes.io/v1alpha1", "Runtime", {"replicas": 0, "template": POD})], 1, id="runtime"),
+        pytest.param([made("a.io/v1", "A", {"replicas": 2, "sets": [{"count": 3, "pod": POD}]})], 6, id="guessed"),
+        pytest.param([deployment(None), autoscaler(3)], 3, id="autoscaled"),
+        pytest.param([autoscaler(3), deployment(2)], 3, id="below-the-autoscaler"),
+        pytest.param([deployment(5), autoscaler(3)], 5, id="above-the-autoscaler"),
+        pytest.param([deployment(0), autoscaler(3)], 0, id="autoscaler-is-off"),
+        pytest.param([deployment(2), autoscaler(3, "StatefulSet")], 2, id="autoscaler-of-another-kind"),
+        pytest.param([deployment(2), autoscaler(3, namespace="far")], 2, id="autoscaler-of-another-namespace"),
+    ],
+)
+def test_pod_counts(manifests, want):
+    """The counts are those of each project's controller."""
+    assert sum(pod_count(each.manifest) for each in application.of_manifests(manifests).entries) == want
+
+
+@pytest.mark.parametrize(
+    "predictor",
+    [{"model": POD["spec"]["containers"][0]}, {"sklearn": POD["spec"]["containers"][0]}, POD["spec"]],
+    ids=["model", "framework", "containers"],
+)
+def test_the_resources_of_a_predictor(cluster, predictor):
+    """KServe has several places for them."""
+    service = made("serving.kserve.io/v1beta1", "InferenceService", {"predictor": {"minReplicas": 9, **predictor}})
+    assert ask(cluster, "simulate", service).stdout.endswith("(8 of 9 Pods), 1 with caveats\n")
+
+
+@pytest.mark.parametrize(
+    ("version", "kind", "spec", "want_warning"),
+    [
+        pytest.param("a.k8s.io/v1", "A", {"executor": {"instances": 2}}, True, id="nested-count"),
+        pytest.param("a.io/v1", "A", {"steps": [{"image": "i"}]}, True, id="image"),
+        pytest.param("a.io/v1", "A", {"domain": {"resources": {"requests": {}}}}, True, id="requests"),
+        pytest.param("a.io/v1", "A", {"resources": ["cpu"], "secretName": "s"}, False, id="no-sign"),
+        pytest.param("apiextensions.k8s.io/v1", "CustomResourceDefinition", {"a": {"image": {}}}, False, id="schema"),
+        pytest.param("kyverno.io/v1", "ClusterPolicy", {"rules": [{"pattern": POD}]}, False, id="policy"),
+    ],
+)
+def test_an_object_that_may_create_pods_is_not_said_to_need_no_capacity(version, kind, spec, want_warning):
+    """It gets a warning instead."""
+    app = application.of_manifests([made(version, kind, spec)])
+    assert (app.entries, bool(app.warnings), bool(app.skipped)) == ([], want_warning, not want_warning)
+
+
 @pytest.mark.parametrize("verb", ["simulate", "why", "plan --dry-run"])
 def test_all_replicas(cluster, verb):
     """The three commands agree."""
@@ -176,7 +237,7 @@ def test_own_kind(cluster, tmp_path):
     """A description replaces the guess, and a misspelled key in it is an error."""
     kinds = tmp_path / "own-kinds"
     text = (
-        "kinds: [{group: example.com, kind: Render, podSets: [{each: spec.pools, template: [pod], replicas: count}]}]"
+        "kinds: [{group: example.com, kind: Render, podSets: [{each: spec.pools, template: [pod], replicas: width}]}]"
     )
     kinds.write_text(text)
     assert ask(cluster, f"simulate --kinds {kinds}", UNKNOWN).stdout.endswith("(3 of 3 Pods)\n")
