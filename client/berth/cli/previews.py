@@ -5,19 +5,21 @@ This module imports gRPC, so verbs import it only when they are about to call a 
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import grpc
 
 from berth.cli import groups, preemption_text
 from berth.cli.printing import fields_of
 from berth.cli.session import Session
-from berth.cli.verdict import Verdict
 from berth.client import Client
 from berth.errors import BerthError
 from berth.v1 import preemption_pb2 as pb
 from berth.v1.group_service_pb2 import PlanGroupRequest
 from berth.v1.resources_pb2 import Diagnosis, Item
+
+if TYPE_CHECKING:
+    from berth.cli.verdict import Verdict
 
 Preemptor = Item | groups.Named | PlanGroupRequest
 _BLOCKED: Final = (pb.PREEMPTION_OUTCOME_UNSCHEDULABLE, pb.PREEMPTION_OUTCOME_NOT_EVALUATED)
@@ -40,7 +42,7 @@ async def previewed(client: Client, session: Session, what: Preemptor, profile: 
     return Preview(preemption_text.lines(answer), _data(answer), answer.outcome in _BLOCKED)
 
 
-def simulated(verdict: Verdict) -> Preview:
+def simulated(verdict: "Verdict") -> Preview:
     """Present a simulation with preemption as one preview. `simulation` in the JSON has each workload's result."""
     total = preemption_text.merged(each.preemption for each in verdict.results())
     if not verdict.answer.fits:
@@ -54,7 +56,7 @@ def simulated(verdict: Verdict) -> Preview:
     return Preview(verdict.lines(wide=True), data, not verdict.answer.fits)
 
 
-def add_previews(plain: Verdict, preempting: Verdict) -> None:
+def add_previews(plain: "Verdict", preempting: "Verdict") -> None:
     """Give the steps that do not fit the evictions that they cause in the same simulation with preemption."""
     for result, other in zip(plain.answer.results, preempting.answer.results, strict=False):
         if not result.fits and preemption_text.is_relevant(other.preemption):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from importlib.metadata import version as version_of
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from prometheus_client import CollectorRegistry
 
@@ -38,18 +38,12 @@ from berth_server.inspection.inspector import Inspector
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.kind import RunKind
-from berth_server.kube.client.connection import Connection
-from berth_server.kube.client.credentials import Source
-from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.election.election import Election
 from berth_server.kube.election.elector import Elector
-from berth_server.kube.election.lease import LeaseClient
 from berth_server.kube.memory.bundles import Reporter
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
 from berth_server.kube.memory.stamps import brought_to
 from berth_server.kube.memory.store import EmbeddedStore
-from berth_server.kube.recorder import EventRecorder
-from berth_server.kube.reviews import Reviews
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.access import User
@@ -61,6 +55,9 @@ from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, OtelTracer, Tracer, TracingError, otlp_tracer
 from berth_server.placement.context.reader import Replica
 from berth_server.placement.service import Dependencies, PlacementService
+
+if TYPE_CHECKING:
+    from berth_server.kube.client.connection import Connection
 
 
 class StartError(Exception):
@@ -86,7 +83,7 @@ class Parts:
     background: Mapping[str, Background]
     """Tasks to run while the server serves, by name."""
     play: Play | None = None
-    connection: Connection | None = None
+    connection: "Connection | None" = None
     """Must be opened before the service starts."""
     tracer: OtelTracer | None = None
     candidacy: Candidacy | None = None
@@ -103,7 +100,7 @@ class Cluster:
     origin: str
     standing_at: datetime | None = None
     play: Play | None = None
-    connection: Connection | None = None
+    connection: "Connection | None" = None
     candidacy: Candidacy | None = None
     recorder: Recorder = field(default_factory=NoEvents)
     background: Mapping[str, Background] = field(default_factory=dict)
@@ -226,10 +223,12 @@ def build_parts(
 
 
 def _access_control(
-    settings: Settings, config: Config, connection: Connection | None, clock: Clock, log: Log
+    settings: Settings, config: Config, connection: "Connection | None", clock: Clock, log: Log
 ) -> AccessControl | None:
     if connection is None or not settings.reviews_callers:
         return None
+    from berth_server.kube.reviews import Reviews  # noqa: PLC0415 - imports aiohttp
+
     users = {name: User(each.user, groups=each.groups) for name, each in config.certificates.items()}
     reviews = Reviews(connection)
     return AccessControl(Authenticator(reviews, clock, log, users), Authorizer(reviews, clock, log))
@@ -244,6 +243,13 @@ def _kubernetes(
     log: Log,
     tracer: OtelTracer | None,
 ) -> Cluster:
+    # aiohttp takes a sixth of the time of a command that answers from files, so import it only here.
+    from berth_server.kube.client.connection import Connection  # noqa: PLC0415
+    from berth_server.kube.client.credentials import Source  # noqa: PLC0415
+    from berth_server.kube.cluster import KubernetesStore  # noqa: PLC0415
+    from berth_server.kube.election.lease import LeaseClient  # noqa: PLC0415
+    from berth_server.kube.recorder import EventRecorder  # noqa: PLC0415
+
     source = Source(settings.kubeconfig, settings.context)
     reads_only = settings.role == "reader"
     # The host name is the Pod's name, so operators can find the leader from the Lease.

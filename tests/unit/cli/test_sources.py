@@ -121,3 +121,10 @@ def test_the_program_turns_off_the_log_of_grpc_before_it_is_imported():
     variables = {name: value for name, value in os.environ.items() if name != "GRPC_VERBOSITY"}
     said = subprocess.check_output([sys.executable, "-c", program], env=variables, text=True)  # noqa: S603
     assert said.endswith("NONE False\n")
+
+
+def test_an_answer_from_files_imports_no_http_client():
+    """Importing aiohttp would take a sixth of the command's time."""
+    program = "import sys; from berth.cli import main; main(sys.argv[1:], standalone_mode=False); print(*sys.modules)"
+    words = "get", "nodes", "--cluster", str(QUICKSTART)
+    assert "aiohttp" not in subprocess.check_output([sys.executable, "-c", program, *words], text=True).split()  # noqa: S603
