@@ -8,12 +8,13 @@ depends on the clock and on reservations.
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any
+from typing import Any, TypeVar, dataclass_transform
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.group import Group
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
+_T = TypeVar("_T")
 Requests = tuple[tuple[str, int], ...]
 """Whole units by resource name, sorted, without zeros."""
 
@@ -28,7 +29,13 @@ class Stage(Enum):
     """A phase from a newer API version. The item holds capacity if it is assigned, and is never planned."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass_transform(frozen_default=True, field_specifiers=(field,))
+def _read_only(cls: type[_T]) -> type[_T]:
+    """Make a dataclass that is frozen for the type checker only. Building a frozen Item takes five times as long."""
+    return dataclass(slots=True)(cls)
+
+
+@_read_only
 class Item:
     """An item as last observed, identified by `uid`."""
 

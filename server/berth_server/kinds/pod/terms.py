@@ -82,6 +82,8 @@ class Affinities:
     @property
     def bearings(self) -> tuple[PlacedTerm, ...]:
         """All terms, in the form in which they affect other Pods once this Pod is placed."""
+        if not (self.repelled or self.required or self.preferred):
+            return ()
         return (
             *(PlacedTerm(TermRole.REPELS, term) for term in self.repelled),
             *(PlacedTerm(TermRole.REQUIRES, term) for term in self.required),
