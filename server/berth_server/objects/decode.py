@@ -72,12 +72,6 @@ class Decoder:
             raise DecodeError(_undecodable(kind, data, f"metadata.resourceVersion {text!r} is not a number"))
         return resource
 
-    def decode_valid(self, kind: str, data: msgspec.Raw) -> Resource:
-        """Decode an object that `decode` has accepted before, without its checks."""
-        resource = self._decoders[kind].decode(data)
-        resource.detach()
-        return resource
-
     def decode_all(
         self, kind: str, every: Iterable[bytes | msgspec.Raw | Resource]
     ) -> tuple[list[Resource], list[Undecodable]]:

@@ -19,13 +19,13 @@ Span = tuple[int, int]
 _TOKENS: Final = re.compile(rb'"(?:[^"\\]|\\.)*(?:"|\Z)|[\[\]{}]', re.DOTALL)
 _STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 """Maps each bracket to its change of depth, as a signed byte."""
-_NO_OPENING: Final = bytes(set(range(256)) - set(b"[{"))
 _NO_TOKENS: Final = bytes(set(range(256)) - set(b'"[]{}'))
 
 
 def is_too_deep(data: bytes, most: int = MAX_DEPTH) -> bool:
     """Whether JSON is nested deeper than `most` levels. Input with at most `most` opening brackets is not scanned."""
-    if len(data.translate(None, _NO_OPENING)) <= most:
+    # `replace` searches with memchr, which is twice as fast here as `count` or `translate`.
+    if len(data) - len(data.replace(b"{", b"").replace(b"[", b"")) <= most:
         return False
     # Large objects with managedFields get here, so no step runs Python code for each token.
     tokens = data.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_TOKENS)

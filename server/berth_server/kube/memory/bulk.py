@@ -185,7 +185,7 @@ class _Reader:
             return None
         namespace, name, uid = metadata.namespace or "default" * is_namespaced, metadata.name, metadata.uid
         heartbeat = is_read and self._unpacker.scheme.followed[kind].heartbeat(resource)
-        verbatim = Verbatim(kind, type_meta, source, namespace, name, uid, created)
+        verbatim = Verbatim(kind, type_meta, source, namespace, name, uid, created, resource if is_read else None)
         return Found(where, kind, namespace, name, uid, created, metadata.resource_version, verbatim, heartbeat or "")
 
     def _kind(self, api_version: str | None, kind: str | None) -> tuple[str, JSON, bool] | None:

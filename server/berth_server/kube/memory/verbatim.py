@@ -1,6 +1,6 @@
-"""An object of a large file that is known to decode. It is only a view of the file's bytes.
+"""An object of a large file that is known to decode. It is a view of the file's bytes.
 
-Decoding it again when it is listed costs less than keeping the structs of all objects in memory.
+The struct from its validation is kept until the first list takes it, so that most objects are decoded only once.
 """
 
 from typing import Any
@@ -27,6 +27,7 @@ class Verbatim(msgspec.Struct, gc=False):
     name: str
     uid: str
     created: str
+    decoded: Resource | None = None
     version: int = 0
 
     @property
@@ -46,8 +47,8 @@ class Verbatim(msgspec.Struct, gc=False):
         return {**raw, **self.type_meta, "metadata": raw["metadata"] | {key: each for key, each in own.items() if each}}
 
     def resource(self, decoder: Decoder) -> Resource:
-        """Return the object as its struct."""
-        resource = decoder.decode_valid(self.kind, self.source)
+        """Return the object as a struct that no other caller has."""
+        resource, self.decoded = self.decoded or decoder.decode(self.kind, self.source), None
         metadata = resource.metadata
         force_setattr(metadata, "namespace", self.namespace)
         force_setattr(metadata, "uid", self.uid)

@@ -61,7 +61,8 @@ async def content(cluster):
 async def test_both_readers_agree(name, monkeypatch):
     fast, slow = (loaded((TEXTS | UNUSUAL)[name], monkeypatch, large, as_of=as_of(name)) for large in (0, 2**30))
     assert name in UNUSUAL or sum(isinstance(each, Verbatim) for each in fast.objects) >= 5
-    assert await content(fast) == await content(slow)
+    # The first list takes the structs of the validation, and the second decodes them again.
+    assert await content(fast) == await content(fast) == await content(slow)
 
 
 def as_of(name):
