@@ -11,7 +11,7 @@ from berth_server.groups.model.outcome import Search, Verdict
 from testkit.group_objects import RACK, member_pod, pod_group, stage
 from testkit.members import Pods
 from testkit.pods import pod_json
-from testkit.property.group_worlds import dependent_gangs, pods_context, where
+from testkit.property.group_worlds import dependent_gangs, no_shapes, pods_context, where
 from testkit.sampling import sampled
 from tests.conftest import base_seed
 
@@ -76,6 +76,7 @@ def gang(rule, size=3):
 @pytest.mark.parametrize(("sizes", "placed"), [((2, 2, 3, 3, 2), 3), ((2,) * 5, 0)], ids=["fits", "hopeless"])
 async def test_the_driver_places_members_in_one_rack_only(rule, sizes, placed, monkeypatch):
     filled, fill = set(), evaluation.fill_sharing
+    monkeypatch.setattr(evaluation, "shapes_of", no_shapes)
     monkeypatch.setattr(evaluation, "fill_sharing", lambda *given: filled.add(given[2]) or fill(*given))
     harness = await stage(*racks(*sizes), *gang(rule))
     await harness.drive()

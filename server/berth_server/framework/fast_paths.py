@@ -11,7 +11,7 @@ from typing import Any, ClassVar, Protocol, runtime_checkable
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import Filter, Prepared, Score
+from berth_server.framework.contracts import Codes, Filter, Prepared, Score
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -77,6 +77,25 @@ class Excluding(Protocol):
         """Return pairs of a rule and a label key. Two items with an equal pair never share a value of that label.
 
         The key "" means that they never share a candidate.
+        """
+        ...
+
+
+@runtime_checkable
+class Repeatable(Filter, Protocol):
+    """A Filter that is not row-local, but can predict how copies of one item affect each other.
+
+    A group then prepares it once for all those members.
+    """
+
+    def copy_key(self, item: Item, view: View) -> Hashable:
+        """Return a key that is equal for the items that are copies of each other, for this plugin and on this view."""
+        ...
+
+    def repulsion(self, prepared: Prepared, item: Item, view: View) -> tuple[Codes, Codes] | None:
+        """Return the codes that `filter` reads, and the code that each feasible row gets once a copy is placed on it.
+
+        The caller may write to the first array. Return None if a copy changes any other row's code, or any score.
         """
         ...
 

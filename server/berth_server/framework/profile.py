@@ -15,6 +15,7 @@ from berth_server.framework.fast_paths import (
     ArgmaxScore,
     Fixed,
     IncrementalScore,
+    Repeatable,
     RowArgmaxScore,
     RowFilter,
     RowScore,
@@ -48,6 +49,8 @@ class Profile:
     """The names of the filters whose results do not depend on resource usage."""
     skippable: Mapping[str, Skippable]
     """The filters that only score some items, by name."""
+    repeatable: Mapping[str, Repeatable]
+    """The filters that can predict the effect of an item's copies, by name."""
     row_filters: Mapping[str, RowFilter]
     """The filters that can evaluate a single row, by name."""
     row_scores: Mapping[str, RowScore]
@@ -151,6 +154,7 @@ def build(
         patched=patched,
         fixed=fixed,
         skippable={plugin.NAME: plugin for plugin in filters if isinstance(plugin, Skippable)},
+        repeatable={plugin.NAME: plugin for plugin in filters if isinstance(plugin, Repeatable)},
         row_filters={plugin.NAME: plugin for plugin in filters if isinstance(plugin, RowFilter)},
         row_scores={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowScore)},
         row_leaders={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowArgmaxScore)},

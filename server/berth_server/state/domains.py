@@ -36,6 +36,11 @@ class Domains:
         return mask
 
     @cached_property
+    def are_rows(self) -> bool:
+        """Whether each domain is a single row, as with a host name."""
+        return len(self.values) == int(np.count_nonzero(self.present))
+
+    @cached_property
     def _slots(self) -> NDArray[np.intp]:
         """`codes`, with one more domain after the last for the rows without the label."""
         return np.where(self.present, self.codes, len(self.values)).astype(np.intp)

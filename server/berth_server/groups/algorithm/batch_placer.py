@@ -95,8 +95,7 @@ class BatchPlacer:
         the row's worst key so far. A row makes further offers only while that key is among the best `count` in its
         domain.
         """
-        used = shape.cycle.view.used
-        before = used.copy()
+        saved = [(array, array.copy()) for array in shape.scratch]
         cells, keys = np.arange(len(self._rows)), self._current(shape)
         best = np.full((len(self._starts), count + self._width), INFEASIBLE - 1, np.int64)
         all_cells, all_keys = [], []
@@ -113,7 +112,8 @@ class BatchPlacer:
             await self._context.pause()
             shape.add(self._rows[cells])
             keys = _worse(keys, shape.keys(self._rows[cells]))
-        used[:] = before
+        for array, before in saved:
+            array[:] = before
         cells, keys = np.concatenate(all_cells), np.concatenate(all_keys, axis=1)
         left = np.flatnonzero(keys[0] <= best[cells // self._width, count - 1])
         return cells[left], keys.take(left, axis=1)

@@ -12,6 +12,7 @@ import numpy as np
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import ALL
 from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
+from berth_server.groups.algorithm.bounds import copies
 from berth_server.groups.algorithm.domain_evaluator import Subject
 from berth_server.groups.algorithm.scores import Load
 from berth_server.groups.algorithm.shapes import Shapes
@@ -77,11 +78,12 @@ class CountingEvaluator:
 def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
     """Return how many members of the single shape fit on each of `rows`, up to the number of members.
 
-    The first guess is the number that capacity allows. If the filters disagree, bisection finds the exact number.
+    The first guesses are the number that capacity allows, and one member. Bisection finds any other number.
     """
-    likely = _by_capacity(shapes, rows)
+    shapes.reset()
+    likely = copies(shapes.view, shapes.distinct[0].cycle.item, len(shapes.of_member))[rows]
     low, high = np.zeros(len(likely), np.int64), np.full(len(likely), len(shapes.of_member), np.int64)
-    probes = iter((likely, likely + 1))
+    probes = iter((likely, likely + 1, 2))
     while (unsettled := low < high).any():
         middle = np.minimum(np.maximum(next(probes, (low + high + 1) // 2), low + 1), high)
         takes = filter_after(shapes, rows, np.maximum(middle - 1, 0)) == 0
@@ -95,13 +97,3 @@ def filter_after(shapes: Shapes, rows: Rows | slice, counts: Int64s) -> Codes:
     shapes.reset()
     shape.add(rows, counts)
     return shape.cycle.filter(rows)
-
-
-def _by_capacity(shapes: Shapes, rows: Rows | slice) -> Int64s:
-    columns = shapes.view.columns
-    found = np.full(len(columns) if isinstance(rows, slice) else len(rows), len(shapes.of_member), np.int64)
-    for resource, amount in shapes.distinct[0].cycle.item.requests:
-        index = columns.resources.get(resource)
-        if index is not None:
-            np.minimum(found, (columns.capacity[index, rows] - shapes.base[index, rows]) // amount, out=found)
-    return found

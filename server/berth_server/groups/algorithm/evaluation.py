@@ -54,7 +54,7 @@ async def evaluate(
     try:
         outcome = await evaluation.root(root)
         if search and outcome.verdict is Verdict.UNSCHEDULABLE:
-            found = await search_for(context, root)
+            found = await search_for(context, root, evaluation.possible.get(id(root)))
             if isinstance(found, Outcome):
                 outcome = merged(found, await evaluation.group(remainder(found), (), keep=False))
             else:
@@ -76,6 +76,8 @@ class _Evaluation:
         self._explain = explain
         self._skip = skip
         self.has_skipped = False
+        self.possible: dict[int, list[Region]] = {}
+        """The places that counting has not ruled out, by the `id` of a group."""
 
     async def root(self, root: Tree) -> Outcome:
         """Evaluate a tree, and undo its placements in the trial."""
@@ -139,7 +141,7 @@ class _Evaluation:
         if not self._skip or len(places) == 1:
             return [await self._tentative(group, place) for place in places]
         members = [item for leaf in leaves(group) for item in leaf.pending]
-        left = await possible(self._context, group, places)
+        left = self.possible[id(group)] = await possible(self._context, group, places)
         ranked = await best_first(self._context, members, left, is_whole=is_all_or_nothing(group))
         self.has_skipped, quiet = True, _Evaluation(self._context, unexplained, skip=True)
         found: dict[Region, tuple[Outcome, Load]] = {}

@@ -55,16 +55,18 @@ _Move = tuple[_Class, str]
 """A class, and the UID of the candidate for its next member."""
 
 
-async def search(context: PlacementContext, root: Tree) -> Outcome | Search:
+async def search(context: PlacementContext, root: Tree, places: Sequence[Region] | None = None) -> Outcome | Search:
     """Return a placement of the tree's minimum, or why there is none. The caller undoes the trial.
 
-    Raises PluginError.
+    Pass the result of `possible` for the root as `places`, if it is known. Raises PluginError.
     """
     searcher = _Searcher(context, root)
     if searcher.is_trivial:
         return Search.NOT_NEEDED
+    if places is None or is_unresolvable(root) or is_finished(root):
+        places = await possible(context, root, _places(context, root, ()))
     try:
-        for layout in searcher.layouts(root, await possible(context, root, _places(context, root, ()))):
+        for layout in searcher.layouts(root, places):
             if placed := await searcher.place(layout):
                 return _outcome(layout, placed)
     except _OutOfStepsError:

@@ -1,7 +1,7 @@
 """Classifies the members of a PodGroup into shapes: sets of members that no plugin can distinguish.
 
-A row is one candidate (a Node or Runtime Pod) in the members' pool. Shapes can be used only if a row's filter results
-are independent of all other rows. One plugin call can then evaluate many rows in many topology domains.
+A row is one candidate (a Node or Runtime Pod) in the members' pool. Shapes can be used only if placing a member changes
+the filter results of no other row. One plugin call can then evaluate many rows in many topology domains.
 
 The shapes of a group share a snapshot of the pool, so they stay valid while other tasks run. This module changes
 neither the cluster state nor the tentative placements.
@@ -9,11 +9,12 @@ neither the cluster state nor the tentative placements.
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from functools import cached_property
-from typing import Final, cast
+from typing import Any, Final, cast
 
 import numpy as np
+from numpy.typing import NDArray
 
-from berth_server.framework.contracts import Codes, Prepared
+from berth_server.framework.contracts import Codes, Prepared, Score
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded, on_feasible
 from berth_server.framework.fast_paths import Comparable, IncrementalScore
@@ -34,7 +35,7 @@ class IncomparableError(Exception):
 
 
 class Shape:
-    """A set of equivalent members. `cycle` belongs to the first member, and `cycle.view.used` is scratch space."""
+    """A set of equivalent members. `cycle` belongs to the first member."""
 
     def __init__(self, cycle: Cycle) -> None:
         self.cycle = cycle
@@ -44,6 +45,13 @@ class Shape:
             if index is not None and amount:
                 asked[index] = min(asked.get(index, 0) + amount, MAX_UNITS)
         self._asked = [(cycle.view.used[index], amount) for index, amount in asked.items()]
+        self._repulsions = _repulsions(cycle)
+        self._repelled = [(codes, codes.copy(), beside) for codes, beside in self._repulsions.values() if beside.any()]
+
+    @property
+    def scratch(self) -> list[NDArray[Any]]:
+        """The arrays that `add` changes."""
+        return [self.cycle.view.used, *(codes for codes, _, _ in self._repelled)]
 
     @property
     def is_row_local(self) -> bool:
@@ -52,7 +60,10 @@ class Shape:
         A score that compares rows, such as default topology spreading, does not change that count.
         """
         cycle_state = self.cycle.cycle_state
-        return cycle_state.row_local and (self._is_comparable or cycle_state.leader is None)
+        if self.cycle.item.terms and not self._repulsions:
+            return False
+        is_local = all(plugin.ROW_LOCAL or plugin.NAME in self._repulsions for plugin, _, _ in cycle_state.filters)
+        return is_local and (self._is_comparable or cycle_state.leader is None)
 
     @cached_property
     def _is_comparable(self) -> bool:
@@ -61,11 +72,13 @@ class Shape:
         if cycle_state.leading is not None:
             return isinstance(cycle_state.leading[0], Comparable)
         speaking = sum(prepared is not None for _, _, prepared in cycle_state.scores)
-        return sum(plugin.FIXED or not plugin.SCALED for plugin, _, _ in self._scores) == speaking
+        return sum(plugin.FIXED or not plugin.SCALED for plugin, _, _ in self._scores) + len(self._fixed) == speaking
 
     def has(self, item: Item) -> bool:
         """Whether the item has this shape. The caller has already checked its pool and requests."""
         first = self.cycle.item
+        if item.terms != first.terms:
+            return False
         if item.labels == first.labels and (item.spec is first.spec or item.spec == first.spec):
             return True
         cycle_state, view = self.cycle.cycle_state, self.cycle.view
@@ -81,6 +94,14 @@ class Shape:
         for used, amount in self._asked:
             added = amount if counts is None else np.minimum(counts, MAX_UNITS // amount) * amount
             used[rows] = np.minimum(used[rows], MAX_UNITS - added) + added
+        for codes, _, beside in self._repelled:
+            before = codes[rows]
+            codes[rows] = np.where(before, before, beside[rows] if counts is None else beside[rows] * (counts > 0))
+
+    def reset(self) -> None:
+        """Undo the rejections that members have caused by repelling each other."""
+        for codes, initial, _ in self._repelled:
+            codes[:] = initial
 
     def keys(self, rows: Rows) -> Int64s:
         """Return a sort key for each of `rows`, as the columns of a 2-D array. Keys compare like tuples.
@@ -112,6 +133,8 @@ class Shape:
         for plugin, _, prepared in self._scores:
             if plugin.SCALED:
                 yield guarded(plugin.NAME, plugin.score, prepared, self.cycle.view, rows)
+        for score, prepared in self._fixed:
+            yield guarded(score.NAME, score.score, prepared, self.cycle.view, rows)
 
     def _rejected(self, rows: Rows) -> Codes:
         """Return a nonzero value for each of `rows` that a filter rejects."""
@@ -139,11 +162,32 @@ class Shape:
         return [(plugin, weight, prepared) for plugin, (_, weight, prepared) in both if plugin and prepared is not None]
 
     @cached_property
+    def _fixed(self) -> list[tuple[Score, Prepared]]:
+        """The scores of the Repeatable plugins, which members do not change."""
+        scores = self.cycle.cycle_state.scores
+        return [(plugin, prepared) for plugin, _, prepared in scores if plugin.NAME in self._repulsions]
+
+    @cached_property
     def _class_keys(self) -> list[Hashable]:
         return self._class_keys_of(self.cycle.item)
 
     def _class_keys_of(self, item: Item) -> list[Hashable]:
-        return [guarded(plugin.NAME, plugin.class_key, item) for plugin in self.cycle.cycle_state.speaking]
+        return [
+            guarded(plugin.NAME, self.cycle.profile.repeatable[plugin.NAME].copy_key, item, self.cycle.view)
+            if plugin.NAME in self._repulsions
+            else guarded(plugin.NAME, plugin.class_key, item)
+            for plugin in self.cycle.cycle_state.speaking
+        ]
+
+
+def _repulsions(cycle: Cycle) -> dict[str, tuple[Codes, Codes]]:
+    """Return the result of `Repeatable.repulsion` by plugin name, for the filters that have one."""
+    found = {
+        plugin.NAME: guarded(plugin.NAME, repeatable.repulsion, prepared, cycle.item, cycle.view)
+        for plugin, _, prepared in cycle.cycle_state.filters
+        if (repeatable := cycle.profile.repeatable.get(plugin.NAME))
+    }
+    return {name: each for name, each in found.items() if each is not None}
 
 
 class Shapes:
@@ -155,8 +199,7 @@ class Shapes:
         self._kind = context.kinds.of(first)
         self._by_requests: dict[Hashable, list[int]] = {}
         self.view = cycle.view.detached()
-        self.base = self.view.used.copy()
-        """The resource usage of every row before any member is placed."""
+        self._base = self.view.used.copy()
         self.distinct: list[Shape] = []
         self.of_member: list[int] = []
         """The index in `distinct` of each member's shape, in member order."""
@@ -165,21 +208,25 @@ class Shapes:
         """Classify more members. Return False if they must be tried one by one instead. Raises PluginError."""
         pool = self.view.pool.key
         for item in members:
-            index = None if item.terms or item.pool != pool or self._kind.nominated(item) else self._index(item)
+            index = None if item.pool != pool or self._kind.nominated(item) else self._index(item)
             if index is None:
                 return False
             self.of_member.append(index)
         return True
 
     def reset(self) -> None:
-        """Remove the resource usage of all members from the view."""
-        self.view.used[:] = self.base
+        """Remove all members from the view."""
+        self.view.used[:] = self._base
+        for shape in self.distinct:
+            shape.reset()
 
     def _index(self, item: Item) -> int | None:
         known = self._by_requests.setdefault((item.requests, item.tally), [])
         for index in known:
             if self.distinct[index].has(item):
                 return index
+        if self.distinct and (item.terms or self.distinct[0].cycle.item.terms):
+            return None  # a shape does not know how its terms affect other shapes
         shape = Shape(Cycle(self._profile, item, self.view))
         if len(self.distinct) == MAX_SHAPES or not shape.is_row_local:
             return None

@@ -92,6 +92,25 @@ class InterPodAffinity(Flat):
         """See Excluding. These are the required anti-affinity terms that match the Pod itself."""
         return [(term, term.topology_key) for term in needs_of(item).affinities.repelled if _selects(term, item, view)]
 
+    def copy_key(self, item: Item, view: View) -> Hashable:
+        """See Repeatable. Labels count only through the terms that match them, so a Job's Pods are copies."""
+        own = needs_of(item).affinities
+        selecting = tuple(_selects(each.term, item, view) for each in own.bearings)
+        bearing = frozenset(bears for bears, _ in _bearing(item, view))
+        return own, item.namespace, selecting, bearing, tuple(_repelling_nominees(item, view))
+
+    def repulsion(self, prepared: _Prepared, item: Item, view: View) -> tuple[Codes, Codes] | None:
+        """See Repeatable. The Pod may match its own terms only if they repel it from domains of one Node each."""
+        beside = np.zeros(len(view.columns), np.uint8)
+        for each in needs_of(item).affinities.bearings:
+            if _selects(each.term, item, view):
+                domains = view.domains(each.term.topology_key)
+                is_mutual = each.role is TermRole.REPELS and _looks_at(each.term, item.namespace, view)
+                if not (is_mutual and domains.are_rows):
+                    return None
+                beside[domains.present] = _ANTI_AFFINITY
+        return prepared.codes, beside
+
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
         del view
