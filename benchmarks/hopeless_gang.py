@@ -1,9 +1,14 @@
 """How long one small Pod waits for its binding: on an idle queue, and right behind a gang that fits nowhere.
 
 The gang has 64 members that each need a Node of their own in one rack, and the 50 racks have 20 Nodes each.
+
+Berth is suspended while the gang's last member and the small Pod are created, and the clock starts when it resumes. So
+the wait includes the whole evaluation of the gang, and not the time that the API server takes to create a Pod.
 """
 
 import asyncio
+import os
+import signal
 import time
 from collections.abc import Iterator
 from statistics import median
@@ -12,10 +17,10 @@ from typing import Final
 from benchmarks.live import on_api_server
 from benchmarks.measure import Figure
 from benchmarks.peers import timing
-from benchmarks.peers.case import RACK, World, gang, nodes, pod
+from benchmarks.peers.case import NAMESPACE, RACK, World, gang, nodes, pod
 from benchmarks.peers.pods import apart
 from benchmarks.peers.schedulers import berth
-from testkit.cluster.api import admin
+from testkit.cluster.api import JSON, Api, admin
 from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.processes import Cluster
 
@@ -33,22 +38,37 @@ async def _measure(cluster: Cluster) -> list[Figure]:
     idle, behind = [], []
     async with admin(cluster) as api, timing.watching_bindings(api) as bindings:
 
-        async def wait_of(small: str) -> float:
+        async def wait_of(small: str, *ahead: JSON) -> float:
+            os.kill(pid, signal.SIGSTOP)
+            for each in (*ahead, pod(small, 0)):
+                await timing.create_object(api, each)
+            await asyncio.sleep(0.02)  # the watch events reach Berth's socket
             began = time.monotonic()
-            await timing.create_object(api, pod(small, 0))
+            os.kill(pid, signal.SIGCONT)
             await timing.until_bound(bindings, {f"{small}-0"}, {})
             return time.monotonic() - began
 
-        with berth(cluster, {}):
+        with berth(cluster, {}) as (pid,):
             await timing.until_bound(bindings, {timing.MARKER}, {})
             for name in (f"g{number}" for number in range(ROUNDS)):
                 spec = apart({"matchLabels": {"app": name}}) | {"schedulingGroup": {"podGroupName": name}}
                 *members, last = (pod(name, number, **spec) for number in range(MEMBERS))
                 await in_parallel(timing.create_object(api, each) for each in (gang(name, MEMBERS, RACK), *members))
                 await asyncio.sleep(2)
+                await wait_of(f"warm-{name}")
                 idle.append(await wait_of(f"before-{name}"))
-                await timing.create_object(api, last)
-                behind.append(await wait_of(f"behind-{name}"))
+                behind.append(await wait_of(f"behind-{name}", last))
+                await _until_refused(api, name)
                 await api.send("DELETE", f"{timing.PODS}?labelSelector=app={name}", {"gracePeriodSeconds": 0})
     waits = {"one Pod on an idle queue": median(idle), "one Pod behind a hopeless gang of 64": median(behind)}
     return [Figure(name, seconds, f"{seconds * 1000:.1f} ms") for name, seconds in waits.items()]
+
+
+async def _until_refused(api: Api, name: str) -> None:
+    """Wait for the PodGroup's status to show that the gang was evaluated and fits in no rack."""
+    path = f"/apis/scheduling.k8s.io/v1beta1/namespaces/{NAMESPACE}/podgroups/{name}"
+    for _ in range(300):
+        if "0/50 placements" in str(await api.send("GET", path)):
+            return
+        await asyncio.sleep(0.1)
+    raise AssertionError(f"gang {name} was not evaluated")
