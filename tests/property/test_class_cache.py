@@ -140,7 +140,7 @@ class Churn:
         """Decide with the engine and its class cache."""
         decision = self.engine.decide(self.engine.cycle(judged, self.state.view(judged)))
         counts = list(decision.counts)
-        return decision.row, counts + [0] * (classes.MAX_CODES - len(counts))
+        return decision.row, counts + [0] * (256 - len(counts))
 
     def computed(self, judged: Item) -> tuple[int, list[int]]:
         """Decide without the cache, by running every plugin on every row."""
@@ -148,7 +148,7 @@ class Churn:
         codes = cycle.filter()
         row = cycle.score(np.flatnonzero(codes == 0)).best()
         assert cycle.choose(codes) == row
-        return row, np.bincount(codes, minlength=classes.MAX_CODES).tolist()
+        return row, np.bincount(codes, minlength=256).tolist()
 
 
 @pytest.mark.parametrize(

@@ -24,7 +24,19 @@ PREFERRED = {
         ]
     }
 }
+WEB = {"labelSelector": {"matchLabels": {"app": "web"}}}
+BY_HOST = WEB | {"topologyKey": "kubernetes.io/hostname"}
+APART = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [BY_HOST]}}
+SHY = {
+    "podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 9, "podAffinityTerm": BY_HOST}]}
+}
+SPREAD = [WEB | {"topologyKey": "disk", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]
 CLASSES = (
+    pod("apart", affinity=APART),
+    pod("apart and prefers", affinity=APART | PREFERRED),
+    pod("shy", affinity=SHY),
+    pod("spreads", topologySpreadConstraints=SPREAD, affinity=APART | PREFERRED),
+    pod("spreads over some", topologySpreadConstraints=SPREAD, nodeSelector={"disk": "ssd"}),
     pod("plain"),
     pod("big", cpu="3"),
     pod("prefers", affinity=PREFERRED),
@@ -86,12 +98,13 @@ def test_what_is_kept_of_a_class_is_what_a_new_look_gives() -> None:
         item = rng.choice(CLASSES)
         view = churn.state.view(item)
         kept += len(engine.classes)
-        decision = engine.decide(engine.cycle(item, view))
+        decision = engine.decide(cached := engine.cycle(item, view))
         counts = list(decision.counts)
         cycle = Engine(PROFILE).cycle(item, view)
         codes = cycle.filter().tolist()
 
         assert decision.row == cycle.choose()
+        assert cached.filter().tolist() == codes
         assert counts[0] == codes.count(0)
         assert all(counts[code] == codes.count(code) for code in set(codes))
         assert sum(counts) == len(codes)

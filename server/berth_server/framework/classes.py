@@ -6,10 +6,12 @@ layout is the arrangement of its arrays (`Columns`), and a code is a row's filte
 A pool is large and a decision changes only one row. The next item of the same class therefore only needs to recompute
 that row and pick the best row. Full and incremental updates use the same expressions. The cache is bounded, and every
 entry can be rebuilt from the current state of the pool.
+
+Volatile plugins, such as inter-pod affinity, are no part of a class. They run for each item, on top of its class.
 """
 
 from collections import OrderedDict
-from collections.abc import Container, Hashable, Sequence
+from collections.abc import Container, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -18,17 +20,16 @@ from numpy.typing import NDArray
 
 from berth_server.framework.by_row import FEW, RowChain, row_chain, row_leading
 from berth_server.framework.contracts import Codes, Plugin, PluginError, Prepared
-from berth_server.framework.cycle import Cycle
-from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible
+from berth_server.framework.cycle import ALL, Cycle
+from berth_server.framework.cycle_state import CycleState, SpeakingFilter, assemble, guarded, on_feasible
 from berth_server.framework.fast_paths import ArgmaxScore, RowArgmaxScore
-from berth_server.framework.scored import Scored, scored
+from berth_server.framework.scored import Scored, merge_codes, scored
 from berth_server.objects.item import Item
 from berth_server.state.pool import Columns, Pool
 from berth_server.state.view import Rows, View
 
 MAX_CLASSES = 256
 WAYS = 4
-MAX_CODES = 256
 
 
 @dataclass(slots=True)
@@ -73,6 +74,11 @@ class ClassCache:
         view = cycle.view
         if not len(view.columns):
             return None  # each view creates its own empty pool, so a cached class would never match
+        profile, item = cycle.profile, cycle.item
+        fresh = {name: guarded(name, plugin.prepare, item, view) for name, plugin in profile.volatile.items()}
+        is_volatile = any(prepared is not None for prepared in fresh.values())
+        if is_volatile and _needs_full_path(cycle, fresh):
+            return None
         slot, known = self._find(cycle)
         if known is None:
             known = _compute(cycle)
@@ -95,8 +101,9 @@ class ClassCache:
         if known.cycle_state.beside is not None:
             # The other scores may depend on where other items are, so the cycle prepares them afresh.
             return cycle.best(known.codes, known.measures), known.counts
-        if known.scored is not None and known.scored.uncached:
-            return _best_with_uncached(cycle, known.codes, known.scored), known.counts
+        if known.scored is not None and is_volatile:
+            cycle.cycle_state = assemble(profile, {**known.cycle_state.prepared, **fresh})
+            return _with_volatile(cycle, known, known.scored)
         cycle.cycle_state = known.cycle_state
         if known.scored is not None:
             return known.scored.best(), known.counts
@@ -152,17 +159,37 @@ class ClassCache:
         return len(self._classes)
 
 
-def _best_with_uncached(cycle: Cycle, codes: Codes, totals: Scored) -> int:
-    """Add the scores that cannot be cached to the cached totals. Return the best feasible row, or -1."""
+def _needs_full_path(cycle: Cycle, fresh: Mapping[str, Prepared | None]) -> bool:
+    """Whether the volatile plugins, with their prepared values in `fresh`, affect the other plugins."""
+    profile = cycle.profile
+    if any(fresh.get(plugin.NAME) is not None for plugin in profile.reservers):
+        # Devices can replace a candidate's capacity, so the class's filters depend on related objects.
+        cycle.cycle_state = assemble(profile, _stable(cycle) | dict(fresh))
+        return True
+    # Custom plugins must not see the rows that a volatile filter rejects.
+    return bool(profile.custom) and not cycle.cycle_state.is_cacheable(profile)
+
+
+def _stable(cycle: Cycle) -> dict[str, Prepared | None]:
+    """Prepare the plugins that are not volatile."""
+    plugins, volatile, item, view = cycle.profile.plugins, cycle.profile.volatile, cycle.item, cycle.view
+    return {name: guarded(name, each.prepare, item, view) for name, each in plugins.items() if name not in volatile}
+
+
+def _with_volatile(cycle: Cycle, known: _Class, totals: Scored) -> tuple[int, Sequence[int]]:
+    """Apply the volatile filters and scores to the results of the class. Return what `ClassCache.decide` does."""
+    volatile = cycle.profile.volatile
+    filters = [each for each in cycle.cycle_state.filters if each[0].NAME in volatile]
+    codes = merge_codes(filters, cycle.view, ALL, known.codes, ())
+    counts = known.counts if codes is known.codes else np.bincount(codes).tolist()
+    if not counts[0]:
+        return -1, counts
     rows = (codes == 0).nonzero()[0]
-    if not len(rows):
-        return -1
-    total = totals.total[rows]
-    for plugin, weight in totals.uncached:
-        prepared = guarded(plugin.NAME, plugin.prepare, cycle.item, cycle.view)
-        if prepared is not None:
-            total += cycle.scores_of(plugin, prepared, rows) * weight
-    return int(rows[total.argmax()])
+    total = (totals.total if codes is known.codes else totals.within(codes)).take(rows)
+    for score, weight, prepared in cycle.cycle_state.scores:
+        if prepared is not None and score.NAME in volatile:
+            total += cycle.scores_of(score, prepared, rows) * weight
+    return rows.item(total.argmax()), counts
 
 
 def _key(speaking: Sequence[Plugin], item: Item) -> list[Hashable]:
@@ -171,7 +198,8 @@ def _key(speaking: Sequence[Plugin], item: Item) -> list[Hashable]:
 
 
 def _compute(cycle: Cycle) -> _Class | None:
-    cycle_state, view = cycle.cycle_state, cycle.view
+    profile, view = cycle.profile, cycle.view
+    cycle_state = assemble(profile, _stable(cycle)) if profile.volatile else cycle.cycle_state
     measures: list[NDArray[Any]] = []
     totals: Scored | None = None
     by_row: tuple[RowChain, RowArgmaxScore, Prepared] | None = None
@@ -199,24 +227,9 @@ def _compute(cycle: Cycle) -> _Class | None:
         view.pool.facet_generation,
         view.pool.position(),
         codes,
-        _count(codes),
+        np.bincount(codes, minlength=len(profile.reasons) + 1).tolist(),
         measures,
     )
-
-
-def _count(codes: Codes) -> list[int]:
-    """Count the rows with each code. Few codes occur, and counting bytes is faster than counting in an array."""
-    counts = [0] * MAX_CODES
-    counts[0] = left = len(codes)
-    counts[0] -= int(np.count_nonzero(codes))
-    left -= counts[0]
-    values = codes.tobytes()
-    for code in range(1, MAX_CODES):
-        if not left:
-            break
-        counts[code] = values.count(code)
-        left -= counts[code]
-    return counts
 
 
 def _patch(known: _Class, changed: list[int], view: View) -> None:

@@ -4,7 +4,7 @@ A plugin whose `prepare` returns None is skipped for the rest of the cycle. The 
 the others "speaking". Any exception from a plugin becomes a PluginError that names the plugin.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import numpy as np
@@ -32,6 +32,8 @@ class CycleState(Struct, frozen=True):
     """Set if exactly one score plugin applies and it is an ArgmaxScore: that plugin and its prepared value."""
     beside: tuple[int, ArgmaxScore] | None
     """Set if several score plugins apply and exactly one is an ArgmaxScore: its index in `scores`, and the plugin."""
+    prepared: Mapping[str, Prepared | None]
+    """The result of each plugin's `prepare`, by name."""
     speaking: tuple[Plugin, ...]
     """The plugins that apply to the item."""
     silent: tuple[Plugin, ...]
@@ -57,25 +59,24 @@ class CycleState(Struct, frozen=True):
 
 def prepare(profile: Profile, item: Item, view: View) -> CycleState:
     """Run PreFilter for every plugin of the profile. Raises PluginError."""
+    return assemble(profile, {name: guarded(name, each.prepare, item, view) for name, each in profile.plugins.items()})
+
+
+def assemble(profile: Profile, known: Mapping[str, Prepared | None]) -> CycleState:
+    """Build a CycleState from prepared values by plugin name. A plugin without an entry takes no part."""
     filters: list[SpeakingFilter] = []
-    speaking: list[Plugin] = []
-    silent: list[Plugin] = []
-    # A plugin that is both a filter and a score is prepared only once.
-    known: dict[str, Prepared | None] = {}
     offset = 0
     for plugin in profile.filters:
-        prepared = known[plugin.NAME] = guarded(plugin.NAME, plugin.prepare, item, view)
-        skippable = None if prepared is None else profile.skippable.get(plugin.NAME)
-        if prepared is not None and (skippable is None or guarded(plugin.NAME, skippable.can_reject, prepared)):
-            filters.append((plugin, offset, prepared))
-        (silent if prepared is None else speaking).append(plugin)
+        if (prepared := known.get(plugin.NAME)) is not None:
+            skippable = profile.skippable.get(plugin.NAME)
+            if skippable is None or guarded(plugin.NAME, skippable.can_reject, prepared):
+                filters.append((plugin, offset, prepared))
         offset += len(plugin.REASONS)
-    scores = []
-    for score, weight in profile.scores:
-        if score.NAME not in known:
-            prepared = known[score.NAME] = guarded(score.NAME, score.prepare, item, view)
-            (silent if prepared is None else speaking).append(score)
-        scores.append((score, weight, known[score.NAME]))
+    scores = [(score, weight, known.get(score.NAME)) for score, weight in profile.scores]
+    speaking: list[Plugin] = []
+    silent: list[Plugin] = []
+    for name, prepared in known.items():
+        (silent if prepared is None else speaking).append(profile.plugins[name])
     scoring = [index for index, (_, _, prepared) in enumerate(scores) if prepared is not None]
     able = [(index, leader) for index in scoring if (leader := profile.leaders[index]) is not None]
     leading = beside = None
@@ -85,7 +86,7 @@ def prepare(profile: Profile, item: Item, view: View) -> CycleState:
             leading = (leader, known[leader.NAME])
         else:
             beside = (index, leader)
-    return CycleState(filters, scores, leading, beside, tuple(speaking), tuple(silent))
+    return CycleState(filters, scores, leading, beside, known, tuple(speaking), tuple(silent))
 
 
 def on_feasible(

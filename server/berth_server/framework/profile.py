@@ -6,6 +6,7 @@ A configuration mistake is a startup error that names its path in the config fil
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Final
 
 from berth_server.config.file import PluginConfig
@@ -34,7 +35,7 @@ class ProfileError(ValueError):
     """A profile is invalid. The message starts with the path of the mistake in the config file."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Profile:
     """The plugins of one profile. They run in registry order, and custom plugins run last."""
 
@@ -47,6 +48,11 @@ class Profile:
     """For each entry of `scores`, the plugin if it is an IncrementalScore, else None."""
     fixed: frozenset[str]
     """The names of the filters whose results do not depend on resource usage."""
+    volatile: Mapping[str, Plugin]
+    """The plugins that the class cache runs again for each item, by name: their results depend on other rows.
+
+    It is empty if the profile has an ArgmaxScore.
+    """
     skippable: Mapping[str, Skippable]
     """The filters that only score some items, by name."""
     repeatable: Mapping[str, Repeatable]
@@ -75,12 +81,17 @@ class Profile:
         choices = [PluginConfig(name, weight=weights.get(name)) for name in self.custom]
         return build(self.name, choices, (), list(self.custom.values()))
 
+    @cached_property
+    def plugins(self) -> Mapping[str, Plugin]:
+        """The filters, then the other scores, by name."""
+        return {plugin.NAME: plugin for plugin in (*self.filters, *(score for score, _ in self.scores))}
+
     @property
     def custom_reads_use(self) -> bool:
         """Whether a custom filter reads use. Placing an item may then make a candidate feasible, or infeasible."""
         return not all(plugin.ROW_LOCAL for plugin in self.custom_filters.values())
 
-    @property
+    @cached_property
     def reasons(self) -> tuple[tuple[str, str], ...]:
         """All (plugin, reason) pairs, in filter-chain order."""
         return tuple((plugin.NAME, reason) for plugin in self.filters for reason in plugin.REASONS)
@@ -146,6 +157,9 @@ def build(
     leaders = tuple(plugin if isinstance(plugin, ArgmaxScore) else None for plugin, _ in scores)
     patched = tuple(plugin if isinstance(plugin, IncrementalScore) else None for plugin, _ in scores)
     fixed = frozenset(plugin.NAME for plugin in filters if isinstance(plugin, Fixed) and plugin.FIXED)
+    customs = {each.NAME: each for each in custom}
+    volatile: list[Plugin] = [plugin for plugin in filters if not plugin.ROW_LOCAL and plugin.NAME not in customs]
+    volatile += [plugin for plugin, _ in scores if plugin not in patched]
     return Profile(
         name=name,
         filters=tuple(filters),
@@ -153,6 +167,7 @@ def build(
         leaders=leaders,
         patched=patched,
         fixed=fixed,
+        volatile={} if any(leaders) else {plugin.NAME: plugin for plugin in volatile},
         skippable={plugin.NAME: plugin for plugin in filters if isinstance(plugin, Skippable)},
         repeatable={plugin.NAME: plugin for plugin in filters if isinstance(plugin, Repeatable)},
         row_filters={plugin.NAME: plugin for plugin in filters if isinstance(plugin, RowFilter)},
@@ -160,7 +175,7 @@ def build(
         row_leaders={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowArgmaxScore)},
         reservers=tuple(plugin for plugin in filters if isinstance(plugin, Reserve)),
         arguments=arguments,
-        custom={each.NAME: each for each in custom},
+        custom=customs,
         custom_filters={each.NAME: each for each in filters if isinstance(each, CustomFilter)},
         queue_order=_queue_order(custom, chosen),
     )

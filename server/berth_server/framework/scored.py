@@ -11,7 +11,7 @@ Full and incremental updates use the same expressions.
 """
 
 from collections.abc import Container, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 import numpy as np
@@ -68,8 +68,6 @@ class Scored:
     """True if a moving score is scaled by its ends."""
     by_row: tuple[RowChain, RowScores] | None
     """The moving filters and scores, if all of them can evaluate single rows."""
-    uncached: list[tuple[Score, int]]
-    """The scores that are not incremental, with their weights. `total` omits them."""
     custom: Container[str]
     """The names of the custom plugins. They are all moving, and see only feasible rows."""
 
@@ -79,6 +77,14 @@ class Scored:
             return -1
         row = int(self.total.argmax())
         return row if self.total[row] >= 0 else -1
+
+    def within(self, codes: Codes) -> Int64s:
+        """Return totals that are valid for the feasible rows of `codes`, which reject more rows than the class does."""
+        if all(low == high for low, high in self.ends):
+            return self.total
+        narrowed = replace(self)
+        narrowed.scale(codes)
+        return narrowed.total
 
     def patch(self, view: View, changed: Sequence[int], codes: Codes) -> None:
         """Re-evaluate the changed rows, and update `codes` in place."""
@@ -94,7 +100,7 @@ class Scored:
         is_rescaled = False
         for rows in parts:
             before = codes[rows].copy()
-            found = _merge_codes(self.chain.moving, view, rows, self.fixed_codes[rows], self.custom)
+            found = merge_codes(self.chain.moving, view, rows, self.fixed_codes[rows], self.custom)
             codes[rows] = found
             for (plugin, _, prepared), keys in zip(self.moving, self.moving_keys, strict=True):
                 keys[rows] = _score(plugin, prepared, view, rows, found, self.custom)
@@ -164,18 +170,16 @@ class Scored:
 
 
 def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Scored, Codes] | None:
-    """Filter and score all rows. Return None if a filter is not row-local."""
+    """Filter and score all rows. Return None if a filter or a score is not row-local."""
     scores: list[SpeakingScore] = []
-    uncached: list[tuple[Score, int]] = []
     if not cycle_state.is_cacheable(profile):
         return None
-    for plugin, (score, weight, prepared) in zip(profile.patched, cycle_state.scores, strict=True):
+    for plugin, (_, weight, prepared) in zip(profile.patched, cycle_state.scores, strict=True):
         if prepared is None:
             continue
         if plugin is None:
-            uncached.append((score, weight))
-        else:
-            scores.append((plugin, weight, prepared))
+            return None
+        scores.append((plugin, weight, prepared))
     chain = Chain(
         [each for each in cycle_state.filters if each[0].NAME in profile.fixed],
         [each for each in cycle_state.filters if each[0].NAME not in profile.fixed],
@@ -184,8 +188,8 @@ def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Score
     fixed = [each for each in scores if each[0].FIXED]
     moving = [each for each in scores if not each[0].FIXED]
     by_row, by_score = row_chain(profile, chain.moving), row_scores(profile, moving)
-    fixed_codes = _merge_codes(chain.fixed, view, _ALL, np.zeros(size, np.uint8), ())
-    codes = _merge_codes(chain.moving, view, _ALL, fixed_codes, profile.custom).copy()
+    fixed_codes = merge_codes(chain.fixed, view, _ALL, np.zeros(size, np.uint8), ())
+    codes = merge_codes(chain.moving, view, _ALL, fixed_codes, profile.custom).copy()
     result = Scored(
         chain=chain,
         fixed=fixed,
@@ -200,7 +204,6 @@ def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Score
         is_scaled=any(plugin.SCALED for plugin, _, _ in scores),
         moves_ends=any(plugin.SCALED for plugin, _, _ in moving),
         by_row=None if by_row is None or by_score is None else (by_row, by_score),
-        uncached=uncached,
         custom=profile.custom,
     )
     result.scale(codes)
@@ -219,7 +222,7 @@ def _score(plugin: Score, prepared: Prepared, view: View, rows: Any, codes: Code
     return guarded(plugin.NAME, plugin.score, prepared, view, rows)
 
 
-def _merge_codes(
+def merge_codes(
     filters: Sequence[SpeakingFilter], view: View, rows: Rows | slice, codes: Codes, custom: Container[str]
 ) -> Codes:
     """Merge the filters' results into `codes`. Each row keeps its first rejection: the smallest nonzero code."""
@@ -242,7 +245,7 @@ def _merge_codes(
 
 def _ends(keys: Int64s, feasible: NDArray[np.bool_], *, everywhere: bool) -> Ends:
     """Return the smallest and the largest key of the feasible rows. At least one row must be feasible."""
-    low, high = int(keys.min()), int(keys.max())
+    low, high = keys.item(keys.argmin()), keys.item(keys.argmax())
     if everywhere or low == high:
         return low, high
     kept = keys[feasible]

@@ -41,15 +41,24 @@ class Domains:
         return len(self.values) == int(np.count_nonzero(self.present))
 
     @cached_property
+    def _ones(self) -> Int64s:
+        """`present` as integers, because a product of mixed types is slow."""
+        return self.present.astype(np.int64)
+
+    @cached_property
     def _slots(self) -> NDArray[np.intp]:
         """`codes`, with one more domain after the last for the rows without the label."""
         return np.where(self.present, self.codes, len(self.values)).astype(np.intp)
 
     def sums(self, amounts: Int64s, included: NDArray[np.bool_] | None = None) -> Int64s:
         """Return the sum of `amounts` by domain, over the rows that have the label and are `included`."""
-        rows = (amounts if included is None else amounts * included).nonzero()[0]
+        rows = (amounts != 0 if included is None else (amounts != 0) & included).nonzero()[0]
         # bincount sums in float64, which is exact here because counts are far below 2^53.
         return np.bincount(self._slots[rows], amounts[rows], len(self.values) + 1)[:-1].astype(np.int64)
+
+    def around(self, amounts: Int64s) -> Int64s:
+        """Return for each row the sum of `amounts` in its domain; 0 where the label is missing."""
+        return amounts * self._ones if self.are_rows else self.spread(self.sums(amounts))
 
     def spread(self, by_domain: Int64s) -> Int64s:
         """Return for each row the amount of its domain; 0 where the label is missing."""

@@ -170,7 +170,7 @@ class View:
         if self._overlay is not None:
             wanted = [*wanted, *self._added(bears, set(wanted))]
         counted = ((term, self._count(Having(term), namespace)) for namespace, term in wanted)
-        return [(term, counts) for term, counts in counted if counts.any()]
+        return [(term, counts) for term, counts in counted if np.count_nonzero(counts)]
 
     @property
     def deleted(self) -> AbstractSet[str]:

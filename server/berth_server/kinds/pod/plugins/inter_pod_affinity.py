@@ -11,7 +11,7 @@ The rules are those of kube-scheduler's InterPodAffinity:
 from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import reduce
-from operator import and_
+from operator import and_, iadd
 from typing import Any, ClassVar
 
 import numpy as np
@@ -65,13 +65,15 @@ class InterPodAffinity(Flat):
         if own == _NONE and not bearing and not repelling:
             return None
         codes = np.zeros(len(view.columns), np.uint8)
-        codes[repelling] = _EXISTING
+        if repelling:
+            codes[repelling] = _EXISTING
         for bears, counts in bearing:
             if bears.role is TermRole.REPELS:
                 codes[_in_domains(bears.term.topology_key, counts, view)] = _EXISTING
         for term in own.repelled:
             codes[_in_domains(term.topology_key, _count((term,), view), view)] = _ANTI_AFFINITY
-            codes[_nominated((term,), view)] = _ANTI_AFFINITY
+            if view.nominees:
+                codes[_nominated((term,), view)] = _ANTI_AFFINITY
         if own.required:
             far = ~_near(own.required, item, view)
             # A nominated Pod cannot satisfy the terms, but kube-scheduler then reports a conflict on its Node first.
@@ -123,7 +125,7 @@ class InterPodAffinity(Flat):
 
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the sums linearly from 0 for the smallest to 100 for the largest, in float64, and truncate."""
-        low, high = int(keys.min()), int(keys.max())
+        low, high = keys.item(keys.argmin()), keys.item(keys.argmax())
         if low == high:
             return np.zeros(len(keys), np.int64)
         return (MAX_NODE_SCORE * ((keys - low) / (high - low))).astype(np.int64)
@@ -181,15 +183,13 @@ def _sums(own: Affinities, bearing: Iterable[tuple[PlacedTerm, Int64s]], view: V
         if bears.role is not TermRole.REPELS
     ]
     for term, weight, counts in weighted:
-        domains = view.domains(term.topology_key)
-        sums += domains.spread(domains.sums(counts)) * weight
+        sums += view.domains(term.topology_key).around(counts) * weight
     return sums
 
 
 def _in_domains(key: str, counts: Int64s, view: View) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
     """Return the rows whose topology domain has a nonzero count."""
-    domains = view.domains(key)
-    return domains.spread(domains.sums(counts)) > 0
+    return view.domains(key).around(counts) > 0
 
 
 def _near(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[tuple[int], np.dtype[np.bool_]]:
@@ -216,12 +216,11 @@ def _near(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[tuple[i
 
 def _count(terms: tuple[Term, ...], view: View) -> Int64s:
     """Count the Pods on each Node that match all of the terms."""
-    total = np.zeros(len(view.columns), np.int64)
-    selector = reduce(and_, (term.selector for term in terms))
-    for namespace in view.namespaces():
-        if all(_looks_at(term, namespace, view) for term in terms):
-            total += view.counts(selector, namespace)
-    return total
+    selector = reduce(and_, [term.selector for term in terms])
+    covered = [name for name in view.namespaces() if all(_looks_at(term, name, view) for term in terms)]
+    if not covered:
+        return np.zeros(len(view.columns), np.int64)
+    return reduce(iadd, (view.counts(selector, name) for name in covered))
 
 
 def _looks_at(term: Term, namespace: str, view: View) -> bool:
@@ -229,7 +228,7 @@ def _looks_at(term: Term, namespace: str, view: View) -> bool:
 
     An unknown namespace is covered only if the term lists it by name or selects all namespaces.
     """
-    if term.namespace_selector == EVERYTHING or namespace in term.namespaces:
+    if namespace in term.namespaces or term.namespace_selector == EVERYTHING:
         return True
     labels: Mapping[str, str] | None = view.related(NAMESPACE, "", namespace)
     return labels is not None and term.namespace_selector.matches(labels)

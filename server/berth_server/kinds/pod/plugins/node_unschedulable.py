@@ -31,7 +31,7 @@ class NodeUnschedulable(Flat):
 
     def prepare(self, item: Item, view: View) -> bool | None:
         """Return whether the Pod tolerates a cordon, or None if no Node is cordoned or malformed."""
-        if not view.columns.availability.any() and not any_unschedulable(view):
+        if not np.count_nonzero(view.columns.availability) and not any_unschedulable(view):
             return None
         return tolerated(UNSCHEDULABLE, needs_of(item).tolerations)
 

@@ -47,6 +47,17 @@ class _Spreading:
 
 
 @dataclass(frozen=True, slots=True)
+class _Scope:
+    """The Nodes that a DoNotSchedule constraint counts. They depend only on labels and taints."""
+
+    included: Mask
+    domains: Rows
+    """The codes of the domains that have an included Node."""
+    unlabelled: Rows
+    """The Nodes that lack the topology key."""
+
+
+@dataclass(frozen=True, slots=True)
 class _ScoredDomains:
     """The domains of a topology key. As in kube-scheduler, a missing label counts as the empty value."""
 
@@ -158,25 +169,38 @@ class PodTopologySpread(Flat):
 
 def _filter_codes(needs: PodNeeds, item: Item, view: View) -> Codes:
     codes = np.zeros(len(view.columns), np.uint8)
-    counted = _labelled(needs.spreads, view)
     # Iterate in reverse, so that the Pod's first failing constraint sets the reason.
     for spread in reversed(needs.spreads):
-        domains = view.domains(spread.topology_key)
-        included = counted & _included(spread, needs, view)
-        sums = domains.sums(_count(spread, item, view), included)
-        there = np.zeros(len(domains.values), np.bool_)
-        there[domains.codes[included & domains.present]] = True
-        least = int(sums[there].min()) if there.sum() >= spread.min_domains else 0
-        skew = domains.spread(np.where(there, sums, 0)) + spread.selector.matches(item.labels) - least
-        for row, count in _nominated(spread, item, view).items():
-            if included[row]:
+        domains, scope = view.domains(spread.topology_key), _scope(spread, needs, view)
+        sums = domains.sums(_count(spread, item, view), scope.included)
+        has_enough = len(scope.domains) >= spread.min_domains
+        least = _least(sums, scope) if has_enough else 0
+        found = domains.spread(sums)
+        for row, count in _nominated(spread, item, view).items() if view.nominees else ():
+            if scope.included[row]:
                 # Nominated Pods count only while their own Node is filtered. They can also raise the minimum.
                 raised = sums.copy()
                 raised[domains.codes[row]] += count
-                skew[row] += count - (int(raised[there].min()) - least if there.sum() >= spread.min_domains else 0)
-        codes[skew > spread.max_skew] = _SKEWED
-        codes[~domains.present] = _MISSING_LABEL
+                found[row] += count - (_least(raised, scope) - least if has_enough else 0)
+        np.putmask(codes, found > spread.max_skew + least - spread.selector.matches(item.labels), _SKEWED)
+        codes[scope.unlabelled] = _MISSING_LABEL
     return codes
+
+
+def _scope(spread: Spread, needs: PodNeeds, view: View) -> _Scope:
+    def compute(_candidates: object) -> _Scope:
+        domains = view.domains(spread.topology_key)
+        included = _labelled(needs.spreads, view) & _included(spread, needs, view)
+        return _Scope(included, np.unique(domains.codes[included]).astype(np.intp), np.flatnonzero(~domains.present))
+
+    keys = tuple(each.topology_key for each in needs.spreads)
+    policies = spread.honors_affinity and (needs.selector, needs.nodes), spread.honors_taints and needs.tolerations
+    return view.facet(("spread scope", spread.topology_key, keys, policies), compute)
+
+
+def _least(sums: Int64s, scope: _Scope) -> int:
+    counted = sums.take(scope.domains)
+    return counted.item(counted.argmin())
 
 
 def _nominated(spread: Spread, item: Item, view: View) -> Counter[int]:

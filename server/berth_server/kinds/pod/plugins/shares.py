@@ -76,7 +76,8 @@ def by_use(view: View, name: str, compute: Callable[[View, Rows | slice], NDArra
     if kept is None or changed is None:
         kept = pool.derived[name] = _Kept(compute(view, slice(None)), pool.position())
     elif changed:
-        some = np.array(sorted(set(changed)), np.intp)
+        first = changed[0]
+        some = slice(first, first + 1) if len(changed) == 1 else np.array(sorted(set(changed)), np.intp)
         kept.values[..., some] = compute(view, some)
         kept.position = pool.position()
     return of_rows(kept.values, rows)

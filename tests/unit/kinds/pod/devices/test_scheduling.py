@@ -185,6 +185,15 @@ async def test_an_extended_resource_gets_a_claim_only_on_a_node_that_does_not_ad
     assert status["resourceClaimName"] == name
 
 
+async def test_the_class_cache_forgets_that_devices_backed_an_extended_resource(stage):
+    harness = await stage(device_slice("n2", 3), extended_user("a"))
+    await settle(harness, 8)
+    await harness.change("DeviceClass", "gpu", {"spec": {"extendedResourceName": "example.com/other"}}, "")
+    harness.put(extended_user("b"))
+    await settle(harness, 8)
+    assert [node_of(harness, name) for name in "ab"] == ["n2", ""]
+
+
 async def test_the_claim_for_an_extended_resource_is_deleted_if_the_pod_is_not_bound(stage):
     harness = await stage(device_slice("n1", **ATTACHED), extended_user("a"))
     await settle(harness)
