@@ -28,7 +28,7 @@ from benchmarks.measure import Figure, timed
 from benchmarks.worlds import Json, runs
 from berth_server.api.ports import Listing, WatchEvent
 from berth_server.framework.kinds import Kinds
-from berth_server.kube.client.connection import Response
+from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import PAGE, listings_of
 from berth_server.kube.informer.pages import page_of
 from berth_server.kube.memory.store import EmbeddedStore

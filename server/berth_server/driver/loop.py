@@ -56,6 +56,7 @@ class Driver:
         self._turn_ends = 0.0
         self._order = PlanOrder()
         self._placing: set[asyncio.Task[None]] = set()
+        self._ended = asyncio.Event()
 
     async def run(self) -> None:
         """Schedule until cancelled. The server completes any binds that are still in flight."""
@@ -63,7 +64,8 @@ class Driver:
             await self.step(wait=WAIT_SECONDS)
             # Stop popping at the limit. Further binds would only wait for the writer while keeping their attempts open.
             while len(self._placing) >= MAX_BINDS:
-                await asyncio.wait(self._placing, return_when=asyncio.FIRST_COMPLETED)
+                self._ended.clear()
+                await self._ended.wait()
 
     async def step(self, *, wait: float) -> int:
         """Pop one batch of keys, start placing them, and return their number."""
@@ -74,7 +76,7 @@ class Driver:
             for item in turn:
                 task = asyncio.create_task(self._place(item), name=f"drive {item.item.name}")
                 self._placing.add(task)
-                task.add_done_callback(self._placing.discard)
+                task.add_done_callback(self._forget)
             await asyncio.sleep(0)
         return len(popped)
 
@@ -82,6 +84,10 @@ class Driver:
         """Wait until all popped keys are done."""
         while self._placing:
             await asyncio.wait(list(self._placing))
+
+    def _forget(self, task: asyncio.Task[None]) -> None:
+        self._placing.discard(task)
+        self._ended.set()
 
     async def _place(self, popped: PoppedItem) -> None:
         try:

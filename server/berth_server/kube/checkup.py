@@ -10,7 +10,8 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.kube.client.api_errors import UnavailableError, read_failure
-from berth_server.kube.client.connection import Connection, Response
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.exchange import Response
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import LEASES, LeaseClient
 from berth_server.objects.followed import Api

@@ -14,7 +14,8 @@ import msgspec
 
 from berth_server.api.ports import Listing, ObjectRef, OutcomeUnknownError, RefusedError, ThrottledError, WatchEvent
 from berth_server.kube.client.api_errors import UnavailableError, read_failure, write_failure
-from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Connection, Response
+from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Connection
+from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
 from berth_server.kube.scheme import Scheme
 from berth_server.objects import wire

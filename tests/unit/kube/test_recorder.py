@@ -10,7 +10,8 @@ from prometheus_client import CollectorRegistry
 
 from berth_server.api.ports import ObjectRef
 from berth_server.kube.client.api_errors import UnavailableError
-from berth_server.kube.client.connection import Connection, Response
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.exchange import Response
 from berth_server.kube.recorder import MAX_QUEUED, MAX_SERIES, SERIES_SECONDS, EventRecorder
 from berth_server.observability.metrics import Metrics
 from testkit.builders import SCHEME

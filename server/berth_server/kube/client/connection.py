@@ -5,23 +5,26 @@ write that may have been applied, and leaves the meaning of status codes to the 
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import Final, Self
+from functools import lru_cache, partial
+from typing import Final, Self, TypeVar
 from urllib.parse import urlencode
 
 import aiohttp
+from aiohttp.http import HttpProcessingError
 from yarl import URL
 
-from berth_server.api.ports import FencedError, RefusedError
+from berth_server.api.ports import FencedError, KubeError, RefusedError
 from berth_server.kube.client.credentials import Credentials, CredentialsError, Source
-from berth_server.kube.client.fence import FencedBody, check_fence
+from berth_server.kube.client.exchange import Response, Route, abort
 from berth_server.kube.client.outages import outage
 from berth_server.kube.client.sockets import Sockets
 from berth_server.kube.client.tls import TlsError
 
+T = TypeVar("T")
 CONNECTIONS: Final = 256
 """The size of the connection pool: well above what the watches, 64 binds, status patches and Events need."""
 RESERVED_CONNECTIONS: Final = 4
@@ -40,6 +43,7 @@ _RENEW_PAUSE_SECONDS: Final = 5.0
 _RENEW_SECONDS: Final = 60.0
 """The timeout of a reload, so that a plugin that waits for input cannot block requests forever."""
 _UNAUTHORIZED: Final = 401
+_OUTAGES: Final = (aiohttp.ClientError, HttpProcessingError, OSError)
 JSON_TYPE: Final = "application/json"
 MERGE_PATCH: Final = "application/merge-patch+json"
 STRATEGIC_PATCH: Final = "application/strategic-merge-patch+json"
@@ -48,39 +52,19 @@ METADATA_ONLY: Final = _METADATA.format("")
 METADATA_LIST: Final = _METADATA.format("List")
 
 
-@dataclass(frozen=True, slots=True)
-class Response:
-    """An HTTP response, with its Retry-After and Date headers."""
-
-    code: int
-    body: bytes
-    retry_after: str | None = None
-    date: str | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class _Request:
-    """An HTTP request, without credentials."""
-
-    method: str
-    path: str
-    params: Mapping[str, str] | None
-    headers: Mapping[str, str]
-    limits: aiohttp.ClientTimeout
-    body: bytes | None = None
-    fenced: bool = False
-    reserved: bool = False
-
-
 @dataclass(slots=True, eq=False)
 class _Session:
     """The connection pools for one TLS configuration. `running` counts the requests that use them."""
 
     credentials: Credentials
+    route: Route
     http: aiohttp.ClientSession
     reserved: aiohttp.ClientSession
     sockets: Sockets
     running: int = 0
+
+    def pool(self, *, reserved: bool) -> aiohttp.ClientSession:
+        return self.reserved if reserved else self.http
 
     async def close(self) -> None:
         await self.http.close()
@@ -101,17 +85,20 @@ def _session(credentials: Credentials) -> _Session:
             read_bufsize=READ_BUFFER_BYTES,
         )
 
-    return _Session(credentials, pool(CONNECTIONS), pool(RESERVED_CONNECTIONS), sockets)
+    return _Session(credentials, Route(credentials), pool(CONNECTIONS), pool(RESERVED_CONNECTIONS), sockets)
 
 
-def _abort(response: aiohttp.ClientResponse) -> None:
-    """Abort the connection of a response that was not read completely.
+def _target(path: str, params: Mapping[str, str] | None) -> str:
+    return f"{path}?{urlencode(params)}" if params else path
 
-    Otherwise aiohttp would start a graceful TLS shutdown, which neither `close` nor the event loop waits for.
-    """
-    connection = response.connection  # None if the response was read and the connection released
-    if connection is not None and connection.transport is not None:
-        connection.transport.abort()
+
+@lru_cache(maxsize=16)
+def _limits(total: float, connect: float | None) -> aiohttp.ClientTimeout:
+    return aiohttp.ClientTimeout(total=total, connect=connect, sock_connect=CONNECT_SECONDS)
+
+
+def _no_check() -> None:
+    """Allow a request that needs no leadership."""
 
 
 def _always() -> bool:
@@ -124,6 +111,7 @@ class Connection:
 
     `trace_headers` returns the trace context for each request. `may_write` is the leadership check, or "fence". It is
     called twice for each write: before the write waits for a connection, and again when it is sent on the socket.
+    The process may be suspended in between, and resume long after its Lease has expired.
     """
 
     def __init__(
@@ -185,13 +173,31 @@ class Connection:
             FencedError: This process may not write.
             UnavailableError: The outcome is unknown, after a timeout or a lost connection.
         """
-        fenced = fenced and method != "GET"
-        connect = WRITE_CONNECT_SECONDS if fenced else None
-        limits = aiohttp.ClientTimeout(total=seconds, connect=connect, sock_connect=CONNECT_SECONDS)
-        headers = {"Content-Type": content_type, "Accept": accept}
-        async with self._exchange(_Request(method, path, params, headers, limits, body, fenced, reserved)) as response:
-            body = await response.read()
-            return Response(response.status, body, response.headers.get("Retry-After"), response.headers.get("Date"))
+        target, headers = _target(path, params), {"Content-Type": content_type, "Accept": accept}
+        is_fenced = fenced and method != "GET"
+        limits = _limits(seconds, WRITE_CONNECT_SECONDS if is_fenced else None)
+        check = self._check_fence if is_fenced else _no_check
+
+        async def read() -> Response:
+            async with self._get(target, headers, limits, reserved=reserved) as response:
+                found = response.headers
+                return Response(response.status, await response.read(), found.get("Retry-After"), found.get("Date"))
+
+        async def write() -> Response:
+            check()
+            session = self._current
+            pool, every = session.pool(reserved=reserved).connector, self._headers(session, headers)
+            assert pool is not None, "the connection is closed"
+            session.running += 1
+            try:
+                return await session.route.send(pool, method, target, every, body or b"", limits, check)
+            finally:
+                await self._leave(session)
+
+        try:
+            return await self._authorized(read if method == "GET" else write, lambda response: response.code)
+        except _OUTAGES as error:
+            raise self._outage(error) from None
 
     @asynccontextmanager
     async def stream(
@@ -203,55 +209,41 @@ class Connection:
         """
         # `sock_connect` ends once a proxy is connected, so `connect` must limit the wait for the proxy's response.
         limits = aiohttp.ClientTimeout(total=None, connect=silence, sock_connect=CONNECT_SECONDS, sock_read=silence)
-        async with self._exchange(_Request("GET", path, params, {"Accept": accept}, limits)) as response:
-            yield response
+        opened = partial(self._get, _target(path, params), {"Accept": accept}, limits)
+        try:
+            async with AsyncExitStack() as stack:
+                yield await self._authorized(lambda: stack.enter_async_context(opened()), lambda each: each.status)
+        except _OUTAGES as error:
+            raise self._outage(error) from None
 
-    @asynccontextmanager
-    async def _exchange(self, request: _Request) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Send the request. After a 401 or a TLS error, which had no effect, retry once with new credentials."""
+    async def _authorized(self, send: Callable[[], Awaitable[T]], code_of: Callable[[T], int]) -> T:
+        """Send a request. After a 401 or a TLS error, which had no effect, retry once with new credentials."""
         aged_at = self._current.credentials.aged_at
         if aged_at is not None and datetime.now(UTC) >= aged_at:
             await self._renew()
         try:
-            for last in (False, True):
-                try:
-                    async with self._send(request) as response:
-                        if response.status != _UNAUTHORIZED or (last and not self._not_renewed):
-                            yield response
-                            return
-                except aiohttp.ClientSSLError:
-                    if last:
-                        raise
-                if not last:
-                    await self._renew()
-        except (aiohttp.ClientError, OSError) as error:
-            if isinstance(error.__cause__, FencedError):
-                raise error.__cause__ from None
-            used = self._current.credentials
-            raise outage(error, used.server, str(self._source), used.proxy) from None
-        raise RefusedError(self._not_renewed, code=_UNAUTHORIZED, reason="Unauthorized")
+            if code_of(response := await send()) != _UNAUTHORIZED:
+                return response
+        except aiohttp.ClientSSLError:
+            pass
+        await self._renew()
+        if code_of(response := await send()) == _UNAUTHORIZED and self._not_renewed:
+            raise RefusedError(self._not_renewed, code=_UNAUTHORIZED, reason="Unauthorized")
+        return response
 
     @asynccontextmanager
-    async def _send(self, request: _Request) -> AsyncIterator[aiohttp.ClientResponse]:
+    async def _get(
+        self, target: str, headers: Mapping[str, str], limits: aiohttp.ClientTimeout, *, reserved: bool = False
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
         session = self._current
         credentials = session.credentials
-        url = credentials.server + request.path
-        sent = {**self._trace_headers(), "User-Agent": self._user_agent, **request.headers}
-        if credentials.authorization:
-            sent["Authorization"] = credentials.authorization
-        body: bytes | FencedBody | None = request.body
-        if request.fenced:
-            check_fence(self._may_write)
-            body = request.body and FencedBody(request.body, self._may_write)
         session.running += 1
         try:
-            async with (session.reserved if request.reserved else session.http).request(
-                request.method,
+            async with session.pool(reserved=reserved).get(
                 # Kubernetes names need no quoting, so skip the cost of quoting each part of the URL.
-                URL(f"{url}?{urlencode(request.params)}" if request.params else url, encoded=True),
-                data=body,
-                headers=[*sent.items(), *credentials.impersonation],
-                timeout=request.limits,
+                URL(credentials.server + target, encoded=True),
+                headers=self._headers(session, headers),
+                timeout=limits,
                 allow_redirects=False,
                 proxy=credentials.proxy,
                 server_hostname=credentials.server_name,
@@ -259,9 +251,28 @@ class Connection:
                 try:
                     yield response
                 finally:
-                    _abort(response)
+                    abort(response.connection)  # None if the response was read and the connection released
         finally:
-            session.running -= 1
+            await self._leave(session)
+
+    def _headers(self, session: _Session, own: Mapping[str, str]) -> list[tuple[str, str]]:
+        credentials = session.credentials
+        headers = {**self._trace_headers(), "User-Agent": self._user_agent, **own}
+        if credentials.authorization:
+            headers["Authorization"] = credentials.authorization
+        return [*headers.items(), *credentials.impersonation]
+
+    def _check_fence(self) -> None:
+        if not self._may_write():
+            raise FencedError("this process is not the leader, or its lease is about to expire: nothing was written")
+
+    def _outage(self, error: Exception) -> KubeError:
+        used = self._current.credentials
+        return outage(error, used.server, str(self._source), used.proxy)
+
+    async def _leave(self, session: _Session) -> None:
+        session.running -= 1
+        if self._retired:
             await self._close_unused()
 
     # --- credentials ----------------------------------------------------------------------------------------------
@@ -292,7 +303,7 @@ class Connection:
         elif old.credentials.server != fresh.server:
             raise CredentialsError(f"{self._source} now names another server, {fresh.server}: restart to use it")
         if old is not None and old.credentials.tls == fresh.tls:
-            old.credentials = fresh
+            old.credentials, old.route = fresh, Route(fresh)
             return
         try:
             self._session = _session(fresh)

@@ -8,6 +8,7 @@ import ssl
 from urllib.parse import urlsplit
 
 import aiohttp
+from aiohttp.http import HttpProcessingError
 
 from berth_server.api.ports import KubeError, RefusedError
 from berth_server.kube.client.api_errors import UnavailableError
@@ -32,7 +33,7 @@ def outage(error: Exception, server: str, trusted_by: str, proxy: str | None) ->
             return _unreachable(server, f"{_name(proxy) if proxy else 'it'} does not answer in time")
         case TimeoutError():
             return UnavailableError(f"no answer from {server} in time")
-        case aiohttp.ClientResponseError():
+        case aiohttp.ClientResponseError() | HttpProcessingError():
             return UnavailableError(f"the answer of {server} is not HTTP: {error.message!r}")
         case _:
             return UnavailableError(f"the connection to {server} was lost: {error!r}")

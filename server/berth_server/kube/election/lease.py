@@ -12,7 +12,8 @@ import msgspec
 
 from berth_server.api.ports import NotFoundError
 from berth_server.kube.client.api_errors import UnavailableError, read_failure, write_failure
-from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, Connection, Response
+from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, Connection
+from berth_server.kube.client.exchange import Response
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.objects.followed import Api

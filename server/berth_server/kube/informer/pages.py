@@ -5,7 +5,7 @@ from typing import Final
 import msgspec
 
 from berth_server.kube.client.api_errors import UnavailableError, read_failure
-from berth_server.kube.client.connection import Response
+from berth_server.kube.client.exchange import Response
 from berth_server.objects.decode import TOO_DEEP
 from berth_server.objects.nesting import containers, without
 from berth_server.objects.resources import is_version

@@ -12,7 +12,8 @@ import pytest
 
 from berth_server.api.ports import GoneError
 from berth_server.kube.client.api_errors import UnavailableError
-from berth_server.kube.client.connection import Connection, Response
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import WATCH_SECONDS, Informer
 from testkit.builders import SCHEME
 from testkit.fakes.clock import FakeClock

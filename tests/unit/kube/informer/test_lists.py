@@ -8,7 +8,8 @@ from typing import Any, cast
 import pytest
 
 from berth_server.api.ports import Listing
-from berth_server.kube.client.connection import Connection, Response
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import MAX_EMPTY_PAGES, PART, Informer, listings_of
 from berth_server.kube.informer.pages import page_of
 from testkit.builders import SCHEME, run

@@ -1,0 +1,103 @@
+"""Sends one write on a pooled connection, and reads its response.
+
+aiohttp still connects, pools, serializes and parses. Only its ClientSession is bypassed, for two reasons. The session
+costs a fifth of all CPU that a Pod needs. And it may send a PUT or DELETE again after a lost connection, which hides
+that the first outcome is unknown.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from http import HTTPStatus
+
+import aiohttp
+from aiohttp import hdrs
+from aiohttp.connector import Connection
+from aiohttp.http import StreamWriter
+from multidict import CIMultiDict
+from yarl import URL
+
+from berth_server.kube.client.credentials import Credentials
+
+
+@dataclass(frozen=True, slots=True)
+class Response:
+    """An HTTP response, with its Retry-After and Date headers."""
+
+    code: int
+    body: bytes
+    retry_after: str | None = None
+    date: str | None = None
+
+
+class Route:
+    """What all writes with the same credentials share. Needs a running event loop."""
+
+    def __init__(self, credentials: Credentials) -> None:
+        url, proxy = URL(credentials.server, encoded=True), credentials.proxy
+        self._loop = asyncio.get_running_loop()
+        # The connector reads the address and the proxy from this request, and adds the proxy's password to it.
+        self._request = request = aiohttp.ClientRequest(
+            hdrs.METH_POST,
+            url,
+            skip_auto_headers=(hdrs.ACCEPT_ENCODING,),
+            loop=self._loop,
+            proxy=URL(proxy) if proxy else None,
+            server_hostname=credentials.server_name,
+        )
+        # A proxy that opens no tunnel needs the whole URL.
+        self._prefix = (str(request.url) if proxy and not request.is_ssl() else url.raw_path).removesuffix("/")
+
+    async def send(
+        self,
+        pool: aiohttp.BaseConnector,
+        method: str,
+        target: str,
+        headers: Iterable[tuple[str, str]],
+        body: bytes,
+        limits: aiohttp.ClientTimeout,
+        before_sending: Callable[[], None],
+    ) -> Response:
+        """Send the request at most once. Raises the errors of aiohttp, and those of `before_sending`.
+
+        No await suspends between `before_sending` and the write to the socket.
+        """
+        async with asyncio.timeout(limits.total):
+            try:
+                connection = await pool.connect(self._request, [], limits)
+            except TimeoutError as error:
+                raise aiohttp.ConnectionTimeoutError from error
+            try:
+                every = CIMultiDict(self._request.headers)
+                every.update(headers)
+                every[hdrs.CONTENT_LENGTH] = str(len(body))
+                before_sending()
+                response = await self._exchange(connection, f"{method} {self._prefix}{target} HTTP/1.1", every, body)
+            except BaseException:
+                abort(connection)
+                connection.close()
+                raise
+            connection.release()
+            return response
+
+    async def _exchange(self, connection: Connection, line: str, headers: CIMultiDict[str], body: bytes) -> Response:
+        protocol = connection.protocol
+        assert protocol is not None
+        protocol.set_response_params(read_until_eof=True)
+        writer = StreamWriter(protocol, self._loop)
+        await writer.write_headers(line, headers)
+        await writer.write_eof(body)
+        message, payload = await protocol.read()
+        while message.code < HTTPStatus.OK:  # an interim response
+            message, payload = await protocol.read()
+        found = message.headers
+        return Response(message.code, await payload.read(), found.get(hdrs.RETRY_AFTER), found.get(hdrs.DATE))
+
+
+def abort(connection: Connection | None) -> None:
+    """Abort a connection whose response was not read completely.
+
+    Otherwise aiohttp would start a graceful TLS shutdown, which neither `close` nor the event loop waits for.
+    """
+    if connection is not None and connection.transport is not None:
+        connection.transport.abort()
