@@ -1,4 +1,7 @@
-"""The case with static volumes: each Pod has a claim that waits for it, and each Node has local volumes."""
+"""The case with static volumes: each Pod has a claim that waits for it, and each Node has local volumes.
+
+There are few Nodes, because kube-scheduler compares every volume with every Node. On 500 it binds one Pod a second.
+"""
 
 import asyncio
 from collections import Counter
@@ -14,7 +17,7 @@ from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH
 from testkit.cluster.api import JSON, Api
 from testkit.volumes import COMPLETED, STATIC, mounts
 
-PER_NODE: Final = 2
+PER_NODE: Final = 20
 _VOLUMES: Final = "/api/v1/persistentvolumes"
 _STORAGE: Final = {"storageClassName": "local", "accessModes": ["ReadWriteOnce"]}
 
@@ -38,7 +41,7 @@ def _claim(name: str) -> JSON:
 
 
 def _world(scale: float) -> World:
-    every = nodes(scaled(500, scale))
+    every = nodes(scaled(50, scale))
     volumes = [_volume(node["metadata"]["name"], number) for node in every for number in range(PER_NODE)]
     local = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "local"}}
     local |= {"provisioner": STATIC, "volumeBindingMode": "WaitForFirstConsumer"}
@@ -76,5 +79,5 @@ def _check(placed: Mapping[str, str]) -> None:
 
 
 CASES: Final = (
-    Case("volumes", "1,000 Pods with static volumes on 500 Nodes", _world, 1, 1 / 2, beside=_completing, check=_check),
+    Case("volumes", "1,000 Pods with static volumes on 50 Nodes", _world, 1, 1 / 2, beside=_completing, check=_check),
 )

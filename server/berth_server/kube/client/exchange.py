@@ -1,7 +1,7 @@
 """Sends one write on a pooled connection, and reads its response.
 
 aiohttp still connects, pools, serializes and parses. Only its ClientSession is bypassed, for two reasons. The session
-costs a fifth of all CPU that a Pod needs. And it may send a PUT or DELETE again after a lost connection, which hides
+costs a tenth of all CPU that a Pod needs. And it may send a PUT or DELETE again after a lost connection, which hides
 that the first outcome is unknown.
 """
 

@@ -86,9 +86,8 @@ async def saying(answer: bytes) -> AsyncIterator[int]:
         ),
     ],
 )
-async def test_no_answer(
-    tmp_path: Path, answer: bytes, cluster: Callable[[int], dict[str, str]], want_type: type[Exception], want: str
-) -> None:
+@pytest.mark.parametrize("method", ["GET", "POST"])
+async def test_no_answer(tmp_path, method, answer, cluster, want_type, want):
     """The error shows whether the request may have been sent, and contains no credentials."""
     async with saying(answer) as port:
         content = {
@@ -101,7 +100,7 @@ async def test_no_answer(
         path.write_text(yaml.safe_dump(content))
         async with Connection(Source(str(path)), "berth-tests") as connection:
             with pytest.raises(want_type) as raised:
-                await connection.request("GET", "/version")
+                await connection.request(method, "/version")
     said = str(raised.value)
     assert said.startswith(want.format(port=port))
     assert TOKEN not in said
