@@ -21,6 +21,7 @@ from benchmarks.peers.case import NAMESPACE, RACK, World, gang, nodes, pod
 from benchmarks.peers.pods import apart
 from benchmarks.peers.schedulers import berth
 from testkit.cluster.api import JSON, Api, admin
+from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.processes import Cluster
 
@@ -30,7 +31,7 @@ MEMBERS: Final = 64
 
 def hopeless_gang() -> Iterator[Figure]:
     """Yield all figures of this module; none without an API server."""
-    yield from on_api_server(_measure, *timing.API_SERVER_FLAGS)
+    yield from on_api_server(_measure, *scheduling_flags())
 
 
 async def _measure(cluster: Cluster) -> list[Figure]:

@@ -16,6 +16,7 @@ from benchmarks.peers import devices, extender, pods, preemption, report, timing
 from benchmarks.peers.case import Case, World
 from benchmarks.peers.timing import Result
 from testkit.cluster.binaries import MISSING, find, require
+from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.processes import CRDS, Cluster, running
 
 CASES: Final = {case.key: case for module in (pods, volumes, devices, extender, preemption) for case in module.CASES}
@@ -71,7 +72,7 @@ def _bare_rate(scale: float, rounds: int) -> float:
 @contextmanager
 def _saved(world: World) -> Iterator[Cluster]:
     """Run a new cluster with the world in it, and back up its data."""
-    flags = timing.API_SERVER_FLAGS
+    flags = scheduling_flags()
     with tempfile.TemporaryDirectory() as folder, running(require(), Path(folder), CRDS, flags=flags) as cluster:
         uvloop.run(timing.create(cluster, world))
         cluster.save()

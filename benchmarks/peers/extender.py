@@ -18,10 +18,10 @@ import yaml
 from benchmarks.peers.case import Case
 from benchmarks.peers.pods import PLAIN
 from benchmarks.peers.schedulers import berth, kube_scheduler
-from benchmarks.peers.timing import API_SERVER_FLAGS
 from testkit.cluster.api import admin
 from testkit.cluster.binaries import require
 from testkit.cluster.extender import GROUPS, flood
+from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.processes import CRDS, Cluster, free_port, running
 from testkit.e2e.process import COMMAND, DEADLINE
 
@@ -64,7 +64,7 @@ def main() -> None:
     """Print the time from the release of a gang's reservation until the Pods that it kept out are bound."""
     with (
         tempfile.TemporaryDirectory() as folder,
-        running(require(), Path(folder), CRDS, flags=API_SERVER_FLAGS) as cluster,
+        running(require(), Path(folder), CRDS, flags=scheduling_flags()) as cluster,
     ):
         print(
             f"300 rejected Pods were bound {uvloop.run(_release_seconds(cluster)):.1f} s after the release (goal: 5 s)."

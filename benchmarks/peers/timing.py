@@ -19,13 +19,11 @@ from benchmarks.peers.case import NAMESPACE, Case, World, nodes, pod, priority_c
 from benchmarks.peers.schedulers import Scheduler, cpu_seconds, peak_bytes
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH
 from testkit.cluster.api import JSON, Api, admin
-from testkit.cluster.gates import workload_flags
 from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.processes import Cluster
 from testkit.cluster.rate import AT_ONCE
 
 PODS: Final = f"/api/v1/namespaces/{NAMESPACE}/pods"
-API_SERVER_FLAGS: Final = (*workload_flags(), "--disable-admission-plugins=TaintNodesByCondition")
 MARKER: Final = "marker-0"
 PATIENCE: Final = 900
 IDLE_SHARE: Final = 0.05

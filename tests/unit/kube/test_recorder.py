@@ -3,18 +3,20 @@
 import asyncio
 import json
 from datetime import UTC, datetime
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 from prometheus_client import CollectorRegistry
 
 from berth_server.api.ports import ObjectRef
 from berth_server.kube.client.api_errors import UnavailableError
-from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.recorder import MAX_QUEUED, MAX_SERIES, SERIES_SECONDS, EventRecorder
 from berth_server.observability.metrics import Metrics
 from testkit.builders import SCHEME
+
+if TYPE_CHECKING:
+    from berth_server.kube.client.connection import Connection
 
 WHOLE_SECOND = datetime(2026, 1, 1, tzinfo=UTC)
 

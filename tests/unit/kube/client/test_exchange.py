@@ -17,7 +17,7 @@ HANG_UP, SILENCE = b"", None
 
 @asynccontextmanager
 async def scripted(folder, answers, cluster=lambda port: {"server": f"http://127.0.0.1:{port}"}, user=None):
-    """Yield a connection to a server that gives these answers in turn, and (connection, lines, body) of each request."""
+    """Yield a Connection to a server with these answers, and each request as (its socket, lines, body)."""
     seen, left, handlers = [], iter(answers), []
 
     async def serve(reader, writer):

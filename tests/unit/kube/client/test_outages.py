@@ -1,9 +1,8 @@
 """Errors for requests that get no valid response from the API server or a proxy."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from pathlib import Path
 
 import pytest
 import yaml

@@ -6,19 +6,21 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
 from berth_server.api.ports import GoneError
 from berth_server.kube.client.api_errors import UnavailableError
-from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import WATCH_SECONDS, Informer
 from testkit.builders import SCHEME
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.harness import new_metrics
+
+if TYPE_CHECKING:
+    from berth_server.kube.client.connection import Connection
 
 SEEN = 7
 FULL = float(WATCH_SECONDS)

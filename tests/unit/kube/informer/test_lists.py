@@ -3,12 +3,11 @@
 import asyncio
 import json
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
 from berth_server.api.ports import Listing
-from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import MAX_EMPTY_PAGES, PART, Informer, listings_of
 from berth_server.kube.informer.pages import page_of
@@ -16,6 +15,9 @@ from testkit.builders import SCHEME, run
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.harness import new_metrics
+
+if TYPE_CHECKING:
+    from berth_server.kube.client.connection import Connection
 
 TOKEN = "more"  # noqa: S105 -- where the next page begins
 GOOD = {"metadata": {"resourceVersion": "7"}, "items": [run("a")]}
