@@ -16,6 +16,7 @@ from msgspec import structs
 
 from berth_server.kube.memory.bundles import BundleReader, Reporter
 from berth_server.kube.memory.errors import ManifestError
+from berth_server.kube.memory.priorities import with_priorities
 from berth_server.kube.memory.unpack import JSON, Found
 from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.scheme import Scheme
@@ -77,7 +78,7 @@ def load_cluster(
     told = given or _newest(_heartbeats(found)) or _newest(_creations(found))
     moment = told or _AsOf(now, "now, the input has no timestamp")
     created = format_time(moment.instant)
-    objects = [_completed(one, created) for one in found]
+    objects = [_completed(one, created) for one in with_priorities(found, reader.reporter.note)]
     _check_uids(one for one in found if one.kind in scheme.followed)
     lacking = frozenset(scheme.followed.keys() - reader.listed - {one.kind for one in found})
     if "Pod" in lacking and any(_is_real_node(one, scheme) for one in found):

@@ -1,7 +1,6 @@
 """Runs the API server's defaults and admission plugins on the manifest of a Pod, in the API server's order."""
 
 from collections.abc import Mapping
-from typing import Final
 
 import msgspec
 
@@ -18,10 +17,8 @@ from berth_server.kinds.pod.admission.policies import (
 )
 from berth_server.kinds.pod.admission.values import at, entries, fill
 from berth_server.kinds.pod.objects import POD
+from berth_server.objects.item import SYSTEM_CLASSES
 from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
-
-_SYSTEM_CLASSES: Final = {"system-node-critical": 2_000_001_000, "system-cluster-critical": 2_000_000_000}
-"""The PriorityClasses that every cluster has."""
 
 
 def admit(manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
@@ -76,14 +73,14 @@ class _Chain:
 
     def set_priority(self) -> None:
         spec, known = self._spec, self._policies.of(PriorityClass)
-        classes = {**{name: {"value": value} for name, value in _SYSTEM_CLASSES.items()}, **known}
+        classes = {**{name: {"value": value} for name, value in SYSTEM_CLASSES.items()}, **known}
         classes = {name: each for name, each in classes.items() if type(each.get("value")) is int}
         fallbacks = sorted((each["value"], name) for name, each in classes.items() if each.get("globalDefault"))
         name = spec.get("priorityClassName") or (fallbacks[0][1] if fallbacks else None)
         if not isinstance(name, str) or spec.get("priority") is not None:
             return
         if name not in classes:
-            self._missing(PriorityClass, name, is_certain=not _SYSTEM_CLASSES.keys().isdisjoint(known))
+            self._missing(PriorityClass, name, is_certain=not SYSTEM_CLASSES.keys().isdisjoint(known))
             return
         spec |= {"priorityClassName": name, "priority": classes[name]["value"]}
         if policy := classes[name].get("preemptionPolicy"):
