@@ -52,12 +52,19 @@ def summary(answer: pb.PreviewPreemptionResponse, *, wide: bool = False) -> Iter
 
 
 def merged(answers: Iterable[pb.PreviewPreemptionResponse]) -> pb.PreviewPreemptionResponse:
-    """Add up the evictions of several steps of a simulation."""
+    """Add up the evictions of several steps of a simulation. A budget counts from the step that first breaks it."""
     total = pb.PreviewPreemptionResponse(outcome=pb.PREEMPTION_OUTCOME_FITS)
+    budgets: dict[tuple[str, str], pb.BrokenBudget] = {}
     for each in answers:
         total.victims.extend(each.victims)
         total.awaited.extend(each.awaited)
-        total.broken_budgets.extend(each.broken_budgets)
+        for budget in each.broken_budgets:
+            if (key := (budget.namespace, budget.name)) in budgets:
+                budgets[key].evictions += budget.evictions
+                total.broken_budget_count -= 1
+            else:
+                total.broken_budgets.append(budget)
+                budgets[key] = total.broken_budgets[-1]
         total.victim_count += each.victim_count
         total.awaited_count += each.awaited_count
         total.broken_budget_count += each.broken_budget_count
