@@ -21,7 +21,7 @@ async def serving(cluster: str, *more: str, driver: bool = False, config: str = 
 
     `cluster` is a file, a folder, an archive, or `-` for standard input. With `driver`, the server places all
     schedulable items before the block begins. `more` sources are merged with it. `config` is a server configuration
-    file, whose profiles are used. Raises EmbeddedError.
+    file, whose profiles and preemption settings are used. Raises EmbeddedError.
     """
     async with running(cluster, *more, driver=driver, config=config) as served:
         yield served.target
@@ -82,7 +82,7 @@ async def snapshot(
             `pods` and `groups` mean a list. Raises EmbeddedError if the user lacks a permission that one needs.
         seconds: The timeout of each list request.
         progress: Called with a line that describes the current step, or with "" to clear that line.
-        config: A server configuration file, whose profiles are used.
+        config: A server configuration file, whose profiles and preemption settings are used.
     """
     server = _server_module("kubernetes")
     opened = server.serving(

@@ -35,7 +35,7 @@ class Cluster:
     ) -> None:
         """Load the manifests in `path`, a file or folder. With `driver`, the server places pending items itself.
 
-        `config` is a server configuration, as a file or as its content. Only its profiles are used.
+        `config` is a server configuration, as a file or as its content. Only `profiles` and `preemption` apply.
         """
         self._config = config
         self._path = path

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from berth.cli import preemption_text
+from berth.testing import Cluster
 from berth.v1 import preemption_pb2 as pb
 from testkit.markdown import ROOT
 from tests.unit.cli.asking import berth
@@ -65,6 +66,102 @@ def test_simulate_preempts_only_on_request():
     assert (plain.exit_code, preempting.exit_code) == (3, 0)
     assert "DefaultPreemption (see berth preempt --dry-run)" in plain.stdout
     assert preempting.stdout.endswith("(2 of 2 Pods), after 2 evictions\n")
+
+
+def pod(name, **spec):
+    metadata = {"name": name, "labels": {"app": "web"}}
+    spec = {"schedulerName": "berth", "containers": [CONTAINER], **spec}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+
+
+def scheduling(kind, name, version="v1", **more):
+    return {"apiVersion": f"scheduling.k8s.io/{version}", "kind": kind, "metadata": {"name": name}, **more}
+
+
+def gang(priority_class):
+    spec = {"schedulingPolicy": {"gang": {"minCount": 1}}, "priorityClassName": priority_class}
+    return scheduling("PodGroup", "gang", "v1beta1", spec=spec)
+
+
+def written(tmp_path, name, content):
+    (tmp_path / name).write_text(json.dumps(content))
+    return str(tmp_path / name)
+
+
+def cluster_file(tmp_path, *objects, gpus=2):
+    """Write one Node and three PriorityClasses, with `objects`."""
+    status = {"allocatable": {"nvidia.com/gpu": str(gpus), "pods": "110"}}
+    items = [
+        {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}, "status": status},
+        scheduling("PriorityClass", "high", value=100),
+        scheduling("PriorityClass", "polite", value=200, preemptionPolicy="Never"),
+        scheduling("PriorityClass", "broken", value="much"),
+        *objects,
+    ]
+    return written(tmp_path, "cluster.json", {"apiVersion": "v1", "kind": "List", "items": items})
+
+
+MEMBER = {"schedulingGroup": {"podGroupName": "gang"}}
+BUDGET = {
+    "apiVersion": "policy/v1",
+    "kind": "PodDisruptionBudget",
+    "metadata": {"name": "web"},
+    "spec": {"selector": {}},
+    "status": {"disruptionsAllowed": 0},
+}
+
+
+@pytest.mark.parametrize("padding", [0, 300_000], ids=["small-file", "large-file"])
+@pytest.mark.parametrize(
+    ("running", "waiting", "more", "want"),
+    [
+        pytest.param({}, {"priorityClassName": "high"}, [], "priority 100. Preemption would evict 1", id="preemptor"),
+        pytest.param({"priorityClassName": "high"}, {"priority": 50}, [], "Nothing would be evicted", id="victim"),
+        pytest.param({"priorityClassName": "system-node-critical"}, {"priority": 50}, [], "Nothing would", id="system"),
+        pytest.param({}, {"priorityClassName": "polite"}, [], "its preemptionPolicy is Never", id="policy"),
+        pytest.param({}, {"priorityClassName": "high", "priority": 7}, [], "has priority 7.", id="own-priority"),
+        pytest.param({}, MEMBER, [gang("high")], "priority 100. Preemption would evict 1", id="group"),
+        pytest.param(MEMBER, {"priority": 50}, [gang("high")], "Nothing would be evicted", id="victim-group"),
+        pytest.param({}, {"priorityClassName": "typo"}, [], "no valid PriorityClass typo", id="missing"),
+        pytest.param({}, {"priorityClassName": "broken"}, [], "no valid PriorityClass broken", id="invalid"),
+    ],
+)
+def test_a_handwritten_cluster_may_name_priority_classes(tmp_path, padding, running, waiting, more, want):
+    objects = pod("old", nodeName="n", **running) | {"padding": "x" * padding}, pod("new", **waiting), *more
+    assert want in berth("preempt", "pod/new", "--dry-run", "--cluster", cluster_file(tmp_path, *objects)).output
+
+
+@pytest.mark.parametrize("source", ["manifests", "dump"])
+@pytest.mark.parametrize(
+    ("settings", "want"),
+    [
+        pytest.param({"enabled": True}, "would evict 1 Pod, 1 of them beyond a budget", id="enabled"),
+        pytest.param({"hardBudgets": True}, "budgets are a hard limit", id="hard-budgets"),
+        pytest.param({"minRunTime": "10m"}, "victims must have run for 600 s", id="min-run-time"),
+    ],
+)
+def test_offline_previews_use_the_settings_of_config(tmp_path, source, settings, want):
+    path = cluster_file(tmp_path, BUDGET, pod("old", nodeName="n"), pod("new", priority=1))
+    if source == "dump":
+        berth("dump", dump := str(tmp_path / "dump.json"), "--no-redact", "--cluster", path)
+        path = dump
+    config = written(tmp_path, "config.json", {"preemption": settings})
+    assert want in berth("preempt", "pod/new", "--dry-run", "--cluster", path, "--config", config).stdout
+
+
+@pytest.mark.parametrize(("settings", "want_node"), [({}, None), ({"enabled": True}, "n")], ids=["default", "enabled"])
+def test_a_test_cluster_preempts_if_config_says_so(tmp_path, settings, want_node):
+    path = cluster_file(tmp_path, pod("old", nodeName="n"))
+    with Cluster(path, driver=True, config={"preemption": settings}) as cluster:
+        assert cluster.create(pod("new", priority=1))["spec"].get("nodeName") == want_node
+
+
+def test_a_budget_that_several_workloads_break_is_listed_once(tmp_path):
+    path = cluster_file(tmp_path, BUDGET, pod("old-0", nodeName="n"), pod("old-1", nodeName="n"), gpus=4)
+    text = "\n---\n".join(json.dumps(pod(name, priorityClassName="high")) for name in "ab")
+    answer = json.loads(berth("preempt", "-f", "-", "--dry-run", "-o", "json", "--cluster", path, text=text).stdout)
+    assert answer["brokenBudgets"] == [{"namespace": "default", "name": "web", "evictions": 2}]
+    assert (answer["brokenBudgetCount"], answer["budgetViolations"]) == (1, 2)
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,8 @@ from berth_server.app.embedded.log import StdlibLog
 from berth_server.app.plugins import observe_plugins, reads_in
 from berth_server.app.wiring import Parts, StartError, engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import ProfileConfig, parse_config
+from berth_server.config.file import Config, parse_config
+from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.contracts import CustomPluginError, PluginError
 from berth_server.framework.kinds import Kinds
@@ -41,14 +42,14 @@ from berth_server.placement.service import Dependencies, PlacementService
 def restored_parts(file: File, log: Log, note: Callable[[str], None], config: str = "") -> Parts:
     """Build a service that answers reads as the dumped server did, with a stopped clock. Raises StartError.
 
-    The profiles of the file `config`, if any, replace those of the dump.
+    The profiles and the settings of preemption in the file `config`, if any, replace those of the dump.
     """
-    profiles = read_profiles(config, note) if config else ()
+    given = read_config(config, note) if config else None
     with _reading(file.name):
         dump = read(file.data, RECORDS)
         header = dump.header
-        parts = _parts(header, profiles, StoppedClock(header.wall, header.monotonic), log)
-        Restored(parts.service, _marked(dump, parts.service.kinds) if profiles else dump)
+        parts = _parts(header, given, StoppedClock(header.wall, header.monotonic), log)
+        Restored(parts.service, _marked(dump, parts.service.kinds) if given else dump)
     if header.redacted:
         note("this dump is redacted, so -l and the selectors of manifests do not see its labels")
     for line in _plugin_notes(dump, parts.service):
@@ -60,17 +61,17 @@ async def replay_file(
     source: str, config: str, progress: Callable[[int, int], None], warn: Callable[[str], None]
 ) -> list[dict[str, Any]]:
     """See `berth.embedded.replay`. Raises StartError."""
-    profiles = read_profiles(config, warn) if config else ()
+    given = read_config(config, warn) if config else None
     with _reading(source):
         dump = _load(source)
         if note := dump.version_note():
             warn(note)
         header = dump.header
         clock = StoppedClock(header.wall, header.monotonic)
-        service = _parts(header, profiles, clock, StdlibLog()).service
+        service = _parts(header, given, clock, StdlibLog()).service
         for note in _plugin_notes(dump, service):
             warn(note)
-        dump = _marked(dump, service.kinds) if profiles else dump
+        dump = _marked(dump, service.kinds) if given else dump
         return [_row(each) for each in await replay(service, clock, dump, progress)]
 
 
@@ -99,13 +100,13 @@ def _plugin_notes(dump: Dump, service: PlacementService) -> Iterator[str]:
             yield f"plugin {name} reads annotations, and this dump has only those that its server's plugins read"
 
 
-def read_profiles(path: str, warn: Callable[[str], None]) -> tuple[ProfileConfig, ...]:
-    """Return the profiles of a server configuration file. Raises StartError."""
+def read_config(path: str, warn: Callable[[str], None]) -> Config:
+    """Return the defaults with the profiles and preemption settings of a configuration file. Raises StartError."""
     with _reading(path):
         config = parse_config(Path(path).read_text(encoding="utf-8", errors="replace"))
     for warning in config.warnings:
         warn(f"{path}: {warning}")
-    return config.profiles
+    return Config(config.profiles, preemption=config.preemption)
 
 
 def _load(source: str) -> Dump:
@@ -131,8 +132,11 @@ def _reading(source: str) -> Iterator[None]:
         raise StartError(f"{name}: the dump is inconsistent ({error!r}); was it edited?") from error
 
 
-def _parts(header: Header, profiles: tuple[ProfileConfig, ...], clock: StoppedClock, log: Log) -> Parts:
-    settings, config = Settings(cluster="-"), replace(header.config, profiles=profiles or header.config.profiles)
+def _parts(header: Header, given: Config | None, clock: StoppedClock, log: Log) -> Parts:
+    settings, config = Settings(cluster="-"), header.config
+    if given is not None:
+        preemption = config.preemption if given.preemption == PreemptionConfig() else given.preemption
+        config = replace(config, profiles=given.profiles, preemption=preemption)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     engines, registry = engines_of(config, kinds), CollectorRegistry()
     store, metrics = EmbeddedStore(Scheme(kinds.followed, kinds.decoder)), metrics_of(registry, kinds, engines)

@@ -5,6 +5,7 @@ The connection to the API server is closed before the service is built, so the s
 
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from datetime import UTC, datetime
 from importlib.metadata import version as version_of
 from typing import Final
@@ -14,7 +15,6 @@ from berth_server.app.embedded.gaps import GapError, Gaps
 from berth_server.app.embedded.log import StdlibLog
 from berth_server.app.embedded.server import config_of, listening
 from berth_server.app.wiring import Cluster, StartError, build_parts, groups_of, kinds_of
-from berth_server.config.file import Config
 from berth_server.config.groups import OFF, VERSIONS, GroupsConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
@@ -67,7 +67,7 @@ async def serving(
         async with Connection(source, _USER_AGENT, may_write=lambda: False) as connection:
             progress(f"connecting to {connection.server}")
             _, server_time = await Checkup(connection).version()
-            config = Config(given.profiles, groups=await _served_groups(connection))
+            config = replace(given, groups=await _served_groups(connection))
             kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
             scheme = Scheme(kinds.followed, kinds.decoder)
             store = await Lister(connection, scheme, namespace, seconds, count).snapshot()

@@ -8,12 +8,13 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from berth_server.app.embedded.cluster import EmbeddedCluster
-from berth_server.app.embedded.dumps import read_profiles, restored_parts
+from berth_server.app.embedded.dumps import read_config, restored_parts
 from berth_server.app.embedded.log import StdlibLog
 from berth_server.app.wiring import Cluster, Parts, StartError, build_parts, groups_of, kinds_of
 from berth_server.config.addresses import UnixAddress
@@ -42,8 +43,8 @@ async def serving(
     """Serve a cluster from files (a path, or `-` for standard input, and `more`) until the block ends.
 
     With `driver`, the scheduling loop runs too: every Pod and Run that fits is placed before the block starts, and
-    scheduling continues inside the block. `config` is a server configuration file, whose profiles are used. See
-    `berth.embedded.running` for `progress` and `note`. Raises StartError if the files cannot be read.
+    scheduling continues inside the block. See `berth.embedded.running` for `config`, `progress` and `note`.
+    Raises StartError if the files cannot be read.
     """
     reporter = Reporter(
         progress or Reporter().progress, note or partial(logging.getLogger(__name__).warning, "note: %s")
@@ -95,9 +96,10 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
             await server.stop(grace)
 
 
-def config_of(path: str, warn: Callable[[str], None]) -> Config:
-    """Return the default configuration, with the profiles of the file at `path`, if any. Raises StartError."""
-    return Config(read_profiles(path, warn)) if path else Config()
+def config_of(path: str, warn: Callable[[str], None], *, driver: bool = False) -> Config:
+    """Return the configuration for the file at `path`, if any. Only a driver may evict. Raises StartError."""
+    config = read_config(path, warn) if path else Config()
+    return config if driver else replace(config, preemption=replace(config.preemption, enabled=None))
 
 
 def _build(
@@ -108,7 +110,7 @@ def _build(
         raise StartError("an embedded server cannot use a live cluster: pass a file, a folder, or -")
     warnings: list[str] = []
     settings = Settings(cluster=sources[0], metrics_listen=None, driver="off")
-    config = config_of(config_file, warnings.append)
+    config = config_of(config_file, warnings.append, driver=driver)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     scheme = Scheme(kinds.followed, kinds.decoder)
     try:
