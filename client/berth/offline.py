@@ -93,7 +93,7 @@ class OfflineClient(Client):
         except NotFoundError as error:
             # A bare name is tried as several kinds, so the note goes into the message, which the caller may drop.
             if kind := next(self._lacks(error.message), ""):
-                error.message += f"; {self._advice(kind)}"
+                error.message = f"{error.message.removesuffix('.')}; {self._advice(kind)}"
                 error.args = (error.message,)
             raise
         for kind in dict.fromkeys(self._reword(answer)):
