@@ -45,6 +45,7 @@ def test_json_always_has_a_list_of_victims(text, victims, code):
         ("preempt --dry-run", 2, "name one Pod, Run or group"),
         ("preempt pod/eval -f x.yaml --dry-run", 2, "name one Pod, Run or group"),
         ("preempt group/typo --dry-run", 1, "there is no group ml/typo"),
+        ("preempt eval --dry-run", 1, "in namespace ml; the dump contains no Runs"),
     ],
 )
 def test_mistakes(line, code, error):
@@ -154,6 +155,18 @@ def test_a_test_cluster_preempts_if_config_says_so(tmp_path, settings, want_node
     path = cluster_file(tmp_path, pod("old", nodeName="n"))
     with Cluster(path, driver=True, config={"preemption": settings}) as cluster:
         assert cluster.create(pod("new", priority=1))["spec"].get("nodeName") == want_node
+
+
+@pytest.mark.parametrize("policy", [{"gang": {"minCount": 1}}, {"basic": {}}], ids=["gang", "basic"])
+@pytest.mark.parametrize("hopeless", ["a", "z"], ids=["first", "last"])
+def test_a_hopeless_member_does_not_stop_the_others_under_a_hard_budget(tmp_path, policy, hopeless):
+    group = scheduling("PodGroup", "gang", "v1beta1", spec={"schedulingPolicy": policy, "priority": 1})
+    members = pod(hopeless, nodeSelector={"no": "such"}, **MEMBER), pod("m-0", **MEMBER), pod("m-1", **MEMBER)
+    running = BUDGET | {"status": {"disruptionsAllowed": 1}}, pod("old-0", nodeName="n"), pod("old-1", nodeName="n")
+    path = cluster_file(tmp_path, group, *members, *running, gpus=4)
+    config = written(tmp_path, "config.json", {"preemption": {"hardBudgets": True}})
+    done = berth("preempt", "group/gang", "--dry-run", "--cluster", path, "--config", config)
+    assert "Preemption would evict 1 Pod.\n" in done.stdout
 
 
 def test_a_budget_that_several_workloads_break_is_listed_once(tmp_path):

@@ -1,6 +1,6 @@
 """Chooses the victims and the placement of one preemptor: the cheaper of Berth's search and kube-scheduler's answer."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from math import inf
 from typing import Final
@@ -78,16 +78,15 @@ class _Chooser:
         if len(self._indexes) != 1:
             # The search works on one pool. Members of several pools get kube-scheduler's answer.
             return self._allowed(await upstream.for_tree(self._scenario, self._tree))
-        required = list(_required(self._tree))
-        if len(required) == len(self._members):
+        if len(list(_required(self._tree))) == len(self._members):
             return await self._for_all()
         # kube-scheduler places every member that fits the emptied cluster, so compare on the same members.
         theirs = await upstream.for_tree(self._scenario, self._tree)
-        best = None
+        best, hopeful = None, {each.item.uid: each.item for each in theirs.placed} if theirs else {}
         if theirs is not None:
-            problem = await self._problem(each.item for each in theirs.placed)
+            problem = await self._problem(hopeful.values())
             best = await self._polished(problem, await self._search(problem, self._allowed(theirs)))
-        if best is None and (fewest := required or self._members[:1]):
+        if best is None and (fewest := list(_required(self._tree, hopeful)) or [*hopeful.values(), *self._members][:1]):
             problem = await self._problem(fewest)
             best = await self._polished(problem, await self._search(problem))
         return best
@@ -128,13 +127,15 @@ class _Chooser:
         return None if found and found.cost.violations and self._scenario.units.rules.hard_budgets else found
 
 
-def _required(tree: Tree) -> Iterator[Item]:
-    """Yield the first members with which a tree reaches its minimum."""
+def _required(tree: Tree, hopeful: Container[str] = ()) -> Iterator[Item]:
+    """Yield the first members with which a tree reaches its minimum. Those whose UIDs are `hopeful` come first."""
     if isinstance(tree, Leaf):
-        yield from tree.pending[: max(tree.needed, 0)]
+        yield from sorted(tree.pending, key=lambda item: item.uid not in hopeful)[: max(tree.needed, 0)]
         return
-    needs = [list(_required(child)) for child in tree.children if not is_unresolvable(child)]
-    for members in sorted(needs, key=bool)[: tree.minimum]:
+    needs = [list(_required(child, hopeful)) for child in tree.children if not is_unresolvable(child)]
+    for members in sorted(needs, key=lambda some: (bool(some), any(item.uid not in hopeful for item in some)))[
+        : tree.minimum
+    ]:
         yield from members
 
 
