@@ -5,13 +5,13 @@ and reaches the same selector errors. Unlike kube-scheduler, it skips a device t
 already failed, and it limits the number of backtracking steps instead of the time.
 """
 
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
 from berth_server.kinds.pod.devices.amounts import Amount, qualified
 from berth_server.kinds.pod.devices.claims import MAX_DEVICES, Class, Option, Requests
-from berth_server.kinds.pod.devices.inventory import Device, DeviceId, DevicePool
+from berth_server.kinds.pod.devices.inventory import Counters, Device, DeviceId, DevicePool, PoolId
 from berth_server.kinds.pod.devices.selectors import verdict
 
 Share = Mapping[str, Amount]
@@ -64,6 +64,8 @@ class Search:
         self._requests = [(index, options) for index, claim in enumerate(claims) for options in claim.options]
         self._all: dict[Option, list[Device]] = {}
         self._traits: dict[Device, Hashable] = {}
+        self._counters: dict[PoolId, Counters] = {}
+        """What the earlier allocations leave of each pool's counters."""
         self._picks: list[Pick] = []
         self._picked: dict[Device, list[Pick]] = {}
         self.steps = steps
@@ -137,9 +139,9 @@ class Search:
                 continue
             if failed and self._traits_of(device) in failed:
                 continue
-            if not self._matches(claim, option, device) or self.obstacle(option, device):
+            if not self._matches(claim, option, device) or not self._meets_constraints(claim, option, device):
                 continue
-            if self._meets_constraints(claim, option, device):
+            if not self.obstacle(option, device):
                 self._take(claim, option, device)
                 if self._some(claim, option, count - 1, position + 1, rest):
                     return True
@@ -224,14 +226,13 @@ class Search:
         """Whether the pool's counters suffice for the device. A shareable device consumes them only once."""
         if self._shares(device):
             return True
-        pool = next(each for each in self._site.pools if each.id == device.id[:2])
-        left = dict(pool.counters)
-        for each in pool.devices():
-            picks = self._picked.get(each)
-            if each is device or each.id in self._uses or (picks and not all(pick.option.admin for pick in picks)):
-                for name, amount in each.counters.items():
-                    left[name] -= amount
-        return all(amount >= 0 for amount in left.values())
+        pool = device.id[:2]
+        if pool not in self._counters:
+            whole = next(each for each in self._site.pools if each.id == pool)
+            self._counters[pool] = _left(whole.counters, (each for each in whole.devices() if each.id in self._uses))
+        picked = {pick.device for pick in self._picks if not pick.option.admin and pick.device.id[:2] == pool}
+        left = _left(self._counters[pool], (each for each in picked | {device} if each.id not in self._uses))
+        return min(left.values()) >= 0
 
     def _meets_constraints(self, claim: int, option: Option, device: Device) -> bool:
         for constraint in self._claims[claim].spec.constraints or ():
@@ -267,3 +268,12 @@ class Search:
                 (device.taints, device.alpha, device.id in self._uses),
             )
         return found
+
+
+def _left(counters: Counters, devices: Iterable[Device]) -> Counters:
+    """Return the counters less what the devices consume."""
+    left = dict(counters)
+    for device in devices:
+        for name, amount in device.counters.items():
+            left[name] -= amount
+    return left

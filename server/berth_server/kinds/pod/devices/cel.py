@@ -70,6 +70,9 @@ def _message(error: object) -> str:
     text = _STATUS.sub("", str(error).partition("\n")[0])
     if missing := _MISSING_KEY.match(text):
         return f"no such key: {missing[1]}; guard it with has(), or use .? and orValue()"
+    if _Boxed.DESCRIPTOR.full_name in text:
+        text = text.replace(_Boxed.DESCRIPTOR.full_name, "quantity or version")
+        return f"{text}; compare them with compareTo(), isGreaterThan() or isLessThan()"
     return "the expression is too expensive" if "budget exceeded" in text else text
 
 

@@ -108,6 +108,7 @@ MANY = str(list(range(100)))
         pytest.param("true" + " " * 11_000, "longer than", id="length"),
         pytest.param("device.driver ==", "does not compile", id="syntax"),
         pytest.param("device.attributes['x'].model == 1", "no such key: model", id="key"),
+        pytest.param("device.capacity['x'].m > quantity('1')", "quantity or version)'; compare", id="operator"),
     ],
 )
 def test_a_bad_selector_returns_a_message(expression, message):
