@@ -20,6 +20,7 @@ from berth_server.kinds.pod.requests import amounts, is_counted
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.taints import NO_SCHEDULE, Taint
 from berth_server.kinds.pod.terms import HOSTNAME
+from berth_server.kinds.pod.volumes.capacity import replica_reports
 from berth_server.kinds.pod.volumes.facts import CLAIM, CSI_NODE, UNSUBMITTED, default_class
 from berth_server.kinds.pod.volumes.objects import StorageClass
 from berth_server.objects.candidate import Candidate
@@ -40,6 +41,8 @@ _TRANSIENT: Final = (
     "aws-node-termination-handler/",
 )
 """Taints with these prefixes say that one particular Node is unhealthy, starting or being removed."""
+_NAME_LABELS: Final = ("/hostname", "/node", "/nodename", "/nodeid")
+"""The endings of labels that can hold a Node's name. Drivers of local storage select a Node by such a label."""
 _CONTROL_PLANE: Final = frozenset({"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"})
 _BOUND_ONCE: Final = ("PersistentVolumeClaim", "PersistentVolume", "ResourceClaim")
 """Applying a manifest over an object of these kinds changes neither its binding nor its allocation."""
@@ -47,13 +50,19 @@ _CORDON: Final = Taint(f"{_CONDITION}unschedulable", "", NO_SCHEDULE)
 
 
 def replica(node: Candidate, name: str, related: Mapping[RelatedKey, Related]) -> tuple[Candidate, list[Related]]:
-    """See Kind. The replica has the original's labels, features, devices, volume limits and lasting taints."""
+    """See Kind. It copies the labels, features, devices, volume limits, storage capacity and lasting taints."""
     taints = tuple(each for each in facts_of(node).taints if not each.key.startswith(_TRANSIENT))
     facts = NodeFacts(taints, features=facts_of(node).features)
-    new = replace(node, name=name, node=name, labels={**(node.labels or {}), HOSTNAME: name}, status=facts)
+    labels = {HOSTNAME: node.name, **(node.labels or {})}
+    own = {
+        key: value
+        for key, value in labels.items()
+        if key.endswith(_NAME_LABELS) and value in (node.name, labels[HOSTNAME])
+    }
+    new = replace(node, name=name, node=name, labels=labels | dict.fromkeys(own, name), status=facts)
     limits = related.get((POD, CSI_NODE, "", node.name))
-    slices = list(replica_slices(node.name, name, related.values()))
-    return new, slices if limits is None else [*slices, replace(limits, name=name)]
+    copies = [*replica_slices(node.name, name, related.values()), *replica_reports(own, name, related.values())]
+    return new, copies if limits is None else [*copies, replace(limits, name=name)]
 
 
 def replica_rank(node: Candidate) -> int:

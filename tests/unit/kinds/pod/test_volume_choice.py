@@ -11,6 +11,7 @@ from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.state.cluster import ClusterState
 from testkit.pods import class_json, node_json, pod_json, stage, storage_json
 from testkit.volumes import (
+    HOSTNAME,
     SELECTED_NODE,
     STATIC,
     VOLUME,
@@ -178,6 +179,26 @@ def test_a_simulation_counts_the_claims_of_templates(tmp_path, things, kind):
     said = ask(tmp_path, things, "simulate", manifest=workload(kind, 4))
     assert "3 of 4 fit" in said
     assert "Not evaluated" not in said
+
+
+@pytest.mark.parametrize("key", [HOSTNAME, "topology.topolvm.io/node", "openebs.io/nodename", "zone"])
+@pytest.mark.parametrize("supply", ["volume", "capacity"])
+def test_an_added_node_has_storage_capacity_of_its_own_and_no_local_volume(tmp_path, key, supply):
+    node = labelled(node_json("m"), **{HOSTNAME: "m", key: "m"})
+    if supply == "volume":
+        things = [merge_patch(LOCAL, DEFAULT), free_volume("v", on=["m"], key=key)]
+    else:
+        report = capacity_report("r", "1Gi") | {"nodeTopology": {"matchLabels": {key: "m"}}}
+        things = [merge_patch(class_json(), DEFAULT), reporting_driver(), report]
+    changes = ["--add", "node/m=2", "--cordon", "node/m"]
+    said = ask(tmp_path, [node, *things], "simulate", *changes, manifest=workload("StatefulSet", 4))
+    assert f"{1 if key == 'zone' else 2 if supply == 'capacity' else 0} of 4 fit" in said
+
+
+def test_the_nearest_node_is_one_that_fits_the_most_claims(tmp_path):
+    claims = [waiting_claim("x", "1Gi"), waiting_claim("y", "2Gi"), pod_json(volumes=mounts("x", "y"))]
+    said = ask(tmp_path, [*DYNAMIC, capacity_report("r", "2Gi", "n2"), *claims], "why", "pod/a")
+    assert "claim y (2Gi of class standard) exceeds the free storage of 1Gi (n2)" in said
 
 
 def test_why_evaluates_the_template_of_a_manifest(tmp_path):

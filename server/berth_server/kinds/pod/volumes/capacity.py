@@ -5,17 +5,19 @@ that are still being provisioned. A claim is charged to the first report, by nam
 A row is the index of a Node.
 """
 
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
 
 import numpy as np
 
 from berth_server.kinds.pod.node_terms import Mask
+from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.volumes.facts import CapacityReport
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
 from berth_server.kinds.pod.volumes.sites import cached, pairs
 from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.related import Related
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -69,6 +71,20 @@ class ClassCapacity:
     def _limits(self) -> Int64s:
         # As in kube-scheduler, only `maximumVolumeSize` limits the first claim, even if `capacity` is smaller.
         return np.where(self._used > 0, np.minimum(self._largest, self._capacity - self._used), self._largest)
+
+
+def replica_reports(own: Mapping[str, str], name: str, related: Iterable[Related]) -> Iterator[Related]:
+    """Yield copies of a Node's own reports for the new Node `name`. `own` has the labels that name the original."""
+    renamed = {
+        NodeRequirement(key, NodeOperator.IN, (value,)): NodeRequirement(key, NodeOperator.IN, (name,))
+        for key, value in own.items()
+    }
+    for each in related:
+        if isinstance(report := each.value, CapacityReport) and report.nodes:
+            rules = report.nodes[0].requirements
+            if not renamed.keys().isdisjoint(rules):
+                nodes = (NodeTerm(tuple(renamed.get(rule, rule) for rule in rules)),)
+                yield replace(each, name=f"{name}/{each.name}", uid="", value=replace(report, nodes=nodes))
 
 
 def _charge(reports: _Reports, used: Int64s, row: int, size: int) -> None:

@@ -107,8 +107,8 @@ class VolumePlan:
         return text if available is None else f"{text} exceeds the free storage of {amount(available.item(row))}"
 
     def nearest(self, rows: Rows) -> int:
-        """Return the one of these rejected rows that has the most capacity for the first claim that lacks some."""
-        for rejected, _, available in self._rejections:
+        """Return the one of these rejected rows that fits the most claims, and has the most capacity left."""
+        for rejected, _, available in reversed(self._rejections):
             if available is not None and len(some := rows[rejected[rows]]):
                 return int(some[available[some].argmax()])
         return int(rows[0])
