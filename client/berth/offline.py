@@ -119,7 +119,9 @@ class OfflineClient(Client):
         if isinstance(answer, FilterResponse) and answer.pool.kind == "Pod" and "Node" in self._lacking:
             kinds.append("Node")
         if kinds and isinstance(miss := getattr(answer, "nearest_miss", None), str) and miss:
-            fields.nearest_miss = f"the dump contains no {self._words(kinds[0])[0]}"
+            # A reason can cover several kinds, such as claims and their templates. The text is more exact.
+            if blamed := next(self._lacks(miss), "") if _MISSING.search(miss) else kinds[0]:
+                fields.nearest_miss = f"the dump contains no {self._words(blamed)[0]}"
         if kinds and hasattr(answer, "would_fit_if"):
             del fields.would_fit_if[:]
         return kinds

@@ -13,6 +13,7 @@ from berth.v1 import group_service_pb2 as pb
 
 MOST_DOMAINS: Final = 5
 """The number of topology domains that `why` shows. `describe` shows all."""
+_CLAIM_PLUGINS: Final = ("DynamicResources", "VolumeBinding", "NodeVolumes")
 _NO_DOMAIN: Final = "no feasible placements found"
 """The server's message for a group without any topology domain. It is copied from kube-scheduler."""
 _SEARCH_ENDINGS: Final = ("fits either", "so one may exist")
@@ -126,11 +127,23 @@ def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
         yield f"  {root.message.rpartition('; ')[2]}"
     if obstacle := _other_obstacle(root):
         yield f"  {obstacle}"
+    yield from _claims_at_fault(root)
+    if obstacle:
         return
     # Suggest no fix for a CompositePodGroup: even if the failing child fitted, the next child might not.
     if root.kind == "PodGroup":
         place = f" in {_domain(root, nearest.domain)}" if nearest.domain else ""
         yield from remedies([f"capacity for {counted(nearest.members, 'more member')}{place}"])
+
+
+def _claims_at_fault(root: pb.GroupResult) -> Iterator[str]:
+    """Name the claims for which the first member that does not fit was rejected, in the nearest domain if any."""
+    nearest = [each.diagnosis for each in root.domains if each.value == root.nearest_miss.domain]
+    members = [each.diagnosis for group in groups_of(root) for each in group.members if each.HasField("diagnosis")]
+    for diagnosis in (nearest or members)[:1]:
+        for each in diagnosis.reasons:
+            if each.plugin in _CLAIM_PLUGINS and each.nearest_miss:
+                yield f"  {each.nearest_miss}" + (f" ({each.nearest.name})" if each.nearest.name else "")
 
 
 def _other_obstacle(root: pb.GroupResult) -> str:

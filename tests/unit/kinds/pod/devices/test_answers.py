@@ -11,9 +11,10 @@ from berth_server.placement.preemption.planner import Preemption
 from berth_server.rpc.codec.simulation import simulate_question, simulate_response
 from testkit.devices import allocated, claim_template, device_claim, device_class, device_slice, from_template, uses
 from testkit.group_objects import member_pod, pod_group, stage
-from testkit.pods import node_json, pod_json
+from testkit.pods import class_json, node_json, pod_json
 from testkit.replays import check_replay, dump_of
 from testkit.simulating import placements, simulate
+from testkit.volumes import STATIC, mounts, waiting_claim
 from tests.unit.cli.asking import berth
 
 GPU = "example.com/gpu"
@@ -57,17 +58,44 @@ async def test_a_drained_pod_takes_its_claim_to_another_node():
 def test_the_objects_in_a_users_files_are_laid_over_the_cluster(tmp_path, shared, want):
     group = pod_group(**({"resourceClaims": from_template("t")} if shared else {}))
     members = [member_pod(name, resourceClaims=from_template("t")) for name in "xy"]
-    files = {
-        "app": [manifest(each) for each in (CLASS, claim_template("t"), group, *members)],
-        "cluster": [*NODES, device_slice("n1", 2), device_slice("n2", 3)],
-    }
-    for name, objects in files.items():
-        (tmp_path / name).write_text("".join(map(json.dumps, objects)))
-    said = berth(
-        "simulate", "-f", str(tmp_path / "app"), "--count", "max", "--cluster", str(tmp_path / "cluster"), "-o", "json"
-    )
-    (result,) = json.loads(said.stdout)["results"]
+    cluster, app = [*NODES, device_slice("n1", 2), device_slice("n2", 3)], [CLASS, claim_template("t"), group, *members]
+    (result,) = json.loads(ask(tmp_path, cluster, app, "simulate", "--count", "max", "-o", "json"))["results"]
     assert int(result["placed"]) == want
+
+
+def ask(tmp_path, cluster, app, *command):
+    for name, objects in {"app": map(manifest, app), "cluster": cluster}.items():
+        (tmp_path / name).write_text("".join(map(json.dumps, objects)))
+    return berth(*command, "-f", str(tmp_path / "app"), "--cluster", str(tmp_path / "cluster")).stdout
+
+
+BY_NODE = {"schedulingConstraints": {"topology": [{"key": "kubernetes.io/hostname"}]}}
+
+
+@pytest.mark.parametrize("verb", ["why", "simulate"])
+@pytest.mark.parametrize("spec", [{}, BY_NODE], ids=["anywhere", "in one domain"])
+@pytest.mark.parametrize(
+    ("needs", "want"),
+    [
+        pytest.param({"resourceClaims": from_template("t")}, "needs 1 device of class gpu, free 0", id="device"),
+        pytest.param({"volumes": mounts("x")}, "no free volume for claim x", id="volume"),
+    ],
+)
+def test_the_answer_about_a_gang_names_the_claim(tmp_path, verb, spec, needs, want):
+    cluster = [*NODES, CLASS, device_slice("n1"), class_json(provisioner=STATIC), waiting_claim("x")]
+    app = [claim_template("t"), pod_group(**spec), *(member_pod(name, **needs) for name in "xy")]
+    assert want in ask(tmp_path, cluster, app, verb)
+
+
+@pytest.mark.parametrize(
+    ("things", "want"),
+    [
+        pytest.param([claim_template("other")], 'resourceclaimtemplate "t" not found', id="other templates"),
+        pytest.param([], "the dump contains no ResourceClaimTemplates", id="no templates"),
+    ],
+)
+def test_a_missing_template_is_not_blamed_on_missing_claims(tmp_path, things, want):
+    assert want in ask(tmp_path, [*NODES, *things], [FROM_TEMPLATE], "simulate")
 
 
 async def test_preemption_evicts_only_the_pod_that_holds_the_device():
