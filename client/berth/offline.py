@@ -120,8 +120,8 @@ class OfflineClient(Client):
             kinds.append("Node")
         if kinds and isinstance(miss := getattr(answer, "nearest_miss", None), str) and miss:
             # A reason can cover several kinds, such as claims and their templates. The text is more exact.
-            if blamed := next(self._lacks(miss), "") if _MISSING.search(miss) else kinds[0]:
-                fields.nearest_miss = f"the dump contains no {self._words(blamed)[0]}"
+            blamed = next(self._lacks(miss), "") if _MISSING.search(miss) else kinds[0]
+            fields.nearest_miss = f"the dump contains no {self._words(blamed)[0]}" if blamed else miss
         if kinds and hasattr(answer, "would_fit_if"):
             del fields.would_fit_if[:]
         return kinds

@@ -8,7 +8,7 @@ import numpy as np
 
 from berth_server.framework.contracts import Nearest
 from berth_server.kinds.pod.devices.allocator import Search, Site
-from berth_server.kinds.pod.devices.claims import Claim, Option
+from berth_server.kinds.pod.devices.claims import MAX_DEVICES, Claim, Option
 from berth_server.kinds.pod.devices.conditions import failed_condition
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.reasons import Reason
@@ -29,7 +29,8 @@ class _Supply:
 
     @property
     def needs(self) -> int:
-        return self.option.count or max(self.obstacles.total(), 1)
+        """A Node without any match is the farthest from a request for all devices."""
+        return self.option.count or self.obstacles.total() or MAX_DEVICES
 
     @property
     def distance(self) -> tuple[int, int, int]:

@@ -98,6 +98,14 @@ def test_a_missing_template_is_not_blamed_on_missing_claims(tmp_path, things, wa
     assert want in ask(tmp_path, [*NODES, *things], [FROM_TEMPLATE], "simulate")
 
 
+@pytest.mark.parametrize("amount", [{"count": 2}, {"allocationMode": "All"}], ids=["count", "all"])
+def test_the_nearest_node_has_matching_devices(tmp_path, amount):
+    claim, held = device_claim("c"), allocated(device_claim("held", 2), "n2", ["d0", "d1"], users=[USER])
+    claim["spec"]["devices"]["requests"] = [{"name": "r", "exactly": {"deviceClassName": "gpu", **amount}}]
+    app = [claim, pod_json(resourceClaims=uses("c"))]
+    assert "free 0 (2 in use) (n2)" in ask(tmp_path, [*NODES, CLASS, device_slice("n2", 2), held], app, "why")
+
+
 async def test_preemption_evicts_only_the_pod_that_holds_the_device():
     bystander, urgent = pod_json("bystander", on="n1"), pod_json("urgent", priority=9, resourceClaims=uses("c"))
     harness = await stage(*NODES, CLASS, device_slice("n1"), USER, HELD, bystander, device_claim("c"), urgent)
