@@ -145,6 +145,8 @@ async def step_clocks(scene: Scene, hours: int) -> Outcome:
     await asyncio.sleep(Timing().lease + 1)
     await tenant.next_bind("Pod")
     lease = (await tenant.api.send("GET", path))["spec"]
+    for each in (pair.leader, pair.follower):
+        assert each.process.popen.poll() is None, each.last_words()
     assert [round(await asyncio.to_thread(each.skew) / HOUR) for each in (pair.leader, pair.follower)] == [
         hours,
         -hours,

@@ -62,6 +62,8 @@ class Group:
     """Used only to filter listings."""
     claims: tuple[ClaimEntry, ...] = ()
     """`spec.resourceClaims`. A member shares a claim if it has an equal entry."""
+    has_priority: bool = True
+    """False if `spec.priority` is unset, as on an API server that predates the field or has its gate closed."""
 
     @property
     def title(self) -> str:

@@ -132,6 +132,24 @@ def test_a_handwritten_cluster_may_name_priority_classes(tmp_path, padding, runn
     assert want in berth("preempt", "pod/new", "--dry-run", "--cluster", cluster_file(tmp_path, *objects)).output
 
 
+@pytest.mark.parametrize("mode", ["single", "all"])
+@pytest.mark.parametrize(
+    ("of_group", "own", "is_evicted"),
+    [
+        pytest.param({"priority": 0}, 1000, True, id="the group's is authoritative"),
+        pytest.param({}, 1000, False, id="unset, higher member"),
+        pytest.param({}, 50, False, id="unset, equal member"),
+        pytest.param({}, 49, True, id="unset, lower member"),
+    ],
+)
+def test_a_member_of_a_group_without_priority_is_protected_by_its_own(tmp_path, mode, of_group, own, is_evicted):
+    spec = {"schedulingPolicy": {"gang": {"minCount": 1}}, "disruptionMode": {mode: {}}, **of_group}
+    group = scheduling("PodGroup", "gang", "v1beta1", spec=spec)
+    path = cluster_file(tmp_path, group, pod("old", nodeName="n", priority=own, **MEMBER), pod("new", priority=50))
+    answer = json.loads(berth("preempt", "pod/new", "--dry-run", "-o", "json", "--cluster", path).stdout)
+    assert [each["name"] for each in answer["victims"]] == ["old"] * is_evicted
+
+
 @pytest.mark.parametrize("source", ["manifests", "dump"])
 @pytest.mark.parametrize(
     ("settings", "want"),

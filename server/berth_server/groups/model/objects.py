@@ -100,6 +100,7 @@ def group_of(resource: GroupResource) -> Group:
         parent=spec.parent_composite_pod_group_name or "",
         workload=workload if isinstance(workload, str) else "",
         priority=spec.priority or 0,
+        has_priority=spec.priority is not None,
         all_together=_is_all(spec.disruption_mode),
         preemption_policy=spec.preemption_policy or "",
         arrival=micros(metadata.creation_timestamp) or 0,

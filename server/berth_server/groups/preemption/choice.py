@@ -133,9 +133,8 @@ def _required(tree: Tree, hopeful: Container[str] = ()) -> Iterator[Item]:
         yield from sorted(tree.pending, key=lambda item: item.uid not in hopeful)[: max(tree.needed, 0)]
         return
     needs = [list(_required(child, hopeful)) for child in tree.children if not is_unresolvable(child)]
-    for members in sorted(needs, key=lambda some: (bool(some), any(item.uid not in hopeful for item in some)))[
-        : tree.minimum
-    ]:
+    needs.sort(key=lambda some: (bool(some), any(item.uid not in hopeful for item in some)))
+    for members in needs[: tree.minimum]:
         yield from members
 
 

@@ -22,6 +22,7 @@ from berth_server.groups.preemption.cost import Cost
 from berth_server.groups.preemption.units import Rules, Unit, Units, disruption_root
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.clock import SECOND
+from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.placement.context.reader import Reader
@@ -159,7 +160,7 @@ class PreemptionPlanner:
             return NoPreemption(Obstacle.BUDGETS_UNKNOWN, message)
         pause = pause or ShortSteps(reader.clock)
         for _ in range(TRIES):
-            units = Units(state, priority, self._rules(kinds))
+            units = Units(state, priority, self._rules(kinds, priority))
             context = PlacementContext(state, reader.engines_of(profile), reader.kinds, Trial(state), pause)
             for some in chunks(fitting):
                 await context.pause()
@@ -177,7 +178,7 @@ class PreemptionPlanner:
                 return _preemption(units, choice)
         return NoPreemption(Obstacle.CLUSTER_CHANGED, f"the cluster changed during each of {TRIES} searches")
 
-    def _rules(self, preemptor_kinds: AbstractSet[str]) -> Rules:
+    def _rules(self, preemptor_kinds: AbstractSet[str], priority: int) -> Rules:
         kinds, options, flight = self.reader.kinds, self.options, self.in_flight()
         latest_start = (self.now or self.reader.clock.wall()) - options.min_run_time * SECOND
 
@@ -185,6 +186,8 @@ class PreemptionPlanner:
             is_young = options.min_run_time > 0 and (item.started or item.arrival) > latest_start
             kind = kinds.of(item)
             if is_young or not kind.can_evict(item, unassign=options.runs) or flight.protects(item):
+                return False
+            if item.priority >= priority and not self._has_group_priority(item):
                 return False
             # An unassignment fails if the item starts first, so a unit of such items could be split.
             return not (item.group and kind.unassigned("", "") and disruption_root(self.reader.state, item))
@@ -198,6 +201,11 @@ class PreemptionPlanner:
             stuck=frozenset(flight.stuck),
             spent=dict(flight.spent),
         )
+
+    def _has_group_priority(self, item: Item) -> bool:
+        """Whether the item's PodGroup states a priority. If it does not, the item's own priority protects it."""
+        group = self.reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+        return group is not None and group.has_priority
 
     def _is_unassigned(self, kind: str) -> bool:
         """Whether items of this kind are evicted by taking their assignment back."""
