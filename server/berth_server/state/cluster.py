@@ -15,7 +15,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, Stage
-from berth_server.objects.related import Related, RelatedKey
+from berth_server.objects.related import DEVICE_CLASS, Related, RelatedKey
 from berth_server.objects.resources import Node
 from berth_server.objects.selectors import Selector
 from berth_server.state.assumed import Assumed
@@ -172,6 +172,8 @@ class ClusterState:
             return
         if related.kind == Node.kind and (before is None or before.value != related.value):
             self._relabelled(related.near.kind)
+        if related.kind == DEVICE_CLASS:
+            self._events.append(StateEvent(ChangeKind.CANDIDATE_CAPACITY, related.near, related.uid))
         self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
     def remove_related(self, key: RelatedKey) -> None:

@@ -18,6 +18,7 @@ from berth_server.kinds.pod.devices.objects import (
     SliceSpec,
 )
 from berth_server.objects.related import Related
+from berth_server.objects.related import DEVICE_CLASS
 from berth_server.objects.resources import ObjectMeta, Resource
 from berth_server.objects.sensitive import OMITTED
 
@@ -49,7 +50,7 @@ class ResourceSlice(Resource, frozen=True):
 class DeviceClass(Resource, frozen=True):
     """Selectors and configuration that requests refer to by name."""
 
-    kind: ClassVar[str] = "DeviceClass"
+    kind: ClassVar[str] = DEVICE_CLASS
     spec: ClassSpec = ClassSpec()
 
 

@@ -194,6 +194,29 @@ async def test_the_class_cache_forgets_that_devices_backed_an_extended_resource(
     assert [node_of(harness, name) for name in "ab"] == ["n2", ""]
 
 
+@pytest.mark.parametrize("is_member", [False, True], ids=["Pod", "gang"])
+@pytest.mark.parametrize(
+    ("resource", "is_new"),
+    [
+        pytest.param("example.com/late", True, id="new class"),
+        pytest.param("example.com/late", False, id="changed class"),
+        pytest.param("deviceclass.resource.kubernetes.io/late", True, id="implicit name"),
+    ],
+)
+async def test_a_class_that_starts_to_back_an_extended_resource_wakes_its_pods(stage, resource, is_new, is_member):
+    containers = [{"name": "main", "image": "i", "resources": {"limits": {resource: 1}}}]
+    grouped = {"schedulingGroup": {"podGroupName": "g"}} if is_member else {}
+    harness = await stage(device_slice("n2"), pod_group("g", 1), pod_json("a", containers=containers, **grouped))
+    await settle(harness, 8)
+    assert node_of(harness, "a") == ""
+    if is_new:
+        harness.put(device_class("late", extendedResourceName="example.com/late"))
+    else:
+        await harness.change("DeviceClass", "gpu", {"spec": {"extendedResourceName": resource}}, "")
+    await settle(harness, 8)
+    assert node_of(harness, "a") == "n2"
+
+
 async def test_the_claim_for_an_extended_resource_is_deleted_if_the_pod_is_not_bound(stage):
     harness = await stage(device_slice("n1", **ATTACHED), extended_user("a"))
     await settle(harness)
