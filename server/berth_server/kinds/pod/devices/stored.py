@@ -17,8 +17,7 @@ from berth_server.kinds.pod.devices.objects import (
     RuleSpec,
     SliceSpec,
 )
-from berth_server.objects.related import Related
-from berth_server.objects.related import DEVICE_CLASS
+from berth_server.objects.related import DEVICE_CLASS, Related
 from berth_server.objects.resources import ObjectMeta, Resource
 from berth_server.objects.sensitive import OMITTED
 
