@@ -31,6 +31,15 @@ REASONS = ("First", "Second")
 WEIGHT = 3
 RESOURCE = {"Pod": "cpu", "Run": "runs"}
 MAPPINGS = ("labels", "annotations", "capacity", "used")
+_BY_RACK = {"topologyKey": "rack", "maxSkew": 1, "labelSelector": {"matchLabels": {"a": "x"}}}
+RULES = (
+    {},
+    {},
+    {},
+    {"topologySpreadConstraints": [_BY_RACK | {"whenUnsatisfiable": "DoNotSchedule"}]},
+    {"topologySpreadConstraints": [_BY_RACK | {"whenUnsatisfiable": "ScheduleAnyway"}]},
+)
+"""Spread constraints make the class cache run a filter or a score for each Pod."""
 
 
 def random_reads(rng, resource):
@@ -148,7 +157,8 @@ class World:
         self.count += 1
         name = name or f"i{self.count}"
         if self.kind == "Pod":
-            raw = pod_json(name, on=on, cpu=self.rng.choice(("1", "1", "2")))
+            rules = {} if on else self.rng.choice(RULES)
+            raw = pod_json(name, on=on, cpu=self.rng.choice(("1", "1", "2")), **rules)
         else:
             raw = builders.run(name, on=self.candidates[on] if on else None)
         with_metadata(raw, labels=self.some("a"), annotations=self.some("b"))

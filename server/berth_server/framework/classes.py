@@ -11,7 +11,7 @@ Volatile plugins, such as inter-pod affinity, are no part of a class. They run f
 """
 
 from collections import OrderedDict
-from collections.abc import Container, Hashable, Mapping, Sequence
+from collections.abc import Container, Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -74,20 +74,25 @@ class ClassCache:
         view = cycle.view
         if not len(view.columns):
             return None  # each view creates its own empty pool, so a cached class would never match
-        profile, item = cycle.profile, cycle.item
-        fresh = {name: guarded(name, plugin.prepare, item, view) for name, plugin in profile.volatile.items()}
+        profile = cycle.profile
+        fresh = _prepared(cycle, profile.volatile)
         is_volatile = any(prepared is not None for prepared in fresh.values())
-        if is_volatile and _needs_full_path(cycle, fresh):
+        if is_volatile and any(fresh.get(plugin.NAME) is not None for plugin in profile.reservers):
+            # Devices can replace a candidate's capacity, so the class's filters depend on related objects.
+            cycle.cycle_state = assemble(profile, _stable(cycle, fresh) | fresh)
             return None
-        slot, known = self._find(cycle)
+        if is_volatile and profile.custom and assemble(profile, fresh).filters:
+            # Custom plugins must not see the rows that a volatile filter rejects, so they run after it.
+            fresh |= _prepared(cycle, profile.custom.keys() & profile.plugins.keys())
+        slot, known = self._find(cycle, fresh)
         if known is None:
-            known = _compute(cycle)
+            known = _compute(cycle, fresh)
             if known is None:
                 return None
             self._keep(slot, known)
         changed = view.pool.changed_since(known.position)
         if changed is None:
-            known = _compute(cycle)
+            known = _compute(cycle, fresh)
             assert known is not None
             self._keep(slot, known)
         elif changed:
@@ -103,7 +108,7 @@ class ClassCache:
             return cycle.best(known.codes, known.measures), known.counts
         if known.scored is not None and is_volatile:
             cycle.cycle_state = assemble(profile, {**known.cycle_state.prepared, **fresh})
-            return _with_volatile(cycle, known, known.scored)
+            return _with_volatile(cycle, known, known.scored, fresh)
         cycle.cycle_state = known.cycle_state
         if known.scored is not None:
             return known.scored.best(), known.counts
@@ -111,7 +116,7 @@ class ClassCache:
         plugin, prepared = known.leading
         return guarded(plugin.NAME, plugin.leader, prepared, view, known.measures), known.counts
 
-    def _find(self, cycle: Cycle) -> tuple[Hashable, _Class | None]:
+    def _find(self, cycle: Cycle, volatile: Container[str]) -> tuple[Hashable, _Class | None]:
         """Return the cache slot for the item's class, and the class if it is cached.
 
         Items with equal requests can belong to different classes, so each request vector has `WAYS` slots. Custom
@@ -120,7 +125,10 @@ class ClassCache:
         pool, custom = cycle.view.pool.key, cycle.profile.custom
         requests: Hashable = cycle.item.requests
         if custom:
-            requests = (requests, *[each.class_key(cycle.item) for each in custom.values()])
+            requests = (
+                requests,
+                *[each.class_key(cycle.item) for name, each in custom.items() if name not in volatile],
+            )
         free: Hashable | None = None
         for way in range(WAYS):
             slot = (pool, requests, way)
@@ -159,28 +167,20 @@ class ClassCache:
         return len(self._classes)
 
 
-def _needs_full_path(cycle: Cycle, fresh: Mapping[str, Prepared | None]) -> bool:
-    """Whether the volatile plugins, with their prepared values in `fresh`, affect the other plugins."""
-    profile = cycle.profile
-    if any(fresh.get(plugin.NAME) is not None for plugin in profile.reservers):
-        # Devices can replace a candidate's capacity, so the class's filters depend on related objects.
-        cycle.cycle_state = assemble(profile, _stable(cycle) | dict(fresh))
-        return True
-    # Custom plugins must not see the rows that a volatile filter rejects.
-    return bool(profile.custom) and not cycle.cycle_state.is_cacheable(profile)
+def _prepared(cycle: Cycle, names: Iterable[str]) -> dict[str, Prepared | None]:
+    plugins, item, view = cycle.profile.plugins, cycle.item, cycle.view
+    return {name: guarded(name, plugins[name].prepare, item, view) for name in names}
 
 
-def _stable(cycle: Cycle) -> dict[str, Prepared | None]:
-    """Prepare the plugins that are not volatile."""
-    plugins, volatile, item, view = cycle.profile.plugins, cycle.profile.volatile, cycle.item, cycle.view
-    return {name: guarded(name, each.prepare, item, view) for name, each in plugins.items() if name not in volatile}
+def _stable(cycle: Cycle, volatile: Container[str]) -> dict[str, Prepared | None]:
+    """Prepare the plugins that are part of the item's class."""
+    return _prepared(cycle, [name for name in cycle.profile.plugins if name not in volatile])
 
 
-def _with_volatile(cycle: Cycle, known: _Class, totals: Scored) -> tuple[int, Sequence[int]]:
+def _with_volatile(cycle: Cycle, known: _Class, totals: Scored, volatile: Container[str]) -> tuple[int, Sequence[int]]:
     """Apply the volatile filters and scores to the results of the class. Return what `ClassCache.decide` does."""
-    volatile = cycle.profile.volatile
     filters = [each for each in cycle.cycle_state.filters if each[0].NAME in volatile]
-    codes = merge_codes(filters, cycle.view, ALL, known.codes, ())
+    codes = merge_codes(filters, cycle.view, ALL, known.codes, known.custom)
     counts = known.counts if codes is known.codes else np.bincount(codes).tolist()
     if not counts[0]:
         return -1, counts
@@ -197,9 +197,9 @@ def _key(speaking: Sequence[Plugin], item: Item) -> list[Hashable]:
     return [guarded(plugin.NAME, plugin.class_key, item) for plugin in speaking]
 
 
-def _compute(cycle: Cycle) -> _Class | None:
+def _compute(cycle: Cycle, volatile: Container[str]) -> _Class | None:
     profile, view = cycle.profile, cycle.view
-    cycle_state = assemble(profile, _stable(cycle)) if profile.volatile else cycle.cycle_state
+    cycle_state = assemble(profile, _stable(cycle, volatile)) if profile.volatile else cycle.cycle_state
     measures: list[NDArray[Any]] = []
     totals: Scored | None = None
     by_row: tuple[RowChain, RowArgmaxScore, Prepared] | None = None

@@ -14,6 +14,7 @@ from testkit.pods import condition_of, node_json, node_of, pod_json
 from tests.unit.plugins.staging import pod_of, stage, with_metadata
 
 DECLARED = Reads(item_labels=["a"], candidate_labels=["c"], candidate_used=["cpu"])
+REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
 
 def plugin(base, answer, reads=DECLARED):
@@ -157,3 +158,28 @@ async def test_the_class_cache_keeps_a_class_for_each_value_that_a_plugin_reads(
     for number in range(10):
         decide(harness, f"p{number}")
     assert len(harness.service.reader.engine("", "Pod").classes) == 10
+
+
+@pytest.mark.parametrize("base", [Filter, Score])
+@pytest.mark.parametrize(
+    "rules",
+    [
+        pytest.param(
+            {"topologySpreadConstraints": [{"topologyKey": "c", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]},
+            id="spread",
+        ),
+        pytest.param(
+            {"affinity": {"podAffinity": {REQUIRED: [{"topologyKey": "c", "labelSelector": {}}]}}}, id="affinity"
+        ),
+    ],
+)
+async def test_a_plugin_does_not_see_nodes_that_topology_rules_reject(base, rules):
+    seen = []
+    recording = plugin(
+        base, lambda _, candidate: seen.append(candidate.labels.get("c")) or (1 if base is Score else None)
+    )
+    nodes = node_json("n1", labels={"c": "x"}), node_json("n2", labels={"c": "y"}), node_json("n3")
+    harness = await stage([recording], *nodes, pod_json("a", **rules), pod_json("b"))
+    assert decide(harness).counts[0] == 2
+    assert sorted(seen) == ["x", "y"]
+    assert decide(harness, "b").counts[0] == 3
