@@ -40,6 +40,7 @@ async def _measure(cluster: Cluster) -> list[Figure]:
     async with admin(cluster) as api, timing.watching_bindings(api) as bindings:
 
         async def wait_of(small: str, *ahead: JSON) -> float:
+            await asyncio.sleep(0.2)  # a watch that has just had an event would batch the next ones
             os.kill(pid, signal.SIGSTOP)
             for each in (*ahead, pod(small, 0)):
                 await timing.create_object(api, each)
