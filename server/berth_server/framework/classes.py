@@ -11,7 +11,7 @@ Volatile plugins, such as inter-pod affinity, are no part of a class. They run f
 """
 
 from collections import OrderedDict
-from collections.abc import Container, Hashable, Iterable, Sequence
+from collections.abc import Container, Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -21,7 +21,7 @@ from numpy.typing import NDArray
 from berth_server.framework.by_row import FEW, RowChain, row_chain, row_leading
 from berth_server.framework.contracts import Codes, Plugin, PluginError, Prepared
 from berth_server.framework.cycle import ALL, Cycle
-from berth_server.framework.cycle_state import CycleState, SpeakingFilter, assemble, guarded, on_feasible
+from berth_server.framework.cycle_state import CycleState, SpeakingFilter, assemble, guarded, on_feasible, prepare_some
 from berth_server.framework.fast_paths import ArgmaxScore, RowArgmaxScore
 from berth_server.framework.scored import Scored, merge_codes, scored
 from berth_server.objects.item import Item
@@ -74,8 +74,8 @@ class ClassCache:
         view = cycle.view
         if not len(view.columns):
             return None  # each view creates its own empty pool, so a cached class would never match
-        profile = cycle.profile
-        fresh = _prepared(cycle, profile.volatile)
+        profile, item = cycle.profile, cycle.item
+        fresh = prepare_some(profile, item, view, profile.volatile)
         is_volatile = any(prepared is not None for prepared in fresh.values())
         if is_volatile and any(fresh.get(plugin.NAME) is not None for plugin in profile.reservers):
             # Devices can replace a candidate's capacity, so the class's filters depend on related objects.
@@ -83,7 +83,7 @@ class ClassCache:
             return None
         if is_volatile and profile.custom and assemble(profile, fresh).filters:
             # Custom plugins must not see the rows that a volatile filter rejects, so they run after it.
-            fresh |= _prepared(cycle, profile.custom.keys() & profile.plugins.keys())
+            fresh |= prepare_some(profile, item, view, profile.custom.keys() & profile.plugins.keys())
         slot, known = self._find(cycle, fresh)
         if known is None:
             known = _compute(cycle, fresh)
@@ -167,14 +167,10 @@ class ClassCache:
         return len(self._classes)
 
 
-def _prepared(cycle: Cycle, names: Iterable[str]) -> dict[str, Prepared | None]:
-    plugins, item, view = cycle.profile.plugins, cycle.item, cycle.view
-    return {name: guarded(name, plugins[name].prepare, item, view) for name in names}
-
-
 def _stable(cycle: Cycle, volatile: Container[str]) -> dict[str, Prepared | None]:
     """Prepare the plugins that are part of the item's class."""
-    return _prepared(cycle, [name for name in cycle.profile.plugins if name not in volatile])
+    names = [name for name in cycle.profile.plugins if name not in volatile]
+    return prepare_some(cycle.profile, cycle.item, cycle.view, names)
 
 
 def _with_volatile(cycle: Cycle, known: _Class, totals: Scored, volatile: Container[str]) -> tuple[int, Sequence[int]]:

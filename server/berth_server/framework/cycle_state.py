@@ -4,7 +4,7 @@ A plugin whose `prepare` returns None is skipped for the rest of the cycle. The 
 the others "speaking". Any exception from a plugin becomes a PluginError that names the plugin.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 import numpy as np
@@ -59,7 +59,13 @@ class CycleState(Struct, frozen=True):
 
 def prepare(profile: Profile, item: Item, view: View) -> CycleState:
     """Run PreFilter for every plugin of the profile. Raises PluginError."""
-    return assemble(profile, {name: guarded(name, each.prepare, item, view) for name, each in profile.plugins.items()})
+    return assemble(profile, prepare_some(profile, item, view, profile.plugins))
+
+
+def prepare_some(profile: Profile, item: Item, view: View, names: Iterable[str]) -> dict[str, Prepared | None]:
+    """Run PreFilter for the named plugins, and return their prepared values. Raises PluginError."""
+    plugins = profile.plugins
+    return {name: guarded(name, plugins[name].prepare, item, view) for name in names}
 
 
 def assemble(profile: Profile, known: Mapping[str, Prepared | None]) -> CycleState:

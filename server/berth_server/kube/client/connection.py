@@ -180,8 +180,7 @@ class Connection:
 
         async def read() -> Response:
             async with self._get(target, headers, limits, reserved=reserved) as response:
-                found = response.headers
-                return Response(response.status, await response.read(), found.get("Retry-After"), found.get("Date"))
+                return Response.of(response.status, await response.read(), response.headers)
 
         async def write() -> Response:
             check()

@@ -6,9 +6,10 @@ that the first outcome is unknown.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
+from typing import Self
 
 import aiohttp
 from aiohttp import hdrs
@@ -28,6 +29,11 @@ class Response:
     body: bytes
     retry_after: str | None = None
     date: str | None = None
+
+    @classmethod
+    def of(cls, code: int, body: bytes, headers: Mapping[str, str]) -> Self:
+        """Keep the headers that Berth reads. `headers` must ignore case."""
+        return cls(code, body, headers.get(hdrs.RETRY_AFTER), headers.get(hdrs.DATE))
 
 
 class Route:
@@ -90,8 +96,7 @@ class Route:
         message, payload = await protocol.read()
         while message.code < HTTPStatus.OK:  # an interim response
             message, payload = await protocol.read()
-        found = message.headers
-        return Response(message.code, await payload.read(), found.get(hdrs.RETRY_AFTER), found.get(hdrs.DATE))
+        return Response.of(message.code, await payload.read(), message.headers)
 
 
 def abort(connection: Connection | None) -> None:
