@@ -5,7 +5,7 @@ import base64
 import json
 import os
 import subprocess
-from contextlib import asynccontextmanager
+from contextvars import ContextVar
 from dataclasses import replace
 from pathlib import Path
 
@@ -23,6 +23,7 @@ from berth_server.config.settings import Settings
 from berth_server.kube.checkup import Checkup, NeededRight
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
+from berth_server.kube.client.exchange import Response
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import LEASES, LeaseClient
 from testkit.chart.binaries import Binaries
@@ -141,21 +142,26 @@ def test_a_default_install_explains_pods_and_binds_none(bare_cluster_of, release
     assert not [line for line in server.said if "forbidden" in line]
 
 
-class RecordingConnection(Connection):
-    """Records the method, status code and priority level UID of each request."""
+def record_responses(monkeypatch):
+    """Return a list that receives the method, status code and priority level UID of each request."""
+    sent, headers_seen = [], ContextVar("headers")
+    request, response_of = Connection.request, Response.of
 
-    def __init__(self, path):
-        super().__init__(Source(path), "berth-tests")
-        self.sent = []
+    def keep_headers(code, body, headers):
+        headers_seen.set(headers)
+        return response_of(code, body, headers)
 
-    @asynccontextmanager
-    async def _send(self, request):
-        async with super()._send(request) as response:
-            self.sent.append((request.method, response.status, response.headers["X-Kubernetes-PF-PriorityLevel-UID"]))
-            yield response
+    async def record(self, method, path, **options):
+        response = await request(self, method, path, **options)
+        sent.append((method, response.code, headers_seen.get()["X-Kubernetes-PF-PriorityLevel-UID"]))
+        return response
+
+    monkeypatch.setattr(Response, "of", keep_headers)
+    monkeypatch.setattr(Connection, "request", record)
+    return sent
 
 
-async def test_renewals_have_another_priority_level_than_binds(bare_cluster, chart, tmp_path):
+async def test_renewals_have_another_priority_level_than_binds(bare_cluster, chart, tmp_path, monkeypatch):
     """That holds with the chart's role, and with an older role that grants patch but not update."""
     cluster = bare_cluster
     install(chart, cluster, "kinds.pod.mode=schedule")
@@ -164,12 +170,14 @@ async def test_renewals_have_another_priority_level_than_binds(bare_cluster, cha
     level_of = {each["metadata"]["uid"]: each["metadata"]["name"] for each in levels}
     await until(lambda: cluster.call("GET", f"{FLOW_CONTROL}/flowschemas/berth-lease")["status"], "it is in force")
     path = server_kubeconfig(cluster, tmp_path)
+    recorded = record_responses(monkeypatch)
 
-    async with RecordingConnection(path) as connection:
+    async with Connection(Source(path), "berth-tests") as connection:
 
         def take_requests():
-            sent, connection.sent = connection.sent, []
-            return [(method, code, level_of[uid]) for method, code, uid in sent]
+            sent = [(method, code, level_of[uid]) for method, code, uid in recorded]
+            recorded.clear()
+            return sent
 
         async def grant(*verbs):
             role_path = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{NAMESPACE}/roles/berth-lease"
