@@ -25,6 +25,7 @@ from berth.manifests.places import Path
 _APPLIED: Final = (
     *("Namespace", "Service", "PersistentVolumeClaim", "PersistentVolume", "StorageClass", "PriorityClass"),
     *("RuntimeClass", "LimitRange", "ResourceQuota", "ResourceClaim", "ResourceClaimTemplate", "DeviceClass"),
+    *("ResourceSlice", "DeviceTaintRule"),
 )
 """Kinds that create no Pods but affect their placement."""
 _OWN_GROUPS: Final = (

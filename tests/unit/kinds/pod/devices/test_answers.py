@@ -63,6 +63,28 @@ def test_the_objects_in_a_users_files_are_laid_over_the_cluster(tmp_path, shared
     assert int(result["placed"]) == want
 
 
+def taint_rule(effect="NoSchedule", **selector):
+    spec = {"deviceSelector": selector, "taint": {"key": "broken", "effect": effect}}
+    return {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceTaintRule", "metadata": {"name": "rule"}, "spec": spec}
+
+
+@pytest.mark.parametrize(
+    ("stored", "applied", "want"),
+    [
+        pytest.param([], [], 2, id="nothing"),
+        pytest.param([], [taint_rule(device="d0")], 1, id="a new taint rule"),
+        pytest.param([taint_rule()], [taint_rule(device="d0")], 1, id="a narrower taint rule"),
+        pytest.param([], [taint_rule("None")], 2, id="a taint rule without effect"),
+        pytest.param([], [device_slice("n2", 3)], 5, id="a new slice"),
+        pytest.param([], [device_slice("n1", 3)], 3, id="a larger slice"),
+    ],
+)
+def test_a_users_files_can_change_the_devices(tmp_path, stored, applied, want):
+    cluster = [*NODES, CLASS, claim_template("t"), device_slice("n1", 2), *stored]
+    said = ask(tmp_path, cluster, [*applied, FROM_TEMPLATE], "simulate", "--count", "max", "-o", "json")
+    assert [int(each["placed"]) for each in json.loads(said)["results"]] == [want]
+
+
 def ask(tmp_path, cluster, app, *command):
     for name, objects in {"app": map(manifest, app), "cluster": cluster}.items():
         (tmp_path / name).write_text("".join(map(json.dumps, objects)))
