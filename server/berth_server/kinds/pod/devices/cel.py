@@ -29,6 +29,7 @@ _TOKENS: Final = re.compile(
 )
 _STATUS: Final = re.compile(r"^[A-Z_]+: (ERROR: <input>:)?| \[[A-Z_]+\]$")
 _MISSING_KEY: Final = re.compile(r'Key not found in map : "?(.*?)"?$')
+_UNDECLARED: Final = re.compile(r"undeclared reference to '(?:\w+\.)*(\w+)'")
 _QUANTITY, _VERSION = "quantity", "version"
 
 
@@ -49,7 +50,7 @@ def compile_selector(expression: str) -> Callable[[Properties], bool | str]:
             _TOKENS.sub(lambda found: f"device.padded_{found['map']}" if found["map"] else found[0], expression)
         )
     except RuntimeError as error:
-        if "undeclared reference" in str(error):
+        if any(re.search(rf"\b{name}\s*\(", expression) for name in _UNDECLARED.findall(str(error))):
             raise UnsupportedError(_message(error)) from None
         raise ValueError(_message(error)) from None
 

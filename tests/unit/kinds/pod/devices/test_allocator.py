@@ -107,16 +107,25 @@ MANY = str(list(range(100)))
         pytest.param(f"{MANY}.all(a, {MANY}.all(b, {MANY}.all(c, true)))", "too expensive", id="cost"),
         pytest.param("true" + " " * 11_000, "longer than", id="length"),
         pytest.param("device.driver ==", "does not compile", id="syntax"),
+        pytest.param("devise.driver == 'x'", "undeclared reference to 'devise.driver'", id="variable"),
+        pytest.param("devise.driver.startsWith('x')", "undeclared reference to 'devise.driver'", id="receiver"),
+        pytest.param("device.driver == gpu", "undeclared reference to 'gpu'", id="no quotes"),
         pytest.param("device.attributes['x'].model == 1", "no such key: model", id="key"),
         pytest.param("device.capacity['x'].m > quantity('1')", "quantity or version)'; compare", id="operator"),
     ],
 )
 def test_a_bad_selector_returns_a_message(expression, message):
     assert message in verdict(expression, properties("gpu.amd.com"))
+    assert not limitation(expression)
 
 
-def test_a_function_that_berth_lacks_is_a_limitation():
-    assert limitation("isURL(device.driver)") == UNKNOWN_FUNCTION
+@pytest.mark.parametrize(
+    "expression",
+    ["isURL(device.driver)", "isIP (device.driver)", "ip.isCanonical('x')", "format.uuid().validate('x').hasValue()"],
+    ids=["function", "space", "namespace", "methods"],
+)
+def test_a_function_that_berth_lacks_is_a_limitation(expression):
+    assert limitation(expression) == UNKNOWN_FUNCTION
 
 
 def search_for_too_many(*, distinct):
