@@ -8,7 +8,7 @@ depends on the clock and on reservations.
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any, Final, TypeVar, dataclass_transform
+from typing import Any, TypeVar, dataclass_transform
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.group import Group
@@ -17,8 +17,6 @@ from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 _T = TypeVar("_T")
 Requests = tuple[tuple[str, int], ...]
 """Whole units by resource name, sorted, without zeros."""
-SYSTEM_CLASSES: Final = {"system-node-critical": 2_000_001_000, "system-cluster-critical": 2_000_000_000}
-"""The PriorityClasses that every cluster has."""
 
 
 class Stage(Enum):

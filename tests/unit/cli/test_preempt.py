@@ -103,6 +103,7 @@ def cluster_file(tmp_path, *objects, gpus=2):
 
 
 MEMBER = {"schedulingGroup": {"podGroupName": "gang"}}
+USUAL = scheduling("PriorityClass", "usual", value=60, globalDefault=True)
 BUDGET = {
     "apiVersion": "policy/v1",
     "kind": "PodDisruptionBudget",
@@ -125,6 +126,10 @@ BUDGET = {
         pytest.param(MEMBER, {"priority": 50}, [gang("high")], "Nothing would be evicted", id="victim-group"),
         pytest.param({}, {"priorityClassName": "typo"}, [], "no valid PriorityClass typo", id="missing"),
         pytest.param({}, {"priorityClassName": "broken"}, [], "no valid PriorityClass broken", id="invalid"),
+        pytest.param({"priority": 0}, {}, [USUAL], "priority 60. Preemption would evict 1", id="default-preemptor"),
+        pytest.param({}, {"priority": 50}, [USUAL], "Nothing would be evicted", id="default-victim"),
+        pytest.param({}, {"priorityClassName": "high"}, [USUAL], "priority 100. Preemption", id="default-unused"),
+        pytest.param({"priority": 0}, MEMBER, [USUAL, gang("")], "priority 60. Preemption", id="default-group"),
     ],
 )
 def test_a_handwritten_cluster_may_name_priority_classes(tmp_path, padding, running, waiting, more, want):

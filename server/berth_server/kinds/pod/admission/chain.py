@@ -17,7 +17,7 @@ from berth_server.kinds.pod.admission.policies import (
 )
 from berth_server.kinds.pod.admission.values import at, entries, fill
 from berth_server.kinds.pod.objects import POD
-from berth_server.objects.item import SYSTEM_CLASSES
+from berth_server.objects.priority_classes import SYSTEM_CLASSES, PriorityClasses
 from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
 
 
@@ -72,19 +72,14 @@ class _Chain:
         return self._policies.of(struct, namespace)
 
     def set_priority(self) -> None:
-        spec, known = self._spec, self._policies.of(PriorityClass)
-        classes = {**{name: {"value": value} for name, value in SYSTEM_CLASSES.items()}, **known}
-        classes = {name: each for name, each in classes.items() if type(each.get("value")) is int}
-        fallbacks = sorted((each["value"], name) for name, each in classes.items() if each.get("globalDefault"))
-        name = spec.get("priorityClassName") or (fallbacks[0][1] if fallbacks else None)
-        if not isinstance(name, str) or spec.get("priority") is not None:
+        known = self._policies.of(PriorityClass)
+        classes = PriorityClasses(known)
+        if (name := classes.needed_by(self._spec)) is None:
             return
-        if name not in classes:
+        if fields := classes.fields(name):
+            self._spec.update(fields)
+        else:
             self._missing(PriorityClass, name, is_certain=not SYSTEM_CLASSES.keys().isdisjoint(known))
-            return
-        spec |= {"priorityClassName": name, "priority": classes[name]["value"]}
-        if policy := classes[name].get("preemptionPolicy"):
-            spec["preemptionPolicy"] = policy
 
     def set_runtime(self) -> None:
         spec, name = self._spec, self._spec.get("runtimeClassName")

@@ -1,0 +1,36 @@
+"""Resolves the PriorityClass of a Pod or group, as the API server's Priority admission plugin does."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+SYSTEM_CLASSES: Final = {"system-node-critical": 2_000_001_000, "system-cluster-critical": 2_000_000_000}
+"""The PriorityClasses that every cluster has."""
+_POLICIES: Final = ("Never", "PreemptLowerPriority")
+
+
+class PriorityClasses:
+    """The system classes and the valid ones among `manifests`, which are indexed by name."""
+
+    def __init__(self, manifests: Mapping[str, Mapping[str, Any]]) -> None:
+        every = {**{name: {"value": value} for name, value in SYSTEM_CLASSES.items()}, **manifests}
+        self._valid = {name: each for name, each in every.items() if _is_int32(each.get("value"))}
+        defaults = [(each["value"], name) for name, each in self._valid.items() if each.get("globalDefault")]
+        self.default = min(defaults)[1] if defaults else None
+        """The name of the class with `globalDefault`. If there are several, the lowest priority wins."""
+
+    def needed_by(self, spec: Mapping[str, Any]) -> str | None:
+        """Return the name of the class that gives a spec its priority. None if it has a priority or no class."""
+        name = spec.get("priorityClassName") or self.default
+        return name if isinstance(name, str) and spec.get("priority") is None else None
+
+    def fields(self, name: str) -> dict[str, Any] | None:
+        """Return the fields that a class sets in a spec, or None if there is no such class."""
+        found = self._valid.get(name)
+        if found is None:
+            return None
+        policy = {"preemptionPolicy": found["preemptionPolicy"]} if found.get("preemptionPolicy") in _POLICIES else {}
+        return {"priorityClassName": name, "priority": found["value"], **policy}
+
+
+def _is_int32(value: object) -> bool:
+    return type(value) is int and -(2**31) <= value < 2**31
