@@ -214,15 +214,16 @@ def members_below(state: ClusterState, group: Group) -> list[str]:
 
 def missing(state: ClusterState, root: Group, size: Callable[[Group], int]) -> str:
     """Describe what a valid tree is waiting for, or return "" if it is ready. `size` counts a PodGroup's members."""
-
-    def strength(group: Group) -> int:
-        if group.kind == POD_GROUP:
-            return size(group)
-        return sum(strength(child) >= child.minimum for child in state.groups.children(group))
-
-    found = strength(root)
+    found = _strength(state, root, size)
     what = "members" if root.kind == POD_GROUP else "child groups with enough members"
     return "" if found >= root.minimum else f"{root.title} has {found} of {root.minimum} {what}"
+
+
+def _strength(state: ClusterState, group: Group, size: Callable[[Group], int]) -> int:
+    # Not a closure: a recursive one is a reference cycle, which would keep the state of a simulation alive.
+    if group.kind == POD_GROUP:
+        return size(group)
+    return sum(_strength(state, child, size) >= child.minimum for child in state.groups.children(group))
 
 
 # --- validity -------------------------------------------------------------------------------------------------------

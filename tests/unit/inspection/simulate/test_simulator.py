@@ -111,17 +111,44 @@ async def test_the_cluster_moves_on_meanwhile(monkeypatch: pytest.MonkeyPatch) -
     assert turns > running.result()[0].placed == 40
 
 
+def open_forks() -> list[Fork]:
+    return [each for each in gc.get_objects() if type(each) is Fork and vars(each)]
+
+
 async def test_forks_are_few_and_freed_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Forks are freed without the garbage collector, including those of cancelled calls."""
     monkeypatch.setattr("berth_server.placement.context.steps.STEP_SECONDS", -STEP_SECONDS)
     harness = await stage(ROOMY)
+    gc.collect()  # the tracebacks of earlier tests
     calls = [asyncio.create_task(simulate(harness, RUNS)) for _ in range(AT_ONCE + 3)]
     await asyncio.sleep(0)
-    forks = [each for each in gc.get_objects() if type(each) is Fork and vars(each)]
+    forks = open_forks()
     for call in calls[:-1]:
         call.cancel()
     assert (await calls[-1])[0].placed == 50
     assert [vars(each) for each in forks] == [{}] * AT_ONCE
+
+
+@pytest.mark.parametrize("preempt", [False, True], ids=["plain", "preempting"])
+@pytest.mark.parametrize(
+    ("step", "changes"),
+    [
+        pytest.param(PODS, [], id="pods"),
+        pytest.param(whatif.step(GANG), [], id="a-new-gang"),
+        pytest.param(whatif.step(GANG, "max"), [], id="gangs-until-full"),
+        pytest.param(whatif.step(G), [], id="an-existing-gang"),
+        pytest.param(whatif.step(G), [whatif.add(whatif.node("n1"))], id="an-added-node"),
+        pytest.param(PODS, [whatif.drain(whatif.node("n1"))], id="a-drained-node"),
+    ],
+)
+async def test_no_cycle_keeps_a_fork_or_its_copy_alive(request, step, changes, preempt):
+    harness = await stage(*CLUSTER)
+    question = simulate_question(pb.SimulateRequest(steps=[step], changes=changes, preempt=preempt), deadline=None)
+    gc.collect()
+    gc.disable()
+    request.addfinalizer(gc.enable)
+    await harness.inspector.simulate(question)
+    assert not open_forks()
 
 
 async def test_a_follower_answers_if_any_replica_will_do() -> None:
