@@ -181,7 +181,7 @@ def _with_volatile(cycle: Cycle, known: _Class, totals: Scored, volatile: Contai
     if not counts[0]:
         return -1, counts
     rows = (codes == 0).nonzero()[0]
-    total = (totals.total if codes is known.codes else totals.within(codes)).take(rows)
+    total = (totals.total if codes is known.codes else totals.within(codes))[rows]
     for score, weight, prepared in cycle.cycle_state.scores:
         if prepared is not None and score.NAME in volatile:
             total += cycle.scores_of(score, prepared, rows) * weight

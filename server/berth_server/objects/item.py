@@ -8,7 +8,7 @@ depends on the clock and on reservations.
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any, TypeVar, dataclass_transform
+from typing import Any, Final, TypeVar, dataclass_transform
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.group import Group
@@ -27,6 +27,9 @@ class Stage(Enum):
     TERMINAL = "terminal"
     UNKNOWN = "unknown"
     """A phase from a newer API version. The item holds capacity if it is assigned, and is never planned."""
+
+
+_HOLDING: Final = (Stage.ACTIVE, Stage.UNKNOWN)
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
@@ -113,4 +116,4 @@ class Item:
     @property
     def holds_capacity(self) -> bool:
         """Whether the item's requests count against the candidate that it is assigned to."""
-        return self.assigned and self.stage not in (Stage.PENDING, Stage.TERMINAL)
+        return self.stage in _HOLDING and self.assigned

@@ -194,7 +194,8 @@ def is_leaving(state: ClusterState, item: Item) -> bool:
 
 def counted_seat(state: ClusterState, item: Item) -> str | None:
     """Like `seat_of`, but return None for a member that is leaving."""
-    return None if is_leaving(state, item) else seat_of(state, item)
+    seat = None if item.terminating or item.cancelled else seat_of(state, item)
+    return seat if seat in state.candidates else None
 
 
 def below(state: ClusterState, group: Group, depth: int = MAX_DEPTH) -> Iterator[Group]:
