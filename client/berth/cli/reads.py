@@ -7,7 +7,7 @@ import click
 
 from berth.cli import options
 from berth.cli.failures import UNSCHEDULABLE
-from berth.cli.item_text import reasons_of
+from berth.cli.item_text import caveat, reasons_of
 from berth.cli.manifests import one_item, subjects_of
 from berth.cli.printing import fields_of, print_data, print_lines
 from berth.cli.session import Session
@@ -63,7 +63,7 @@ def filter_(
     else:
         rows = [row for each in answer.rows for row in _verdicts(each)]
         _print(Table(("CANDIDATE", "VERDICT", "PLUGIN", "DETAIL"), rows), answer.diagnosis)
-    _exit_if_no_fit(answer.diagnosis, exit_code=exit_code)
+    _finish(answer.diagnosis, form, exit_code=exit_code)
 
 
 async def _all_verdicts(
@@ -123,7 +123,7 @@ def score(
         _print(ranking(answer.rows, raw=form == "wide"), answer.diagnosis)
         for name in answer.unknown_candidates:
             click.echo(f"{name}: no such candidate for this item", err=True)
-    _exit_if_no_fit(answer.diagnosis, exit_code=exit_code)
+    _finish(answer.diagnosis, form, exit_code=exit_code)
 
 
 def ranking(rows: Any, *, raw: bool = False) -> Table:
@@ -165,6 +165,10 @@ def _print(table: Table, diagnosis: "pb.Diagnosis") -> None:
         print_lines(reasons_of(diagnosis))
 
 
-def _exit_if_no_fit(diagnosis: "pb.Diagnosis", *, exit_code: bool) -> None:
+def _finish(diagnosis: "pb.Diagnosis", form: str, *, exit_code: bool) -> None:
+    """Print the caveats to stderr, so that stdout stays easy to parse. Then set the exit code."""
+    if form not in ("json", "yaml"):
+        for each in diagnosis.caveats:
+            click.echo(caveat(each), err=True)
     if exit_code and not diagnosis.feasible:
         raise click.exceptions.Exit(UNSCHEDULABLE)

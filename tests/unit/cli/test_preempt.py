@@ -62,6 +62,14 @@ def test_why_replaces_the_caveat_with_the_victims(line):
     assert "DefaultPreemption" not in text + data
 
 
+@pytest.mark.parametrize("form", ["table", "name"])
+@pytest.mark.parametrize("verb", ["filter", "score"])
+def test_lists_of_candidates_show_caveats_on_stderr(verb, form):
+    done = ask(f"{verb} pod/eval -o {form}")
+    assert "Not evaluated: DefaultPreemption" in done.stderr
+    assert "DefaultPreemption" not in done.stdout
+
+
 def test_simulate_preempts_only_on_request():
     plain, preempting = (ask(f"simulate -f - --exit-code {flag}", deployment(2)) for flag in ("", "--preempt"))
     assert (plain.exit_code, preempting.exit_code) == (3, 0)
