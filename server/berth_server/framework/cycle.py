@@ -25,13 +25,12 @@ from berth_server.framework.contracts import (
 from berth_server.framework.cycle_state import CycleState, guarded, on_feasible, prepare
 from berth_server.framework.profile import Profile
 from berth_server.objects.assumptions import Assumptions
-from berth_server.objects.changes import ChangeKind
+from berth_server.objects.changes import FREED
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 ALL: Final = slice(None)
-_FREED: Final = frozenset({ChangeKind.CAPACITY_RELEASED, ChangeKind.TARGET_REMOVED})
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,7 +212,7 @@ class Cycle:
     def _custom_verdicts(self, plugin: CustomFilter, prepared: Prepared, rows: slice, earlier: Codes) -> Codes:
         hints, custom, rejected = self.profile.hints, self.profile.custom, earlier.max(axis=0)
         lasting = [
-            name not in custom and _FREED.isdisjoint(hint.kind for hint in hints[reason])
+            name not in custom and FREED.isdisjoint(hint.kind for hint in hints[reason])
             for name, reason in self.profile.reasons
         ]
         verdict = on_feasible(plugin.filter, prepared, self.view, rows, rejected)

@@ -11,12 +11,11 @@ from berth_server.framework.cycle_state import guarded
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Region
 from berth_server.groups.model.tree import Leaf, Tree
-from berth_server.objects.changes import ChangeKind
+from berth_server.objects.changes import FREED
 from berth_server.objects.item import Item
 from berth_server.state.pool import Columns
 
 Mask = NDArray[np.bool_]
-_FREED = frozenset({ChangeKind.CAPACITY_RELEASED, ChangeKind.TARGET_REMOVED})
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -116,7 +115,7 @@ async def shapes_of(
 def _shape(cycle: Cycle, hopeless: Container[str]) -> Shape:
     profile, item, hints = cycle.profile, cycle.item, cycle.profile.hints
     helps = [
-        reason not in hopeless and any(hint.kind in _FREED for hint in hints[reason]) for _, reason in profile.reasons
+        reason not in hopeless and any(hint.kind in FREED for hint in hints[reason]) for _, reason in profile.reasons
     ]
     possible: Mask = np.logical_and.reduce(np.array([True, *helps])[cycle.verdicts()])
     local = {plugin.NAME for plugin in profile.filters if plugin.ROW_LOCAL}

@@ -39,6 +39,7 @@ _RESOLVABLE: Final = frozenset(
         "InsufficientMemory",
         "InsufficientEphemeralStorage",
         "InsufficientResource",
+        "InsufficientDevices",
         "TooManyVolumes",
         "ClaimInUse",
         "DiskConflict",
@@ -47,11 +48,11 @@ _RESOLVABLE: Final = frozenset(
         "ExistingPodAntiAffinity",
     }
 )
-"""The rejection reasons for which kube-scheduler looks for victims on a Node."""
+"""The rejection reasons for which kube-scheduler or Berth looks for victims on a Node."""
 
 
 def preemption_caveats(item: Item, view: View, reasons: Sequence[str]) -> tuple[str, ...]:
-    """Return a caveat if kube-scheduler might evict Pods for this Pod, which the Nodes reject with `reasons`."""
+    """Return a caveat if a scheduler might evict Pods for this Pod, which the Nodes reject with `reasons`."""
     if needs_of(item).preempts and not _RESOLVABLE.isdisjoint(reasons) and view.has_lower_priority(item.priority):
         return ("DefaultPreemption (see berth preempt --dry-run)",)
     return ()

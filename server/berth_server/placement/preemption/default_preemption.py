@@ -17,7 +17,7 @@ from berth_server.framework.contracts import PluginError
 from berth_server.groups.model.assembly import MAX_DEPTH, ReadyTree, members_below
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.preemption.cost import NO_PRIORITY, Cost
-from berth_server.objects.changes import ChangeKind
+from berth_server.objects.changes import FREED
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.placement.context.api_client import ApiClient
@@ -43,7 +43,6 @@ RECHECK_SECONDS: Final = 15.0
 """When to plan again if time or a budget's status can make a victim available."""
 LATER_SECONDS: Final = 300.0
 """When to plan again otherwise. Queueing hints cover only the first filter that rejects each candidate."""
-_FREED: Final = frozenset({ChangeKind.CAPACITY_RELEASED, ChangeKind.TARGET_REMOVED})
 _NEVER: Final = "not eligible due to preemptionPolicy=Never."
 
 
@@ -173,7 +172,7 @@ class DefaultPreemption:
     def _is_unresolvable(self, item: Item, reason: str, profile: str) -> bool:
         """Whether no eviction removes a reason for rejection."""
         hints = self._reader.engine(profile, item.kind).profile.hints[reason]
-        return reason in self._reader.kind(item).UNRESOLVABLE or all(hint.kind not in _FREED for hint in hints)
+        return reason in self._reader.kind(item).UNRESOLVABLE or all(hint.kind not in FREED for hint in hints)
 
     def _has_lower_priority(self, request: PostFilterRequest) -> bool:
         """Whether a victim may exist at all. Most failed attempts end here, without a search and without a message."""

@@ -3,7 +3,8 @@
 import msgspec
 import pytest
 
-from berth_server.kinds.pod import objects
+from berth_server.kinds.pod import objects, preemption
+from berth_server.objects.changes import FREED
 from testkit.builders import metadata
 from testkit.devices import device_claim, device_class, uses
 from testkit.generators.scheduler_rules import PAGE, SCHEMAS, page, rules
@@ -130,6 +131,12 @@ async def test_preemption_is_a_caveat_only_if_it_might_help(other, spec, want_ca
     _, diagnosis = await evaluate([NODE, pod_json("other", on="n1", **other)], spec)
 
     assert diagnosis.caveats == (("DefaultPreemption (see berth preempt --dry-run)",) if want_caveat else ())
+
+
+def test_the_caveat_covers_every_reason_for_which_berth_looks_for_victims():
+    freed = {reason for reason, hints in POD_PROFILE.hints.items() if any(each.kind in FREED for each in hints)}
+
+    assert freed - preemption.UNRESOLVABLE - {"ReservedForWaiting"} == preemption._RESOLVABLE
 
 
 @pytest.mark.parametrize("schema", SCHEMAS)

@@ -15,7 +15,7 @@ from testkit.pods import class_json, node_json, pod_json
 from testkit.replays import check_replay, dump_of
 from testkit.simulating import placements, simulate
 from testkit.volumes import STATIC, mounts, waiting_claim
-from tests.unit.cli.asking import berth
+from tests.unit.cli.asking import Cluster, berth
 
 GPU = "example.com/gpu"
 CLASS = device_class(extendedResourceName=GPU)
@@ -134,6 +134,13 @@ async def test_preemption_evicts_only_the_pod_that_holds_the_device():
     found = await harness.service.preemption_planner.for_item(harness.service.state.items["ns/urgent"])
     assert isinstance(found, Preemption)
     assert [each.name for each in found.items] == ["user"]
+
+
+@pytest.mark.parametrize("words", [["pod/urgent"], []], ids=["one Pod", "all Pods"])
+def test_why_shows_the_victim_that_holds_the_device(tmp_path, words):
+    urgent = pod_json("urgent", priority=9, resourceClaims=uses("c"))
+    cluster = Cluster(tmp_path, *NODES, CLASS, device_slice("n1"), USER, HELD, device_claim("c"), urgent)
+    assert "Victims: ns/user" in cluster.ask("why", *words).stdout
 
 
 async def test_a_dump_replays_allocations_and_hides_driver_configuration(tmp_path):
