@@ -78,7 +78,8 @@ class TreePlacer:
         if step.copies and any(self._fork.groups.get(uid) is not None for uid in ready.objects):
             raise invalid_field(f"{step.field}.count", f"{title} exists: give its copies another name")
         pending = [item for leaf in leaves(ready.tree) for item in leaf.pending]
-        pools, items = sorted({item.pool for item in pending}), max(len(pending), len(members)) * step.requested
+        unplaced = len(members) - sum(len(leaf.seats) for leaf in leaves(ready.tree))
+        pools, items = sorted({item.pool for item in pending}), max(len(pending), unplaced) * step.requested
         return await self._copies(StepResult(step, title, pools, items=items, caveats=caveats), ready, state, members)
 
     async def _assembled(

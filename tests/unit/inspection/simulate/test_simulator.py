@@ -111,6 +111,14 @@ async def test_the_cluster_moves_on_meanwhile(monkeypatch: pytest.MonkeyPatch) -
     assert turns > running.result()[0].placed == 40
 
 
+@pytest.mark.parametrize("running", [0, 1, 2], ids=["none-runs", "one-runs", "two-run"])
+async def test_members_that_run_already_are_not_requested(running):
+    stored = [member_pod(f"m-{at}", "g", on="n1") for at in range(running)]
+    given = berth.inline_group(pod_group("g", 3), *(member_pod(f"m-{at}", "g") for at in range(3)))
+    (result,) = await simulate(await stage(node_json("n1", cpu="4"), pod_group("g", 3), *stored), given)
+    assert (result.fits, result.items_placed, result.items_requested) == (True, 3 - running, 3 - running)
+
+
 def open_forks() -> list[Fork]:
     return [each for each in gc.get_objects() if type(each) is Fork and vars(each)]
 
