@@ -271,12 +271,14 @@ async def test_drain_refuses_new_calls_and_ends_the_stream(rig: Rig, stream: Any
 # --- the SDK's side -----------------------------------------------------------------------------------------------
 
 
-async def test_concurrent_calls_share_one_stream(rig: Rig) -> None:
-    """Concurrent calls use one stream, reach the service in order, and are all answered."""
+@pytest.mark.parametrize("items", [1, 3, 100], ids=["one-item", "three-items", "all-different"])
+async def test_concurrent_calls_share_one_stream(rig: Rig, items: int) -> None:
+    """Each call reaches the service once, and those for one item do so in order. Different items may overtake."""
+    calls = [(f"r{number % items}", number + 1) for number in range(100)]
     async with berth.StreamClient(str(rig.server.addresses[0])) as client:
-        answers = await asyncio.gather(*(client.plan(item(f"r{number}")) for number in range(100)))
-    assert len(answers) == 100
-    assert [each.item.name for each in rig.service.asked] == [f"r{number}" for number in range(100)]
+        await asyncio.gather(*(client.plan(item(name), hold=hold) for name, hold in calls))
+    asked = [(each.item.name, each.hold) for each in rig.service.asked]
+    assert sorted(asked, key=lambda call: call[0]) == sorted(calls)
     assert await rig.counted("Drive", "CANCELLED", "berth.v1.QueueService") == 1
 
 
