@@ -26,7 +26,7 @@ from berth_server.kinds.pod.disks import InlineDisk
 from berth_server.kinds.pod.item import Routing
 from berth_server.kinds.pod.requests import Asked
 from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
-from berth_server.kinds.pod.spec import ClaimUse, HostPort, PodNeeds
+from berth_server.kinds.pod.spec import ClaimUse, HostPort, NewClaim, PodNeeds
 from berth_server.kinds.pod.taints import Taint, Toleration
 from berth_server.kinds.pod.terms import Affinities, PlacedTerm, Spread, Term, TermRole
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
@@ -100,6 +100,7 @@ RECORDS: Final = Registry(
     Record("PodController", Controller),
     Record("HostPort", HostPort),
     Record("VolumeClaimRef", ClaimUse),
+    Record("NewVolumeClaim", NewClaim),
     Record("PersistentVolume", VolumeFacts),
     Record("PersistentVolumeClaim", ClaimFacts),
     Record("CSINode", NodeDrivers),

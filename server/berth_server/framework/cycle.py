@@ -22,7 +22,7 @@ from berth_server.framework.contracts import (
     Prepared,
     Score,
 )
-from berth_server.framework.cycle_state import CycleState, guarded, on_feasible, prepare
+from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible, prepare
 from berth_server.framework.profile import Profile
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.changes import FREED
@@ -125,6 +125,15 @@ class Cycle:
                 if plugin is reserver:
                     found += guarded(reserver.NAME, reserver.reserve, prepared, self.view, row)
         return found
+
+    def reservers(self) -> list[SpeakingFilter]:
+        """Return the filters of the Reserve plugins that apply to the item."""
+        return [each for each in self.cycle_state.filters if each[0] in self.profile.reservers]
+
+    def reserve_if_possible(self, row: int) -> Assumptions:
+        """Like `reserve` on any row. Return nothing if a Reserve plugin rejects it; other filters do not count."""
+        is_rejected = any(self._verdict(plugin, prepared, row) for plugin, _, prepared in self.reservers())
+        return () if is_rejected else self.reserve(row)
 
     def verdicts(self, rows: slice = ALL) -> NDArray[np.uint8]:
         """Run every filter on `rows`. Return a matrix of codes with one line per filter that is not skipped.

@@ -6,7 +6,7 @@ reads no clock and keeps no state.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import ClassVar, Protocol
 
 from berth_server.framework.admission import Admitted
@@ -17,7 +17,7 @@ from berth_server.framework.profile import Factory
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.followed import Followed
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
 from berth_server.objects.writes import EvictionWrites, StatusPatch, Write
@@ -279,6 +279,19 @@ class KindSimulation(Protocol):
     def applied(self, new: Related, before: Related) -> Related:
         """Return a related object as it would be after a new manifest is applied over it."""
         return new
+
+    def recreated(self, item: Item) -> Item:
+        """Return a new, pending item without a UID that has the same spec and labels."""
+        return replace(
+            item,
+            uid="",
+            stage=Stage.PENDING,
+            phase="",
+            assigned_name="",
+            assigned_uid="",
+            nominated="",
+            terminating=False,
+        )
 
     def is_daemon(self, item: Item) -> bool:
         """Whether a placed item belongs to its candidate: a drain leaves it there, and a replica gets one too."""

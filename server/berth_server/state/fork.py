@@ -5,7 +5,7 @@ candidates (Nodes and Runtime Pods). Time stands still in a fork, so its heartbe
 immutable values with the original.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from itertools import count
@@ -14,7 +14,7 @@ from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
-from berth_server.state.occupancy import Presence
+from berth_server.state.occupancy import Named, Presence
 
 
 class Fork(ClusterState):
@@ -26,6 +26,7 @@ class Fork(ClusterState):
     def __init__(self) -> None:
         super().__init__()
         self._serial = count()
+        self._copied_uids: Mapping[Named, str] = {}
 
     def copy_from(self, state: ClusterState, namespaces: AbstractSet[str]) -> Iterator[None]:
         """Capture the candidates and items of these namespaces now. Return an iterator that indexes them step by step.
@@ -39,6 +40,7 @@ class Fork(ClusterState):
             for each in zip(pool.candidates(), pool.columns().availability.tolist(), strict=True)
         ]
         items, where, groups = list(state.items.values()), state.occupancy.snapshot(), list(state.groups)
+        self._copied_uids = state.item_uids.copy()
         self.related.update(state.related)
         related = list(state.related.values())
         self.holds.update(state.holds)
@@ -70,6 +72,10 @@ class Fork(ClusterState):
                 yield
 
         return index()
+
+    def is_running(self, like: Item) -> bool:
+        """Whether the cluster has an item with this kind and name, and it occupies a candidate in the fork."""
+        return bool(self.occupancy.where(self._copied_uids.get((like.kind, like.namespace, like.name), "")))
 
     def set_candidate(self, candidate: Candidate) -> None:
         """Add or replace a candidate. It must not have heartbeats."""

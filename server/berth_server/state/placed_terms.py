@@ -40,7 +40,7 @@ class PlacedTerms:
         return counts
 
     def on(self, row: int) -> list[Hashable]:
-        """Return the distinct terms of the other items on a row."""
+        """Return the terms of the other items on a row. A term occurs once for each item that has it."""
         uid, occupancy = self.pool.columns().uids[row], self.occupancy
         found = Counter(
             term for item in occupancy.ledger.items_on(uid) for term in occupancy.where(item)[uid].target.terms
@@ -51,4 +51,4 @@ class PlacedTerms:
                     if count := targets.having(term).get(uid):
                         found[term] += sign * count
         found.subtract(term for each in self.own if uid in each for term in each[uid].terms)
-        return [term for term, count in found.items() if count > 0]
+        return list(found.elements())

@@ -20,7 +20,6 @@ from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.state.fork import Fork
-from berth_server.state.occupancy import presence_of
 
 
 class Editor:
@@ -33,6 +32,8 @@ class Editor:
         self.added: list[Added] = []
         self.evicted: list[Item] = []
         """The items that were removed from drained candidates, and are to be placed again."""
+        self.daemons: list[tuple[Item, list[str]]] = []
+        """Each DaemonSet item of a copied candidate, with the UIDs of the copies that still need it."""
         self._leaving = {each.what for each in changes if isinstance(each, Cordon | Drain | Without)}
         self._kinds = kinds
         self._fork = fork
@@ -63,18 +64,19 @@ class Editor:
         like = self._resized(self._named(key) if key.name else self._typical(change), change)
         if like.capacity is None:
             raise invalid_field(f"{change.field}.like", f"the capacity of {like.name} can't be read: name another one")
-        daemons = [presence_of(each) for each in self._items_on(like) if self._kinds.of(each).is_daemon(each)]
+        daemons = [each for each in self._items_on(like) if self._kinds.of(each).is_daemon(each)]
         self.added.append(Added(like.name, change.count, len(daemons)))
         names = (f"{like.name}-new-{number}" for number in count(1))
         unused = (name for name in names if fork.candidate_named(like.pool, name) is None)
+        uids: list[str] = []
+        self.daemons += [(each, uids) for each in daemons]
         async for name in self._pause.each(islice(unused, change.count)):
             new, related = self._kinds[key.kind].replica(like, name, fork.related)
             uid = f"added:{key.namespace}/{name}"
             fork.set_candidate(replace(new, uid=uid, unavailable=0))
             for each in related:
                 fork.put_related(each)
-            for presence in daemons:
-                fork.place_copy(presence, uid)
+            uids.append(uid)
 
     def _drain(self, candidate: Candidate) -> None:
         self._fork.set_candidate(self._kinds[candidate.pool.kind].cordoned(candidate))

@@ -1,6 +1,7 @@
 """Creates the items of a simulation from their manifests, as controllers and the API server would."""
 
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import replace
 
 from berth_server.api.requests import HypotheticalItem, InlineGroup, InlineObject
@@ -14,7 +15,9 @@ from berth_server.placement.context.reader import Reader
 class Creator:
     """Creates items on a fork, with their claims. Its methods raise PlacementError INVALID_FIELD."""
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, reader: Reader, is_running: Callable[[Item], bool] = lambda _: False) -> None:
+        """`is_running` tells whether an item with the same name runs already."""
+        self._is_running = is_running
         self.quotas = Quotas(reader.state)
         self._reader = reader
         self._ordinals = Counter[str]()
@@ -22,6 +25,8 @@ class Creator:
     def item(self, what: HypotheticalItem, field: str) -> tuple[Item, Admitted]:
         """Create the next copy of a manifest. Copies differ only if `what.numbered` is set."""
         item, admitted = self._reader.admitted(self._next(what, field), field)
+        while what.numbered is not None and self._is_running(item):  # its ordinal and its claims are taken
+            item, admitted = self._reader.admitted(self._next(what, field), field)
         return replace(item, uid=""), admitted
 
     def template(self, what: HypotheticalItem, field: str) -> Item:

@@ -4,7 +4,7 @@ A fork is a private copy of the cluster state. A row is the index of a candidate
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -22,7 +22,7 @@ from berth_server.inspection.explain.remedies import remedies
 from berth_server.inspection.simulate.budget import LIMIT_REACHED, Budget, LimitReachedError
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.preemptor import Preemptor
-from berth_server.objects.item import Item, Stage
+from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, diagnose, diagnose_rows
@@ -56,12 +56,11 @@ class Placer:
 
     async def run(self, step: Step, subject: Item, title: str = "") -> StepResult:
         """Place what the step asks for, up to the first copy that does not fit. `title` replaces the subject's."""
-        fork, admitted = self._fork, _STORED
+        fork, kind, admitted = self._fork, self._reader.kind(subject), _STORED
         if isinstance(step.what, HypotheticalItem):
             item, admitted = self._creator.item(step.what, step.manifest_field)
         else:
-            item = recreated(subject) if step.copies or subject.uid not in fork.items else fork.items[subject.uid]
-        kind = self._reader.kind(item)
+            item = (None if step.copies else fork.items.get(subject.uid)) or kind.recreated(subject)
         result = StepResult(step, title or subject.title, [item.pool], items=step.requested, caveats=admitted.caveats)
         match kind.settled(item):
             case Ineligible() as why:
@@ -71,12 +70,26 @@ class Placer:
             case None if seat_of(fork, item) is None:
                 caveats = tuple(kind.caveats(item, fork.view(item)))
                 result = replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats))
-                return await (self._on_each if step.per_candidate else self._copies)(result, item, admitted)
+                if step.per_candidate:
+                    return await self._on_each(result, item, admitted)
+                return await self._copies(result, item, admitted, "" if step.copies else subject.uid)
         seat = fork.candidates.get(seat_of(fork, item) or "")
         message = f"{item.title} is already placed on {item.assigned_name if seat is None else seat.name}."
         return replace(result, placed=1, items_placed=1, reason=WaitReason.ASSIGNED.value, message=message)
 
-    async def _copies(self, result: StepResult, item: Item, admitted: Admitted) -> StepResult:
+    async def place_daemon(self, daemon: Item, candidates: Sequence[str]) -> None:
+        """Put a copy of a DaemonSet's item on each added candidate, with the volumes and devices that it can get."""
+        fork, engine, item = self._fork, self._engines[daemon.kind], self._reader.kind(daemon).recreated(daemon)
+        presence, reserves = presence_of(item), bool(engine.cycle(item, fork.view(item)).reservers())
+        async for uid in self._budget.pause.each(each for each in candidates if each in fork.candidates):
+            if reserves:
+                cycle = engine.cycle(item, fork.view(item))
+                fork.place_copy(presence, uid, cycle.reserve_if_possible(cycle.view.columns.row_of_uid[uid]))
+            else:
+                fork.place_copy(presence, uid)
+
+    async def _copies(self, result: StepResult, item: Item, admitted: Admitted, uid: str) -> StepResult:
+        """The placed item gets `uid`, so that later steps find the replacement of an item that was removed."""
         fork, step, kind, engine = self._fork, result.step, self._reader.kind(item), self._engines[item.kind]
         placed, placements = 0, Counter[str]()
         while step.fill or placed < step.requested:
@@ -97,6 +110,8 @@ class Placer:
                 break
             placements[fork.candidates[found.candidate].name] += 1
             placed += 1
+            if uid:
+                found = Placed(replace(found.item, uid=uid), found.candidate, found.assumed)
             self._place(found, admitted)
         return replace(result, placed=placed, items_placed=placed, placements=placements)
 
@@ -163,10 +178,3 @@ class Placer:
 
 def _on(cycle: Cycle, row: int) -> Placed:
     return Placed(cycle.item, cycle.view.columns.uids[row], cycle.reserve(row))
-
-
-def recreated(item: Item) -> Item:
-    """Return a new, pending item with the same spec and labels."""
-    return replace(
-        item, uid="", stage=Stage.PENDING, phase="", assigned_name="", assigned_uid="", nominated="", terminating=False
-    )

@@ -10,8 +10,9 @@ from berth_server.api.simulation import SimulateRequest, SimulateResult, Step, S
 from berth_server.framework.engine import Engine
 from berth_server.groups.model.assembly import IncompleteTree
 from berth_server.inspection.simulate.budget import Budget
+from berth_server.inspection.simulate.changes import Editor
 from berth_server.inspection.simulate.creator import Creator
-from berth_server.inspection.simulate.placer import Placer, recreated
+from berth_server.inspection.simulate.placer import Placer
 from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.inspection.simulate.tree_placer import TreePlacer
 from berth_server.objects.group import Group
@@ -40,7 +41,7 @@ class Runner:
         # Use new engines. The server's engines would trace these cycles, and simulated items would evict the results
         # that they have cached for real items.
         engines = {kind: Engine(each.profile) for kind, each in reader.engines_of(read.profile).items()}
-        creator = Creator(reader)
+        creator = Creator(reader, fork.is_running)
         self._preemptor = preemptor = None if planner is None else Preemptor(planner, reader, fork, engines, budget)
         self._items = Placer(reader, fork, engines, creator, budget, preemptor)
         self._trees = TreePlacer(reader, fork, engines, creator, budget, snapshot, read, preemptor)
@@ -48,11 +49,13 @@ class Runner:
         self._budget = budget
 
     async def run(
-        self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], evicted: Sequence[Item]
+        self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], editor: Editor
     ) -> SimulateResult:
         """Place everything. With `request.copies` or `fill`, repeat the steps that are not DaemonSets."""
+        for daemon, candidates in editor.daemons:
+            await self._items.place_daemon(daemon, candidates)
         results = {step.field: await self._step(step, subject) for step, subject in steps if step.per_candidate}
-        moved = await self._evicted(evicted)
+        moved = await self._evicted(editor.evicted)
         others, copies = [each for each in steps if not each[0].per_candidate], 0
         while True:
             self._trees.forget_results()
@@ -78,10 +81,10 @@ class Runner:
         """Place the evicted items, highest priority and oldest first. Return one result for each owner."""
         merged: dict[str, StepResult] = {}
         for item in sorted(items, key=lambda each: (-each.priority, each.arrival, each.namespace, each.name)):
-            step = Step("", ExistingItem(item.kind, item.namespace, item.name), 1)
+            step = Step("", ExistingItem(item.kind, item.namespace, item.name))
             owner = item.owners[0].replace("/", f" {item.namespace}/", 1) if item.owners else item.title
             await self._budget.pause()
-            result = replace(await self._items.run(step, recreated(item), owner), caveats=_caveats_of_eviction(item))
+            result = replace(await self._items.run(step, item, owner), caveats=_caveats_of_eviction(item))
             merged[owner] = _merged(merged[owner], result) if owner in merged else result
         return list(merged.values())
 

@@ -78,7 +78,7 @@ class Simulator:
                 editor = Editor(reader.kinds, fork, pause, pools, request.changes)
                 for change, target in zip(request.changes, targets, strict=True):
                     await editor.apply(change, target)
-                return replace(await runner.run(request, steps, editor.evicted), added=editor.added)
+                return replace(await runner.run(request, steps, editor), added=editor.added)
 
     async def _apply_objects(self, reader: Reader, request: SimulateRequest, pause: ShortSteps) -> None:
         """Apply cluster-scoped objects first, because the admission of a claim looks for the default class."""

@@ -27,6 +27,7 @@ from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY, written
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.volumes.objects import STORAGE
+from berth_server.kinds.pod.volumes.templates import with_new_claims
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, Stage
@@ -216,6 +217,10 @@ class PodKind(Kind):
     def applied(self, new: Related, before: Related) -> Related:
         """See Kind."""
         return hypothetical.applied(new, before)
+
+    def recreated(self, item: Item) -> Item:
+        """See Kind."""
+        return with_new_claims(super().recreated(item))
 
     def is_daemon(self, item: Item) -> bool:
         """See Kind. A static Pod is owned by its Node."""

@@ -70,6 +70,16 @@ class ClaimUse:
 
 
 @dataclass(frozen=True, slots=True)
+class NewClaim:
+    """A claim that would be created for a hypothetical Pod. Stored in `Item.terms`; each occurrence is one volume."""
+
+    template: bytes = b""
+    """The claim as JSON, unless `like` is set."""
+    like: ClaimUse | None = None
+    """For the copy of a Pod, the original's ephemeral claim."""
+
+
+@dataclass(frozen=True, slots=True)
 class PodNeeds:
     """The scheduling requirements of a Pod."""
 
@@ -124,7 +134,8 @@ class PodNeeds:
     @property
     def terms(self) -> tuple[Hashable, ...]:
         """The affinity terms, host ports and volumes through which the Pod affects other Pods. See `Item.terms`."""
-        return (*self.affinities.bearings, *self.host_ports, *self.claims, *self.disks)
+        terms = (*self.affinities.bearings, *self.host_ports, *self.claims, *self.disks)
+        return (*terms, *(NewClaim(each) for _, each in self.claim_templates)) if self.claim_templates else terms
 
 
 def needs_of(item: Item) -> PodNeeds:

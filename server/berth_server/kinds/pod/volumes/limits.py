@@ -8,7 +8,7 @@ import numpy as np
 
 from berth_server.kinds.pod.disks import DRIVER_OF_PLUGIN, InlineDisk
 from berth_server.kinds.pod.node_terms import Mask
-from berth_server.kinds.pod.spec import ClaimUse, needs_of
+from berth_server.kinds.pod.spec import ClaimUse, NewClaim, needs_of
 from berth_server.kinds.pod.volumes.facts import (
     CSI_NODE,
     VOLUME,
@@ -23,7 +23,7 @@ from berth_server.kinds.pod.volumes.facts import (
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIDriver, VolumeAttachment
 from berth_server.kinds.pod.volumes.sites import cached
-from berth_server.kinds.pod.volumes.templates import planned_claims
+from berth_server.kinds.pod.volumes.templates import new_claim, planned_claims
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
@@ -41,7 +41,7 @@ class Slot(NamedTuple):
 
 def slots_of(view: View, terms: Iterable[Hashable]) -> dict[Slot, bool]:
     """Return the volumes of the claims and inline disks among `terms`, each with whether it is an in-tree volume."""
-    return dict(filter(None, (_slot(view, term) for term in terms)))
+    return dict(filter(None, (_slot(view, term, index) for index, term in enumerate(terms))))
 
 
 def planned_slots(item: Item, view: View) -> dict[Slot, bool]:
@@ -71,7 +71,7 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Iterator[int]:
         return
     placed, names = view.placed_terms(), view.columns.names
     nominated: dict[int, list[Hashable]] = {}
-    most = placed.at_most((ClaimUse, InlineDisk)) + _attachments(view) + len(wanted)
+    most = placed.at_most((ClaimUse, NewClaim, InlineDisk)) + _attachments(view) + len(wanted)
     for row, other in view.nominees:
         nominated.setdefault(row, []).extend(other.terms)
         most[row] += len(other.terms)
@@ -113,7 +113,9 @@ def limit_caveats(item: Item, view: View) -> Iterator[str]:
         yield f"{_PLUGIN} (cannot list {' or '.join(unseen)})"
 
 
-def _slot(view: View, term: Hashable) -> tuple[Slot, bool] | None:
+def _slot(view: View, term: Hashable, index: int) -> tuple[Slot, bool] | None:
+    if isinstance(term, NewClaim):
+        return _future_slot(view, f"new {index}", new_claim(view, term))
     if isinstance(term, InlineDisk):
         return (Slot(term.driver, term.handle), True) if term.driver else None
     if not isinstance(term, ClaimUse) or (claim := claim_of(view, term)) is None:

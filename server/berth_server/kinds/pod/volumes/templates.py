@@ -6,7 +6,7 @@ from functools import lru_cache
 import msgspec
 
 from berth_server.kinds.pod.objects import PersistentVolumeClaim
-from berth_server.kinds.pod.spec import ClaimUse, needs_of
+from berth_server.kinds.pod.spec import ClaimUse, NewClaim, needs_of
 from berth_server.kinds.pod.volumes.facts import ClaimFacts, claim_facts, claim_of, default_class
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.objects.item import Item
@@ -23,16 +23,25 @@ def existing_claims(item: Item) -> tuple[ClaimUse, ...]:
 
 def planned_claims(item: Item, view: View) -> dict[str, ClaimFacts]:
     """Return the claims that would be created for a manifest or for the copy of a Pod, by name."""
-    needs, found = needs_of(item), {}
-    for name, template in needs.claim_templates:
-        claim, has_class = _parsed(template)
-        found[name] = (
-            claim if has_class else replace(claim, storage_class=default_class(view.index(StorageIndex).classes))
-        )
-    for use in () if item.uid else needs.ephemeral:
-        like = claim_of(view, use) or ClaimFacts("")
-        found[use.name] = ClaimFacts("", storage_class=like.storage_class, request=like.request, selector=like.selector)
-    return found
+    needs = needs_of(item)
+    found = {name: new_claim(view, NewClaim(template)) for name, template in needs.claim_templates}
+    return found | {use.name: new_claim(view, NewClaim(like=use)) for use in (() if item.uid else needs.ephemeral)}
+
+
+def new_claim(view: View, new: NewClaim) -> ClaimFacts:
+    """Return the claim that would be created."""
+    if new.like is not None:
+        like = claim_of(view, new.like) or ClaimFacts("")
+        return ClaimFacts("", storage_class=like.storage_class, request=like.request, selector=like.selector)
+    claim, has_class = _parsed(new.template)
+    return claim if has_class else replace(claim, storage_class=default_class(view.index(StorageIndex).classes))
+
+
+def with_new_claims(copy: Item) -> Item:
+    """Replace the original's ephemeral claims among the terms of a Pod's copy."""
+    ephemeral = needs_of(copy).ephemeral
+    terms = (NewClaim(like=each) if isinstance(each, ClaimUse) and each in ephemeral else each for each in copy.terms)
+    return replace(copy, terms=tuple(terms))
 
 
 @lru_cache(maxsize=64)
