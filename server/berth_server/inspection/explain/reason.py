@@ -81,7 +81,10 @@ def reason_of(
         unsupported = "has unsupported constraints, so Berth will not place it"
         return IneligibleReason.NOT_JUDGED.value, f"{fits}, but {unsupported}."
     if isinstance(ineligibility, Member):
-        return WaitReason.MEMBER_OF_GROUP.value, f"{fits}, and will be placed with its group {ineligibility.group}."
+        return (
+            WaitReason.MEMBER_OF_GROUP.value,
+            f"{fits} by itself, but is placed only with its group {ineligibility.group}.",
+        )
     if brake:
         return WaitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}."
     return _queue_reason(fits, place)

@@ -72,9 +72,10 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
         item = _member(reader, each)
         item = replace(item, group=generated.get(each.job, item.group))
         fields.setdefault((POD_GROUP, item.group or ""), each.field)
-        for name in [item.name] if each.copies is None else names_of_copies(item, each.copies, pods):
+        for index, name in enumerate([item.name] if each.copies is None else names_of_copies(item, each.copies, pods)):
             await pause()
-            _add(members, item, name, now, each.field)
+            retained = _with_retained_claims(reader, each, index)
+            _add(members, replace(retained, group=item.group) if retained else item, name, now, each.field)
     state = copy(reader.state)
     state.groups = _groups(reader.state.groups, inline.namespace, groups, list(fields))
     state.items = _items(reader.state, state.groups, members)
@@ -123,6 +124,15 @@ def _member(reader: Reader, given: InlineObject) -> Item:
     if item.assigned:
         raise invalid_field(given.field, f"{item.title} is assigned to {item.assigned_name}: remove the assignment")
     return item
+
+
+def _with_retained_claims(reader: Reader, given: InlineObject, index: int) -> Item | None:
+    """Return one replica of a StatefulSet if all its claims exist already. Otherwise it gets new ones."""
+    if given.what.numbered is None or not given.what.has_claims:
+        return None
+    pod, *claims = given.what.numbered(index)
+    keys = ((pod.kind, each.kind, each.namespace, reader.decode(each, given.field).metadata.name) for each in claims)
+    return reader.hypothetical(pod, given.field) if all(key in reader.state.related for key in keys) else None
 
 
 def _add(into: dict[_Name, T], thing: T, name: str, now: int, field: str) -> None:

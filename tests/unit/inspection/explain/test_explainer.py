@@ -55,7 +55,7 @@ async def explain(harness: Harness, name: str = "r", **more: Any) -> ExplainResu
         pytest.param(
             [run("r", annotations=GROUP), FREE],
             "MemberOfGroup",
-            "Run ns/r fits on p1, and will be placed with its group g.",
+            "Run ns/r fits on p1 by itself, but is placed only with its group g.",
             id="member",
         ),
         pytest.param(
