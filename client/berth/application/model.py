@@ -120,7 +120,7 @@ class Application:
         made = {_own(each.manifest) for each in self.entries if each.origin.translated} - {None}
         entries = []
         for each in self.entries:
-            if parent_of(each.manifest) in made:
+            if _parent(each.manifest) in made:
                 path = (*TEMPLATES[each.manifest["kind"]], "spec")
                 spec = {key: value for key, value in mapping(each.manifest, *path).items() if key != "schedulingGroup"}
                 each.origin.caveats.append("its gang and topology, because the server does not watch PodGroups")
@@ -168,10 +168,10 @@ def is_tree(manifests: Sequence[JSON]) -> bool:
 
 def _parts(entries: Sequence[Entry]) -> Iterator[list[Entry]]:
     """Yield the manifests of each step. A tree of groups is one step, ordered by its first manifest."""
-    parents = {own: parent_of(each.manifest) for each in entries if (own := _own(each.manifest))}
+    parents = {own: _parent(each.manifest) for each in entries if (own := _own(each.manifest))}
     steps: dict[_Key | int, list[Entry]] = {}
     for number, each in enumerate(entries):
-        at, chain = _own(each.manifest) or parent_of(each.manifest), list[_Key]()
+        at, chain = _own(each.manifest) or _parent(each.manifest), list[_Key]()
         while at is not None and at not in chain:
             chain.append(at)
             at = parents.get(at)
@@ -184,7 +184,7 @@ def _own(manifest: JSON) -> _Key | None:
     return (manifest["kind"], text(manifest, "metadata", "namespace"), name) if manifest["kind"] in GROUPS else None
 
 
-def parent_of(manifest: JSON) -> _Key | None:
+def _parent(manifest: JSON) -> _Key | None:
     """Return the group that a manifest belongs to, or None."""
     namespace = text(manifest, "metadata", "namespace")
     if name := text(manifest, "spec", "parentCompositePodGroupName"):

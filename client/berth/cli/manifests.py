@@ -35,17 +35,13 @@ def single_items(application: "Application") -> "list[pb.Item] | None":
 
 def needs_simulation(application: "Application") -> bool:
     """Whether a call about one tree, or about one Pod of each manifest, would give an incomplete answer."""
-    from berth.application.model import parent_of  # noqa: PLC0415 - imports yaml
     from berth.application.values import get, pod_count  # noqa: PLC0415 - imports yaml
 
     found = single_items(application)
     if found is None or any(each.origin.caveats for each in application.entries):
         return True
     return tree_of(found) is None and any(
-        body["kind"] == "DaemonSet"
-        or pod_count(body) != 1
-        or get(body, "spec", "volumeClaimTemplates")
-        or parent_of(body)
+        body["kind"] == "DaemonSet" or pod_count(body) != 1 or get(body, "spec", "volumeClaimTemplates")
         for body in (each.manifest for each in application.entries)
     )
 

@@ -14,6 +14,7 @@ from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
+from berth_server.state.journal import Table
 from berth_server.state.occupancy import Named, Presence
 
 
@@ -74,8 +75,9 @@ class Fork(ClusterState):
         return index()
 
     def is_running(self, like: Item) -> bool:
-        """Whether the cluster has an item with this kind and name, and it occupies a candidate in the fork."""
-        return bool(self.occupancy.where(self._copied_uids.get((like.kind, like.namespace, like.name), "")))
+        """Whether an item of the cluster with this kind and name runs in the fork, outside the group of `like`."""
+        item = self.items.get(self._copied_uids.get((like.kind, like.namespace, like.name), ""))
+        return item is not None and item.holds_capacity and not (like.group and like.group == item.group)
 
     def set_candidate(self, candidate: Candidate) -> None:
         """Add or replace a candidate. It must not have heartbeats."""
@@ -89,6 +91,16 @@ class Fork(ClusterState):
         self.hold(item, candidate, assumed=assumed)
         self.take_events()
 
+    def move(self, item: Item, candidate: str, assumed: Assumptions) -> None:
+        """Put the replacement of a running item that was deleted on a candidate. It runs there under the same UID."""
+        name = self.candidates[candidate].name
+        item = replace(item, assigned_name=name, assigned_uid=candidate if item.assigned_uid else "")
+        self._changing(Table.ITEMS, item.uid, None)
+        self._know(item)
+        self.occupancy.place(item, None)
+        self._assume(item.uid, assumed)
+        self.take_events()
+
     def place_copy(self, presence: Presence, candidate: str, assumed: Assumptions = ()) -> None:
         """Place an anonymous item on a candidate. It is cheaper than `place`, but cannot be referred to later."""
         self.generation += 1
@@ -100,6 +112,7 @@ class Fork(ClusterState):
     def delete(self, uid: str) -> None:
         """Remove an item, or a candidate with all that runs on it. A Runtime Pod is both."""
         self.unhold(uid)
+        self._assume(uid, ())
         self.deleted.add(uid)
         if (item := self.items.pop(uid, None)) is not None:
             self.generation += 1

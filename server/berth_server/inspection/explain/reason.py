@@ -74,17 +74,15 @@ def reason_of(
         waits = f", and waits for {held.waiting_for}" if held.waiting_for else ""
         return WaitReason.RESERVED.value, f"{item.title} is reserved on {held.candidate.name} by {held.owner}{waits}."
     assert isinstance(result, Fits)
-    if brake is None:
-        return WaitReason.FITS.value, f"{item.title} would go to {result.candidate.name}."
     fits = f"{item.title} fits on {result.candidate.name}"
+    as_member = f"{fits} by itself, but is placed only with its group {item.group}."
+    if brake is None:
+        return WaitReason.FITS.value, as_member if item.group else f"{item.title} would go to {result.candidate.name}."
     if blocked:
         unsupported = "has unsupported constraints, so Berth will not place it"
         return IneligibleReason.NOT_JUDGED.value, f"{fits}, but {unsupported}."
     if isinstance(ineligibility, Member):
-        return (
-            WaitReason.MEMBER_OF_GROUP.value,
-            f"{fits} by itself, but is placed only with its group {ineligibility.group}.",
-        )
+        return WaitReason.MEMBER_OF_GROUP.value, as_member
     if brake:
         return WaitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}."
     return _queue_reason(fits, place)

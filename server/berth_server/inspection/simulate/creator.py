@@ -16,7 +16,7 @@ class Creator:
     """Creates items on a fork, with their claims. Its methods raise PlacementError INVALID_FIELD."""
 
     def __init__(self, reader: Reader, is_running: Callable[[Item], bool] = lambda _: False) -> None:
-        """`is_running` tells whether an item with the same name runs already."""
+        """`is_running` tells whether the name of an item is taken."""
         self._is_running = is_running
         self.quotas = Quotas(reader.state)
         self._reader = reader
@@ -24,9 +24,7 @@ class Creator:
 
     def item(self, what: HypotheticalItem, field: str) -> tuple[Item, Admitted]:
         """Create the next copy of a manifest. Copies differ only if `what.numbered` is set."""
-        item, admitted = self._reader.admitted(self._next(what, field), field)
-        while what.numbered is not None and self._is_running(item):  # its ordinal and its claims are taken
-            item, admitted = self._reader.admitted(self._next(what, field), field)
+        _, item, admitted = self._create(what, field)
         return replace(item, uid=""), admitted
 
     def template(self, what: HypotheticalItem, field: str) -> Item:
@@ -36,18 +34,20 @@ class Creator:
         assert isinstance(item, Item)
         return item
 
-    def tree(self, inline: InlineGroup) -> tuple[InlineGroup, list[tuple[str, Admitted]]]:
-        """Create the next copy of a tree. Return it with the kind and the admission of each member."""
+    def tree(self, inline: InlineGroup) -> tuple[InlineGroup, list[tuple[Item, Admitted]]]:
+        """Create the next copy of a tree. Return it with each member and its admission."""
         objects: list[InlineObject] = []
-        members: list[tuple[str, Admitted]] = []
+        members: list[tuple[Item, Admitted]] = []
         for each in inline.objects:
-            made = [each]
             copies = 1 if each.copies is None else each.copies
             if each.what.numbered is not None and each.what.has_claims:
-                made, copies = [InlineObject(each.field, self._next(each.what, each.field)) for _ in range(copies)], 1
-            objects += made
-            for one in made if each.what.kind in self._reader.kinds else ():
-                members += [(one.what.kind, self._reader.admitted(one.what, one.field)[1])] * copies
+                for what, item, admitted in (self._create(each.what, each.field) for _ in range(copies)):
+                    objects.append(InlineObject(each.field, what))
+                    members.append((item, admitted))
+            else:
+                objects.append(each)
+                if each.what.kind in self._reader.kinds:
+                    members += [self._reader.admitted(each.what, each.field)] * copies
         return replace(inline, objects=tuple(objects)), members
 
     def refusal(self, kind: str, *admitted: Admitted) -> tuple[str, str] | None:
@@ -57,10 +57,14 @@ class Creator:
         exceeded = self.quotas.refusal(self._reader.kinds[kind], (one for each in admitted for one in each.charges))
         return (EXCEEDED_QUOTA, exceeded) if exceeded else None
 
-    def _next(self, what: HypotheticalItem, field: str) -> HypotheticalItem:
+    def _create(self, what: HypotheticalItem, field: str) -> tuple[HypotheticalItem, Item, Admitted]:
+        """Create the next copy with its claims. Skip the ordinals of running items, whose claims are taken."""
         if what.numbered is None:
-            return what
-        item, *claims = what.numbered(self._ordinals[field])
-        self._ordinals[field] += 1
-        apply_objects(self._reader, claims, field)
-        return item
+            return what, *self._reader.admitted(what, field)
+        while True:
+            manifest, *claims = what.numbered(self._ordinals[field])
+            self._ordinals[field] += 1
+            apply_objects(self._reader, claims, field)
+            item, admitted = self._reader.admitted(manifest, field)
+            if not self._is_running(item):
+                return manifest, item, admitted

@@ -72,7 +72,7 @@ class Placer:
                 result = replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats))
                 if step.per_candidate:
                     return await self._on_each(result, item, admitted)
-                return await self._copies(result, item, admitted, "" if step.copies else subject.uid)
+                return await self._copies(result, item, admitted, None if step.copies or item.uid else subject)
         seat = fork.candidates.get(seat_of(fork, item) or "")
         message = f"{item.title} is already placed on {item.assigned_name if seat is None else seat.name}."
         return replace(result, placed=1, items_placed=1, reason=WaitReason.ASSIGNED.value, message=message)
@@ -88,8 +88,8 @@ class Placer:
             else:
                 fork.place_copy(presence, uid)
 
-    async def _copies(self, result: StepResult, item: Item, admitted: Admitted, uid: str) -> StepResult:
-        """The placed item gets `uid`, so that later steps find the replacement of an item that was removed."""
+    async def _copies(self, result: StepResult, item: Item, admitted: Admitted, removed: Item | None) -> StepResult:
+        """If `item` replaces one that was `removed`, it gets that identity, so that later steps find it."""
         fork, step, kind, engine = self._fork, result.step, self._reader.kind(item), self._engines[item.kind]
         placed, placements = 0, Counter[str]()
         while step.fill or placed < step.requested:
@@ -110,9 +110,7 @@ class Placer:
                 break
             placements[fork.candidates[found.candidate].name] += 1
             placed += 1
-            if uid:
-                found = Placed(replace(found.item, uid=uid), found.candidate, found.assumed)
-            self._place(found, admitted)
+            self._place(found, admitted, removed)
         return replace(result, placed=placed, items_placed=placed, placements=placements)
 
     async def _preempted(self, result: StepResult, item: Item) -> Placed | None:
@@ -167,9 +165,11 @@ class Placer:
         limit = self._budget.limit()
         return (LIMIT_REACHED, limit) if limit else self._creator.refusal(item.kind, admitted)
 
-    def _place(self, placed: Placed, admitted: Admitted) -> None:
-        if placed.item.uid:
-            self._fork.place(placed.item, placed.candidate, placed.assumed)
+    def _place(self, placed: Placed, admitted: Admitted, removed: Item | None = None) -> None:
+        if removed is not None and removed.holds_capacity:
+            self._fork.move(replace(removed, terms=placed.item.terms), placed.candidate, placed.assumed)
+        elif uid := (removed or placed.item).uid:
+            self._fork.place(replace(placed.item, uid=uid), placed.candidate, placed.assumed)
         else:
             self._fork.place_copy(presence_of(placed.item), placed.candidate, placed.assumed)
         self._creator.quotas.charge(admitted.charges)

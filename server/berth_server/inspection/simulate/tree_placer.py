@@ -21,9 +21,10 @@ from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.objects.assumptions import of_copy
 from berth_server.objects.group import Group
+from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.describer import MAX_DOMAINS
-from berth_server.placement.groups.inline_group import check_size
+from berth_server.placement.groups.inline_group import check_size, shown_uid
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.cluster import ClusterState
@@ -31,8 +32,8 @@ from berth_server.state.fork import Fork
 from berth_server.state.occupancy import presence_of
 from berth_server.state.trial import Trial
 
-_Members = Sequence[tuple[str, Admitted]]
-"""The kind and the admission of each member that is given as a manifest."""
+_Members = Sequence[tuple[Item, Admitted]]
+"""Each member that is given as a manifest, with its admission."""
 
 
 class TreePlacer:
@@ -88,7 +89,8 @@ class TreePlacer:
         if not isinstance(subject, InlineGroup):
             return await self._trees.assembled_in_steps(subject, self._budget.pause), self._fork, ()
         inline, members = self._creator.tree(subject)
-        return *await self._trees.drafted(inline, self._read), members
+        ready, state = await self._trees.drafted(inline, self._read)
+        return ready, state, _charged_if_new(members, state)
 
     async def _copies(self, result: StepResult, ready: ReadyTree, state: ClusterState, members: _Members) -> StepResult:
         fork, step, budget = self._fork, result.step, self._budget
@@ -129,8 +131,8 @@ class TreePlacer:
         """Return the reason and the message if another copy must not be tried. A quota must admit all members."""
         if limit := self._budget.limit():
             return LIMIT_REACHED, limit
-        for kind in dict.fromkeys(kind for kind, _ in members):
-            if refusal := self._creator.refusal(kind, *(each for of, each in members if of == kind)):
+        for kind in dict.fromkeys(item.kind for item, _ in members):
+            if refusal := self._creator.refusal(kind, *(each for item, each in members if item.kind == kind)):
                 return refusal
         return None
 
@@ -150,6 +152,17 @@ class TreePlacer:
     def _with_plan(self, result: StepResult, plan: PlanGroupResult) -> StepResult:
         group = replace(plan, snapshot=self._snapshot)
         return replace(result, group=group, reason=plan.reason, message=plan.message if plan.reason else "")
+
+
+def _charged_if_new(members: _Members, draft: ClusterState) -> _Members:
+    """Drop the quota charges of the members that the cluster has stored, because its quotas count them already."""
+    if not any(admitted.charges for _, admitted in members):
+        return members
+    new, found = Counter(item.requests for item in draft.items.values() if not shown_uid(item.uid)), []
+    for item, admitted in members:
+        new[item.requests] -= 1
+        found.append((item, admitted if new[item.requests] >= 0 else replace(admitted, charges=())))
+    return found
 
 
 def _domains_in(outcome: Outcome) -> int:

@@ -127,12 +127,16 @@ def _member(reader: Reader, given: InlineObject) -> Item:
 
 
 def _with_retained_claims(reader: Reader, given: InlineObject, index: int) -> Item | None:
-    """Return one replica of a StatefulSet if all its claims exist already. Otherwise it gets new ones."""
+    """Return one replica of a StatefulSet if all its claims exist and it does not run. Else it gets new claims."""
     if given.what.numbered is None or not given.what.has_claims:
         return None
-    pod, *claims = given.what.numbered(index)
+    state, (pod, *claims) = reader.state, given.what.numbered(index)
     keys = ((pod.kind, each.kind, each.namespace, reader.decode(each, given.field).metadata.name) for each in claims)
-    return reader.hypothetical(pod, given.field) if all(key in reader.state.related for key in keys) else None
+    if not all(key in state.related for key in keys):
+        return None
+    item = reader.hypothetical(pod, given.field)
+    stored = state.items.get(state.item_uids.get((item.kind, item.namespace, item.name), ""))
+    return None if stored is not None and stored.holds_capacity else item
 
 
 def _add(into: dict[_Name, T], thing: T, name: str, now: int, field: str) -> None:
