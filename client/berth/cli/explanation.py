@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from berth.application.values import text
 from berth.cli import group_text, groups, pending_text, preemption_text, previews
 from berth.cli.failures import ServerError
 from berth.cli.item_text import OTHER_SCHEDULER, paragraph, status, verdict
@@ -16,6 +17,7 @@ from berth.cli.session import Session
 from berth.cli.table import printable
 from berth.client import Client
 from berth.errors import BerthError
+from berth.items import inline_group
 from berth.v1 import resources_pb2 as pb
 from berth.v1.group_service_pb2 import (
     GROUP_OUTCOME_FITS,
@@ -57,7 +59,7 @@ async def explained(
     answer = await session.explain(client, what, profile=profile, matrix_rows=matrix_rows)
     blocked = answer.plan.HasField("unschedulable")
     alone = answer.plan.unschedulable if blocked else answer.plan.fits
-    if alone.group and not alone.HasField("reservation") and not what.HasField("manifest"):
+    if alone.group and not alone.HasField("reservation"):
         try:
             return await _of_member(client, session, what, answer, profile)
         except BerthError as error:
@@ -142,15 +144,20 @@ async def _of_cause(
 async def _of_member(
     client: Client, session: Session, item: pb.Item, answer: ExplainResponse, profile: str
 ) -> Explanation:
-    plan = await client.plan_group(item, profile=profile)
+    manifest = fields_of(item.manifest)
+    tree = inline_group(manifest) if manifest else item
+    plan = await client.plan_group(tree, profile=profile)
     lines, blocked = list(group_text.paragraph(plan)), group_text.is_blocked(plan)
-    named = ("Pod", item.pod.name) if item.HasField("pod") else ("Run", item.run.name)
-    member = next((each for each in group_text.members_of(plan) if (each.kind, each.item.name) == named), None)
+    kind = "Run" if item.HasField("run") or manifest.get("kind") == "Run" else "Pod"
+    name = item.pod.name or item.run.name or text(manifest, "metadata", "name")
+    # A member that is only in the request has no UID. The Pod of a template also has another name.
+    members = (each for each in group_text.members_of(plan) if each.kind == kind)
+    member = next((each for each in members if each.item.name == name or not each.item.uid), None)
     if member is not None and not blocked:
         blocked = not member.HasField("candidate")
         fate = f"would be left out: {member.message}" if blocked else f"would go to {member.candidate.name}"
         lines.append(f"This member {fate}.")
-    preview = await previews.summary(client, session, item, profile) if _lacks_capacity(plan) else None
+    preview = await previews.summary(client, session, tree, profile) if _lacks_capacity(plan) else None
     lines = _framed([*lines, *_summary(preview, answer)], answer)
     return Explanation(
         lines, {**fields_of(answer), "group": fields_of(plan)} | _data(preview), blocked, answer, preview

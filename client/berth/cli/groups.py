@@ -60,9 +60,8 @@ async def listed(client: Client, session: Session, named: Named) -> GroupSummary
     return found
 
 
-def dry_run(session: Session, what: Named | pb.PlanGroupRequest, *, profile: str, form: str) -> bool:
+def show_plan(plan: pb.PlanGroupResponse, what: Named | pb.PlanGroupRequest, form: str) -> bool:
     """Print where the members would go, and return whether the tree fits."""
-    plan = session.call(lambda client: planned(client, session, what, profile))
     title = _title(what if isinstance(what, tuple) else (plan.root.kind or ANY_GROUP, plan.root.name))
     table = group_text.members_table(plan).lines() if plan.root.placed else ()
     _print(plan, [f"{title}: {group_text.verdict(plan)}", *table, *group_text.caveats(plan)], form)

@@ -17,9 +17,11 @@ from berth.cli.session import Session
 
 if TYPE_CHECKING:
     from berth.application import Application
+    from berth.cli.groups import Named
     from berth.client import Client
     from berth.v1 import placement_service_pb2 as placement_pb
     from berth.v1 import resources_pb2 as pb
+    from berth.v1.group_service_pb2 import PlanGroupRequest
 
 _EXAMPLES = """\b
 Examples:
@@ -83,7 +85,7 @@ def plan(
         from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
         if named is None or dry_run:
-            fits = groups.dry_run(session, tree, profile=profile, form=form)
+            fits = _dry_run_of_tree(session, tree, application, profile, form)
         else:
             fits = groups.reserve(
                 session, named, hold=hold, owner_token=owner_token, profile=profile, form=form, must_fit=False
@@ -91,12 +93,16 @@ def plan(
         raise click.exceptions.Exit(UNSCHEDULABLE if exit_code and not fits else 0)
     names = [_name(each, number) for number, each in enumerate(asked, 1)]
 
-    async def ask(client: "Client") -> "list[placement_pb.PlanBatchResult]":
+    async def ask(client: "Client") -> "tuple[list[placement_pb.PlanBatchResult], bool]":
+        from berth.cli.refusals import warn_of_refusals  # noqa: PLC0415 - imports gRPC
+
         named = asked if dry_run else [await with_uid(client, each) for each in asked]
         plans = [_request(each, dry_run=dry_run, hold=hold, owner_token=owner_token, profile=profile) for each in named]
-        return list((await client.plan_batch(plans)).results)
+        results = list((await client.plan_batch(plans)).results)
+        fits = all(each.response.HasField("fits") for each in results)
+        return results, fits and await warn_of_refusals(client, session, application, profile)
 
-    results = session.call(ask)
+    results, is_refused = session.call(ask)
     if len(results) == 1 and results[0].HasField("failure"):
         raise ServerError(results[0].failure.reason, results[0].failure.message)
     _show(names, results, form)
@@ -105,8 +111,21 @@ def plan(
         raise CliError(f"{len(failed)} of {len(results)} could not be planned")
     texts = [_outcome_text(each.response) for each in results]
     is_invalid = application is not None and inputs.warn_of_invalid_fields(application, texts)
-    if exit_code and (is_invalid or any(each.response.HasField("unschedulable") for each in results)):
+    if exit_code and (is_invalid or is_refused or any(each.response.HasField("unschedulable") for each in results)):
         raise click.exceptions.Exit(UNSCHEDULABLE)
+
+
+def _dry_run_of_tree(
+    session: Session, tree: "Named | PlanGroupRequest", application: "Application | None", profile: str, form: str
+) -> bool:
+    """Print where the members would go, and return whether the tree fits and would be admitted."""
+    from berth.cli import groups, refusals  # noqa: PLC0415 - imports gRPC
+
+    async def ask(client: "Client") -> bool:
+        fits = groups.show_plan(await groups.planned(client, session, tree, profile), tree, form)
+        return fits and not await refusals.warn_of_refusals(client, session, application, profile)
+
+    return session.call(ask)
 
 
 def _simulated(

@@ -1,5 +1,6 @@
 """`berth preempt --dry-run`: shows which Pods would be evicted so that a Pod, Run or group fits."""
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import click
@@ -74,6 +75,7 @@ def preempt(
 def _of_files(session: Session, application: "Application", profile: str) -> "Preview":
     """Preview one Pod, Run or tree. Simulate anything larger, so that each replica sees the earlier evictions."""
     from berth.cli.previews import previewed, simulated  # noqa: PLC0415 - imports gRPC
+    from berth.cli.refusals import warn_of_refusals  # noqa: PLC0415 - imports gRPC
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
     from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
 
@@ -87,6 +89,8 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Pr
         except InvalidArgumentError as error:
             raise inputs.located(application, error) from None
         inputs.warn_of_invalid_fields(application, answer.lines[:1])
-        return answer
+        if answer.blocked or not await warn_of_refusals(client, session, application, profile):
+            return answer
+        return replace(answer, blocked=True)
 
     return session.about(*subjects_of(*(each.manifest for each in application.entries))).call(ask)

@@ -97,6 +97,7 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
     """Explain one Pod, Run or tree in full. Simulate anything larger, and keep the JSON fields of its first Pod."""
     from berth.cli.explanation import Explanation, explained  # noqa: PLC0415 - imports gRPC
     from berth.cli.previews import add_previews  # noqa: PLC0415 - imports gRPC
+    from berth.cli.refusals import refusals  # noqa: PLC0415 - imports gRPC
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
     from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
 
@@ -110,7 +111,8 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
             except InvalidArgumentError as error:
                 raise inputs.located(application, error) from None
             is_invalid = inputs.warn_of_invalid_fields(application, answer.lines[:1])
-            return Explanation(answer.lines, answer.data, answer.blocked or is_invalid)
+            if answer.blocked or is_invalid or not await refusals(client, session, application, profile):
+                return Explanation(answer.lines, answer.data, answer.blocked or is_invalid)
         verdict = await Scenario(session, application).ask(client, profile)
         if not verdict.answer.fits:
             add_previews(verdict, await Scenario(session, application, preempt=True, warns=False).ask(client, profile))

@@ -107,12 +107,75 @@ def test_more_replicas_do_not_take_the_claims_of_running_ones(tmp_path, change, 
     assert {each["candidate"]: each["count"] for each in result.get("placements", ())} == want
 
 
-@pytest.mark.parametrize("verb", VERBS)
+@pytest.mark.parametrize("verb", ["why", "simulate", "preempt --dry-run"])  # plan evaluates a member by itself
 @pytest.mark.parametrize("cpu", ["1", "2"], ids=["its-rack-is-full", "its-rack-has-room"])
 def test_a_single_member_fits_only_where_its_group_may_go(tmp_path, verb, cpu):
     nodes = node("n1", cpu, **{RACK: "a"}), node("n2", **{RACK: "b"})
     cluster = Cluster(tmp_path, *nodes, pod_group("g", 2, key=RACK), member_pod("m0", on="n1"))
     assert fits(cluster, verb, member_pod("m1")) is (cpu == "2")
+
+
+@pytest.mark.parametrize("verb", ["why", "plan --dry-run"])
+@pytest.mark.parametrize(("own", "other"), [("1", "40"), ("40", "1")], ids=["small", "too-large"])
+def test_a_single_member_does_not_fit_because_another_does(tmp_path, verb, own, other):
+    cluster = Cluster(tmp_path, node("n1"), pod_group("g", 1), member_pod("m0", cpu=other))
+    assert fits(cluster, verb, member_pod("m1", cpu=own)) is (own == "1")
+
+
+@pytest.mark.parametrize("verb", VERBS)
+@pytest.mark.parametrize("free", [[], [free_volume("a", on=["n2"])]], ids=["no-free-volume", "a-free-volume"])
+def test_a_gang_does_not_take_the_claims_of_pods_outside_it(tmp_path, verb, free):
+    running = (pod_json("db-0", on="n1", volumes=mounts("v-db-0")), *bound("v-db-0", "n1"))
+    cluster = Cluster(
+        tmp_path, node("n1", "1" if free else "8"), node("n2"), class_json(provisioner=STATIC), *running, *free
+    )
+    assert fits(cluster, verb, pod_group("g", 1), stateful_set(1, **MEMBER)) is bool(free)
+
+
+def quota(hard, used="0"):
+    limits = {"spec": {"hard": {"cpu": hard}}, "status": {"used": {"cpu": used}}}
+    return {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q", "namespace": "ns"}, **limits}
+
+
+def limit_range(most):
+    spec = {"limits": [{"type": "Container", "max": {"cpu": most}}]}
+    return {"apiVersion": "v1", "kind": "LimitRange", "metadata": {"name": "l", "namespace": "ns"}, "spec": spec}
+
+
+GANG = [pod_group(), member_pod("m0", cpu="2"), member_pod("m1", cpu="2")]
+
+
+@pytest.mark.parametrize("verb", VERBS)
+@pytest.mark.parametrize(
+    ("stored", "files", "want"),
+    [
+        pytest.param([quota("2")], [pod_json(cpu="2")], True, id="pod-within-quota"),
+        pytest.param([quota("2", "1")], [pod_json(cpu="2")], False, id="pod-over-quota"),
+        pytest.param([quota("4")], GANG, True, id="gang-within-quota"),
+        pytest.param([quota("3")], GANG, False, id="gang-over-quota"),
+        pytest.param([quota("4", "2"), *GANG[:2]], GANG, True, id="a-stored-member-counts-once"),
+        pytest.param([quota("3", "2"), *GANG[:2]], GANG, False, id="a-new-member-counts"),
+        pytest.param([limit_range("1")], [pod_json(cpu="2")], False, id="pod-over-limit-range"),
+        pytest.param([limit_range("1")], GANG, False, id="gang-over-limit-range"),
+    ],
+)
+def test_what_the_api_server_would_refuse_does_not_fit(tmp_path, verb, stored, files, want):
+    assert fits(Cluster(tmp_path, node("n1"), *stored), verb, *files) is want
+
+
+@pytest.mark.parametrize("verb", ["why", "plan --dry-run"])
+def test_an_assigned_pod_is_answered_although_it_cannot_be_simulated(tmp_path, verb):
+    assert fits(Cluster(tmp_path, node("n1")), verb, pod_json(on="n1"))
+
+
+@pytest.mark.parametrize(("mode", "want"), [("single", 1), ("all", 2)])
+def test_a_drained_member_can_be_a_victim(tmp_path, mode, want):
+    members = member_pod("m0", on="n1"), member_pod("m1", on="n2")
+    nodes = (node(name, "1") for name in ("n1", "n2", "n3"))
+    cluster = Cluster(tmp_path, *nodes, pod_group(disruptionMode={mode: {}}), *members)
+    urgent = pod_json("urgent", priority=9, nodeSelector={HOSTNAME: "n3"})
+    (result,) = simulated(cluster, "--drain node/n1 --preempt", urgent)["results"]
+    assert (result.get("fits"), result["preemption"].get("victimCount")) == (True, want)
 
 
 @pytest.mark.parametrize("name", ["pod/alone", "group/g", "pod/m1"])
