@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from berth.application.values import text
 from berth.cli import group_text, groups, pending_text, preemption_text, previews
 from berth.cli.failures import ServerError
 from berth.cli.item_text import OTHER_SCHEDULER, paragraph, status, verdict
@@ -149,7 +148,7 @@ async def _of_member(
     plan = await client.plan_group(tree, profile=profile)
     lines, blocked = list(group_text.paragraph(plan)), group_text.is_blocked(plan)
     kind = "Run" if item.HasField("run") or manifest.get("kind") == "Run" else "Pod"
-    name = item.pod.name or item.run.name or text(manifest, "metadata", "name")
+    name = item.pod.name or item.run.name or (manifest.get("metadata") or {}).get("name")
     # A member that is only in the request has no UID. The Pod of a template also has another name.
     members = (each for each in group_text.members_of(plan) if each.kind == kind)
     member = next((each for each in members if each.item.name == name or not each.item.uid), None)

@@ -94,13 +94,11 @@ def plan(
     names = [_name(each, number) for number, each in enumerate(asked, 1)]
 
     async def ask(client: "Client") -> "tuple[list[placement_pb.PlanBatchResult], bool]":
-        from berth.cli.refusals import warn_of_refusals  # noqa: PLC0415 - imports gRPC
-
         named = asked if dry_run else [await with_uid(client, each) for each in asked]
         plans = [_request(each, dry_run=dry_run, hold=hold, owner_token=owner_token, profile=profile) for each in named]
         results = list((await client.plan_batch(plans)).results)
         fits = all(each.response.HasField("fits") for each in results)
-        return results, fits and await warn_of_refusals(client, session, application, profile)
+        return results, fits and await _is_refused(client, session, application, profile)
 
     results, is_refused = session.call(ask)
     if len(results) == 1 and results[0].HasField("failure"):
@@ -115,15 +113,23 @@ def plan(
         raise click.exceptions.Exit(UNSCHEDULABLE)
 
 
+async def _is_refused(client: "Client", session: Session, application: "Application | None", profile: str) -> bool:
+    if application is None:
+        return False
+    from berth.cli.refusals import warn_of_refusals  # noqa: PLC0415 - imports yaml
+
+    return await warn_of_refusals(client, session, application, profile)
+
+
 def _dry_run_of_tree(
     session: Session, tree: "Named | PlanGroupRequest", application: "Application | None", profile: str, form: str
 ) -> bool:
     """Print where the members would go, and return whether the tree fits and would be admitted."""
-    from berth.cli import groups, refusals  # noqa: PLC0415 - imports gRPC
+    from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
     async def ask(client: "Client") -> bool:
         fits = groups.show_plan(await groups.planned(client, session, tree, profile), tree, form)
-        return fits and not await refusals.warn_of_refusals(client, session, application, profile)
+        return fits and not await _is_refused(client, session, application, profile)
 
     return session.call(ask)
 

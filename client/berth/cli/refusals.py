@@ -25,9 +25,9 @@ async def refusals(client: Client, session: Session, application: Application, p
     return [f"{each.title}: {each.message}" for each in verdict.results() if each.reason in _REFUSED]
 
 
-async def warn_of_refusals(client: Client, session: Session, application: Application | None, profile: str) -> bool:
+async def warn_of_refusals(client: Client, session: Session, application: Application, profile: str) -> bool:
     """Print the refusals as warnings, and return whether there are any."""
-    found = [] if application is None else await refusals(client, session, application, profile)
+    found = await refusals(client, session, application, profile)
     for each in found:
         click.echo(printable(f"warning: {each}"), err=True)
     return bool(found)
