@@ -24,6 +24,7 @@ from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2 as resources
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
 from berth_server.config.addresses import TcpAddress
+from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.server import build_server
 from testkit.cluster.api import Api, admin
 from testkit.cluster.berth import Berth, serving
@@ -89,7 +90,13 @@ async def _placements(apiserver: Cluster, api: Api, *, callers: int) -> tuple[fl
 
 @asynccontextmanager
 async def _listening(berth: Berth) -> AsyncIterator[str]:
-    server = build_server([TcpAddress("127.0.0.1", 0)], berth.service, berth.inspector, berth.parts.metrics)
+    server = build_server(
+        [TcpAddress("127.0.0.1", 0)],
+        berth.service,
+        berth.inspector,
+        berth.parts.metrics,
+        deadlines=Deadlines(clock=berth.service.clock),
+    )
     await server.start()
     await server.set_synced(synced=True)
     yield str(server.addresses[0])

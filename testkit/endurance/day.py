@@ -26,6 +26,7 @@ from berth_server.driver.loop import Driver
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.timestamps import format_time, instant
 from berth_server.observability.exposition import serve_metrics
+from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.server import build_server
 from testkit.cluster.api import admin
 from testkit.cluster.berth import PATIENCE
@@ -146,7 +147,14 @@ async def day_on(cluster: Cluster | Path, seed: int) -> AsyncIterator[Day]:
             churn = Churn(ApiWrites(await stack.enter_async_context(admin(cluster))), seed)
         exposition = serve_metrics(parts.registry, "127.0.0.1", 0)
         stack.callback(exposition.close)
-        server = build_server([TcpAddress("127.0.0.1", 0)], service, parts.inspector, parts.metrics, audit=log)
+        server = build_server(
+            [TcpAddress("127.0.0.1", 0)],
+            service,
+            parts.inspector,
+            parts.metrics,
+            deadlines=Deadlines(clock=clock),
+            audit=log,
+        )
         await server.start()
         stack.push_async_callback(server.stop, 0)
         await service.start()

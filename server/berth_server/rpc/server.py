@@ -146,9 +146,9 @@ def build_server(
     inspection: Inspection,
     metrics: Metrics,
     *,
+    deadlines: Deadlines,
     reflection_enabled: bool = True,
     call_limit: int = DEFAULT_LIMIT,
-    deadlines: Deadlines | None = None,
     tracer: OtelTracer | None = None,
     certificates: Certificates | None = None,
     health_address: TcpAddress | None = None,
@@ -157,6 +157,7 @@ def build_server(
 ) -> RpcServer:
     """Return a server that listens on `addresses` and is not started yet. Needs a running event loop.
 
+    `deadlines`: must read the service's clock, because the service compares the two.
     `certificates`: the TLS certificates of the ports.
     `health_address`: a plaintext port for health checks; with it, health checks on other ports are authenticated.
     `access`: authenticates and authorizes calls; if None, every caller has every right.
@@ -169,7 +170,6 @@ def build_server(
     )
     if health_address is not None:
         check_addresses([health_address], authenticated=True)  # this port exposes no cluster data
-    deadlines = deadlines or Deadlines()
     server = grpc.aio.server(options=OPTIONS)
     open_to_all = () if health_address is not None else (health.SERVICE_NAME,)
     admission = Admission(call_limit)

@@ -18,10 +18,12 @@ from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
 from berth.v1.queue_service_pb2_grpc import QueueServiceStub
 from berth_server.config.addresses import ListenAddress, TcpAddress, UnixAddress
 from berth_server.observability.metrics import Metrics
+from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.server import RpcServer, build_server
 from testkit.fakes.placement_service import FakeService
 
 ANY_PORT = TcpAddress("127.0.0.1", 0)
+_DEFAULTS = {"deadlines": Deadlines()}
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,14 +77,14 @@ class Rig:
 def build(addresses: Sequence[ListenAddress], service: FakeService | None = None, **options: Any) -> RpcServer:
     """Build a server that is not started."""
     service = service or FakeService()
-    return build_server(addresses, service, service, Metrics(CollectorRegistry()), **options)
+    return build_server(addresses, service, service, Metrics(CollectorRegistry()), **_DEFAULTS | options)
 
 
 @asynccontextmanager
 async def serving(address: ListenAddress = ANY_PORT, **options: Any) -> AsyncIterator[Rig]:
     """Run a server until the block ends."""
     service, registry = FakeService(), CollectorRegistry()
-    server = build_server([address], service, service, Metrics(registry), **options)
+    server = build_server([address], service, service, Metrics(registry), **_DEFAULTS | options)
     await server.start()
     try:
         async with grpc.aio.insecure_channel(str(server.addresses[0]), options=[("grpc.enable_retries", 0)]) as channel:
