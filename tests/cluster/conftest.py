@@ -39,15 +39,27 @@ def binaries() -> Binaries:
 
 
 @pytest.fixture(scope="session")
-def shared_cluster(binaries: Binaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """An API server shared by all tests that use only their own namespaces and do not disrupt the server.
-
-    It serves the Workload API with all its feature gates on. Requests of the user `reader` are in its `audit.log`.
-    """
+def session_cluster(binaries: Binaries, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """The API server behind `shared_cluster`."""
     folder = tmp_path_factory.mktemp("cluster")
     audit = (f"--audit-policy-file={HERE / 'audit-policy.yaml'}", f"--audit-log-path={folder / 'audit.log'}")
     with running(binaries, folder, CRDS, flags=(*workload_flags(), *audit)) as cluster:
         yield cluster
+
+
+@pytest.fixture
+def shared_cluster(session_cluster: Cluster) -> Iterator[Cluster]:
+    """An API server shared by all tests that use only their own namespaces and do not disrupt the server.
+
+    It serves the Workload API with all its feature gates on. Requests of the user `reader` are in its `audit.log`.
+    Runs, Pods and Nodes are deleted after each test, because the next test's Berth would see them.
+    """
+    yield session_cluster
+    for api, plural in (("/apis/kruntimes.io/v1alpha1", "runs"), ("/api/v1", "pods")):
+        left = session_cluster.call("GET", f"{api}/{plural}")["items"]
+        for namespace in {each["metadata"]["namespace"] for each in left}:
+            session_cluster.call("DELETE", f"{api}/namespaces/{namespace}/{plural}", {"gracePeriodSeconds": 0})
+    session_cluster.call("DELETE", "/api/v1/nodes")
 
 
 @pytest.fixture(scope="session")
