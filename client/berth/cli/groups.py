@@ -60,12 +60,11 @@ async def listed(client: Client, session: Session, named: Named) -> GroupSummary
     return found
 
 
-def show_plan(plan: pb.PlanGroupResponse, what: Named | pb.PlanGroupRequest, form: str) -> bool:
-    """Print where the members would go, and return whether the tree fits."""
+def show_plan(plan: pb.PlanGroupResponse, what: Named | pb.PlanGroupRequest, form: str) -> None:
+    """Print where the members would go."""
     title = _title(what if isinstance(what, tuple) else (plan.root.kind or ANY_GROUP, plan.root.name))
     table = group_text.members_table(plan).lines() if plan.root.placed else ()
     _print(plan, [f"{title}: {group_text.verdict(plan)}", *table, *group_text.caveats(plan)], form)
-    return not group_text.is_blocked(plan)
 
 
 def reserve(

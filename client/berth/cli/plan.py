@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from berth.client import Client
     from berth.v1 import placement_service_pb2 as placement_pb
     from berth.v1 import resources_pb2 as pb
-    from berth.v1.group_service_pb2 import PlanGroupRequest
+    from berth.v1.group_service_pb2 import PlanGroupRequest, PlanGroupResponse
 
 _EXAMPLES = """\b
 Examples:
@@ -125,13 +125,15 @@ def _dry_run_of_tree(
     session: Session, tree: "Named | PlanGroupRequest", application: "Application | None", profile: str, form: str
 ) -> bool:
     """Print where the members would go, and return whether the tree fits and would be admitted."""
-    from berth.cli import groups  # noqa: PLC0415 - imports gRPC
+    from berth.cli import group_text, groups  # noqa: PLC0415 - imports gRPC
 
-    async def ask(client: "Client") -> bool:
-        fits = groups.show_plan(await groups.planned(client, session, tree, profile), tree, form)
-        return fits and not await _is_refused(client, session, application, profile)
+    async def ask(client: "Client") -> "tuple[PlanGroupResponse, bool]":
+        answer = await groups.planned(client, session, tree, profile)
+        return answer, not (group_text.is_blocked(answer) or await _is_refused(client, session, application, profile))
 
-    return session.call(ask)
+    answer, fits = session.call(ask)
+    groups.show_plan(answer, tree, form)
+    return fits
 
 
 def _simulated(

@@ -1,9 +1,11 @@
 """Every command that can answer a question gives the same answer, also when claims, groups and changes meet."""
 
 import json
+import sys
 
 import pytest
 
+from berth.cli.session import Session
 from testkit.devices import allocated, claim_template, device_claim, device_class, device_slice, from_template
 from testkit.group_objects import RACK, member_pod, pod_group
 from testkit.pods import class_json, node_json, pod_json, storage_json
@@ -161,6 +163,21 @@ GANG = [pod_group(), member_pod("m0", cpu="2"), member_pod("m1", cpu="2")]
 )
 def test_what_the_api_server_would_refuse_does_not_fit(tmp_path, verb, stored, files, want):
     assert fits(Cluster(tmp_path, node("n1"), *stored), verb, *files) is want
+
+
+@pytest.mark.parametrize("verb", VERBS)
+@pytest.mark.parametrize("files", [[pod_json()], GANG], ids=["pod", "gang"])
+def test_no_answer_is_printed_over_the_progress_line(tmp_path, monkeypatch, verb, files):
+    call, printed = Session.call, []
+
+    def record(*arguments):
+        result = call(*arguments)
+        printed.append(sys.stdout.buffer.tell())
+        return result
+
+    monkeypatch.setattr(Session, "call", record)
+    assert fits(Cluster(tmp_path, node("n1")), verb, *files)
+    assert set(printed) == {0}
 
 
 @pytest.mark.parametrize("verb", ["why", "plan --dry-run"])
