@@ -186,16 +186,17 @@ def is_leaving(state: ClusterState, item: Item) -> bool:
 
     Such a member keeps its capacity, but neither counts toward the minimum nor ties its group to a topology domain.
     """
-    if item.terminating or item.cancelled:
-        return True
-    seat = seat_of(state, item)
-    return seat is not None and seat not in state.candidates
+    return _is_leaving(state, item, seat_of(state, item))
 
 
 def counted_seat(state: ClusterState, item: Item) -> str | None:
     """Like `seat_of`, but return None for a member that is leaving."""
-    seat = None if item.terminating or item.cancelled else seat_of(state, item)
-    return seat if seat in state.candidates else None
+    seat = seat_of(state, item)
+    return None if _is_leaving(state, item, seat) else seat
+
+
+def _is_leaving(state: ClusterState, item: Item, seat: str | None) -> bool:
+    return item.terminating or item.cancelled or (seat is not None and seat not in state.candidates)
 
 
 def below(state: ClusterState, group: Group, depth: int = MAX_DEPTH) -> Iterator[Group]:
