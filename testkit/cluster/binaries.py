@@ -36,6 +36,12 @@ GO_PACKAGES: Final = {
 }
 CONTROLLER_MANAGER: Final = "kube-controller-manager"
 """Built for `RELEASE` only."""
+GO_FLAGS: Final = ("-trimpath", "-gcflags=all=-dwarf=false")
+"""The linker drops debug information anyway. Builds share compiled packages only if they have the same flags."""
+GO_ENVIRONMENT: Final = {
+    "GOTOOLCHAIN": "auto",  # a release may need a newer Go than the installed one, which then fetches it
+    "GOGC": "400",  # the compiler otherwise spends much of its time collecting garbage
+}
 PROGRESS_SECONDS: Final = 30.0
 """The interval of progress lines without a terminal: a long silent build looks like a hang."""
 
@@ -149,13 +155,12 @@ def _build(target: Path, package: str, release: str) -> None:
     """Build one program. It gets its name only when it is complete."""
     new, title = target.with_suffix(".new"), f"{target.name} for Kubernetes {version(release)}"
     stamp = f"-X k8s.io/component-base/version.gitVersion={version(release)}"
-    command = ["go", "build", "-v", "-trimpath", "-ldflags", f"-s -w {stamp}", "-o", str(new), package]
+    command = ["go", "build", "-v", *GO_FLAGS, "-ldflags", f"-s -w {stamp}", "-o", str(new), package]
     last: list[str] = []
     started = printed = time.monotonic()
     terminal = sys.stderr.isatty()
     print(f"building {title}", file=sys.stderr, flush=True)
-    # A release may need a newer Go than the installed one, which then fetches it.
-    env = {**os.environ, "GOTOOLCHAIN": "auto"}
+    env = os.environ | GO_ENVIRONMENT
     with subprocess.Popen(command, cwd=MODULES / release, env=env, stderr=subprocess.PIPE, text=True) as process:
         for count, line in enumerate(process.stderr, 1):
             last = [*last[-4:], line.strip()]
