@@ -16,18 +16,22 @@ OLDEST: Final = (3, 11)
 ROOT: Final = Path(__file__).parents[1]
 FAST: Final = "not (slow or cluster or programs or e2e)"
 
+SAMPLE: Final = ("-p", "testkit.first_cases", "tests/unit", "tests/contract", "tests/compat")
+"""What CI has time for. It leaves out the random tests, which check algorithms and not the interpreter."""
+
 Minor = tuple[int, int]
 
 
 def main() -> int:
-    """Run the tests on each version, or only on the newest. Return the number of versions that failed."""
+    """Run the tests on each version, or a sample on the newest. Return the number of versions that failed."""
     parser = argparse.ArgumentParser(prog="python -m testkit.pythons", description=__doc__)
-    parser.add_argument("--newest", action="store_true", help="on the newest one alone")
+    parser.add_argument("--newest", action="store_true", help="a sample of the tests, on the newest one alone")
+    only_newest = parser.parse_args().newest
     others = sorted(found().items())
     failed = 0
-    for version, python in others[-1:] if parser.parse_args().newest else others:
+    for version, python in others[-1:] if only_newest else others:
         _say(f"testing on Python {_name(version)}")
-        failed += not _tested(version, python)
+        failed += not _tested(version, python, SAMPLE if only_newest else ())
     if not others:
         _say(f"skipped: no other Python from {_name(OLDEST)} on than {_name(_own())} is here")
         failed += "CI" in os.environ  # CI must not skip tests
@@ -67,14 +71,14 @@ def _version_of(python: Path) -> Minor | None:
     return (int(major), int(minor)) if level == "final" else None
 
 
-def _tested(version: Minor, python: Path) -> bool:
+def _tested(version: Minor, python: Path, selection: tuple[str, ...]) -> bool:
     folder = ROOT / ".venv-pythons" / _name(version)
     own, uv = folder / "bin" / "python", Path(sys.executable).parent / "uv"
     steps: list[list[str | Path]] = [
         [uv, "venv", "--quiet", "--allow-existing", "--python", python, folder],
         [uv, "pip", "sync", "--quiet", "--python", own, "--require-hashes", "requirements/dev.lock"],
         [uv, "pip", "install", "--quiet", "--python", own, "--no-deps", "--no-build-isolation", "--editable", "."],
-        [own, "-m", "pytest", "-q", "-n", "auto", "-p", "no:cacheprovider", "-m", FAST],
+        [own, "-m", "pytest", "-q", "-n", "auto", "-p", "no:cacheprovider", "-m", FAST, *selection],
     ]
     return all(subprocess.run(step, cwd=ROOT, check=False).returncode == 0 for step in steps)
 
