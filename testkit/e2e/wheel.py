@@ -13,7 +13,7 @@ from testkit.e2e.process import DEADLINE, ROOT, environment, serving, short_dire
 from testkit.markdown import blocks
 from testkit.ui.browser import ui
 
-OF_THE_SERVER = {"numpy", "kubernetes-asyncio", "aiohttp", "uvloop"}
+OF_THE_SERVER = {"numpy", "aiohttp", "uvloop"}
 
 
 def main() -> None:

@@ -16,7 +16,7 @@ import trustme
 
 from berth_server.api.ports import RefusedError
 from berth_server.kube.client import connection as connections
-from berth_server.kube.client import credentials
+from berth_server.kube.client import credentials, service_account
 from berth_server.kube.client.connection import JSON_TYPE, Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from testkit.cluster.api import JSON, Api
@@ -135,7 +135,7 @@ async def test_a_plugin_that_fails_later(shared_cluster: Cluster, tmp_path: Path
     source = Source(kubeconfig(tmp_path, unverified(shared_cluster), plugin=plugin.user))
     async with Connection(source, "berth-tests") as connection:
         (tmp_path / "status").unlink()
-        with pytest.raises(RefusedError, match=r"exec: sh ended with 1: cat: .*No such file") as raised:
+        with pytest.raises(RefusedError, match="exec: sh ended with 1") as raised:
             await connection.request("GET", NAMESPACES)
         assert raised.value.code == 401
 
@@ -203,8 +203,7 @@ def pod(shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     monkeypatch.delenv("KUBECONFIG", raising=False)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", str(url.hostname))
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(url.port))
-    monkeypatch.setattr("kubernetes_asyncio.config.incluster_config.SERVICE_TOKEN_FILENAME", str(given.token))
-    monkeypatch.setattr("kubernetes_asyncio.config.incluster_config.SERVICE_CERT_FILENAME", str(given.authority))
+    monkeypatch.setattr(service_account, "FOLDER", tmp_path)
     return given
 
 
@@ -384,7 +383,6 @@ async def test_renewals_leave_nothing(secured: Secured, tmp_path: Path, monkeypa
     monkeypatch.setattr(tempfile, "tempdir", str(temporary))
     plugin = Plugin(tmp_path)
     plugin.gives_certificate(secured.issue("0"))
-    # The library keeps a temporary file for an inline CA or certificate until the process exits.
     (tmp_path / "ca.crt").write_bytes(secured.servers.cert_pem.bytes())
     cluster = {"server": secured.cluster.url, "tls-server-name": NAME, "certificate-authority": "ca.crt"}
     async with Connection(Source(kubeconfig(tmp_path, cluster, user=plugin.user)), "berth-tests") as connection:

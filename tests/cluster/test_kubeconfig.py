@@ -24,9 +24,10 @@ V1 = "client.authentication.k8s.io/v1"
 REFUSED = None
 PLUGIN = """#!/bin/sh
 printf '%s\\n' "$KUBERNETES_EXEC_INFO" "$GREETING" "$@" > "$HOME/plugin-input"
-printf '{"apiVersion": "%s", "kind": "ExecCredential", "status": {"token": "<reader>"}}' "${VERSION:-<v1>}"
+printf '{"apiVersion": "%s", "kind": "ExecCredential", "status": {"token": "<reader>"%s}}' "${VERSION:-<v1>}" "$MORE"
 """
 CA = {"certificate-authority-data": "<ca-data>"}
+OIDC = {"name": "oidc", "config": {"idp-issuer-url": "<server>", "client-id": "k"}}
 CERTIFICATE = {"client-certificate": "jane.crt", "client-key": "jane.key"}
 
 
@@ -137,6 +138,12 @@ CASES = {
         "reader",
     ),
     "exec answers in another version": Case([config(plugin(apiVersion=f"{V1}beta1"))], REFUSED),
+    "exec with an expiry of the year 1": Case(
+        [config(plugin(env=[{"name": "MORE", "value": ', "expirationTimestamp": "0001-01-01T00:00:00Z"'}]))], "reader"
+    ),
+    "a token wins over oidc": Case([config(token("admin") | {"auth-provider": OIDC})], "admin"),
+    "azure": Case([config({"auth-provider": {"name": "azure", "config": {"access-token": "<admin>"}}})], REFUSED),
+    "no scheme means plain HTTP": Case([config(cluster=CA | {"server": "<address>"})], REFUSED),
     "exec needs a terminal": Case([config(plugin(interactiveMode="Always"))], REFUSED),
     "a token wins over exec": Case([config(plugin() | token("admin"))], "admin"),
     "a certificate wins over exec": Case([config(plugin() | CERTIFICATE)], "jane"),
@@ -164,7 +171,7 @@ def write_files(case, secured, home):
     """Write the case's files below `home`, and return the environment that names them."""
     authority = secured.servers.cert_pem.bytes()
     values = secured.cluster.tokens | {"server": secured.cluster.url, "name": secured.entry["tls-server-name"]}
-    values |= {"ca-data": base64.b64encode(authority).decode(), "v1": V1}
+    values |= {"ca-data": base64.b64encode(authority).decode(), "v1": V1, "address": f"127.0.0.1:{secured.port}"}
 
     def write(path, text):
         for name, value in values.items():

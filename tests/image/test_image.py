@@ -61,7 +61,7 @@ def test_its_bill_of_materials_is_the_lock(image: Image) -> None:
     # The lock may pin a library to different versions for different Python versions.
     lock = (ROOT / "requirements/server.lock").read_text()
     locked = set(re.findall(r"^([a-z0-9-]+)==([^ ;]+)", lock, re.MULTILINE))
-    assert {"grpcio", "numpy", "kubernetes-asyncio"} <= found.keys()
+    assert {"grpcio", "numpy", "aiohttp"} <= found.keys()
     assert "hatchling" not in found
     assert found.pop("berth-scheduler") == "0.1.0"
     assert set(found.items()) <= locked

@@ -36,7 +36,7 @@ _SETTINGS: Final = Settings(cluster="-", metrics_listen=None, driver="off")
 def namespace_of(kubeconfig: str, context: str) -> str:
     """Return the namespace of a kubeconfig context; empty if it has none. Raises StartError."""
     try:
-        return Source(kubeconfig, context).context_namespace()
+        return Source(kubeconfig, context, like_kubectl=True).context_namespace()
     except CredentialsError as error:
         raise StartError(str(error)) from None
 
@@ -53,7 +53,7 @@ async def serving(
     config_file: str = "",
 ) -> AsyncIterator[tuple[str, list[str]]]:
     """See `berth.embedded.snapshot`. Raises StartError."""
-    source, total = Source(kubeconfig, context), 0
+    source, total = Source(kubeconfig, context, like_kubectl=True), 0
     warnings: list[str] = []
     given = config_of(config_file, warnings.append)
 

@@ -77,7 +77,7 @@ def _session(credentials: Credentials) -> _Session:
     tls, sockets = credentials.tls.context(), Sockets()
 
     def pool(limit: int) -> aiohttp.ClientSession:
-        # kubernetes-asyncio's session looks up netrc and proxy settings in a thread for every request, which costs more
+        # With `trust_env`, aiohttp looks up netrc and proxy settings in a thread for every request, which costs more
         # than the request. Credentials in a netrc file would also make every request with a token fail.
         return aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=limit, ssl=tls, socket_factory=sockets.create),

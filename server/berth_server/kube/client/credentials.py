@@ -1,25 +1,32 @@
 """The address and credentials of a cluster, from kubeconfig files or from the Pod's service account.
 
-Nothing is cached: a caller that needs newer credentials reads them again. kubernetes-asyncio is imported only where it
-is needed, because the import takes seconds and about 100 MB.
+A caller that needs newer credentials reads them again.
 """
 
-import base64
 import os
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Final
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
-from berth_server.kube.client.exec_plugin import run_plugin
-from berth_server.kube.client.kubeconfig import Context, KubeconfigError, User, load_context
+from berth_server.kube.client import gcp, oidc, service_account
+from berth_server.kube.client.exec_plugin import ExecStatus, run_plugin
+from berth_server.kube.client.kubeconfig import (
+    Cluster,
+    Context,
+    KubeconfigError,
+    NoClusterError,
+    User,
+    basic_authorization,
+    existing_files,
+    load_context,
+    read_field,
+)
 from berth_server.kube.client.proxies import proxy_of
 from berth_server.kube.client.tls import Tls
 
 FILES_AGE: Final = timedelta(minutes=1)
 """How often credential files are reloaded, since they are rotated. client-go uses the same interval for tokens."""
-_POD_NAMESPACE: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 EXPIRES_AHEAD: Final = timedelta(minutes=1)
 
 
@@ -54,12 +61,17 @@ class Source:
 
     kubeconfig: str = ""
     context: str = ""
+    like_kubectl: bool = False
+    """Set for the CLI and the SDK, which share the user's files with kubectl. The server prefers its Pod."""
+    login: oidc.Login = field(default_factory=oidc.Login, compare=False, repr=False)
 
     @property
     def in_cluster(self) -> bool:
         """Whether the credentials are those that Kubernetes gives to a Pod."""
+        if self.like_kubectl:
+            return service_account.is_available() and self._selects_no_cluster()
         named = self.kubeconfig or self.context or os.environ.get("KUBECONFIG")
-        return not named and bool(os.environ.get("KUBERNETES_SERVICE_HOST"))
+        return not named and bool(os.environ.get(service_account.HOST_VARIABLE))
 
     def __str__(self) -> str:
         if self.in_cluster:
@@ -69,26 +81,31 @@ class Source:
     @property
     def namespace(self) -> str:
         """The namespace of this Pod, or an empty string if in-cluster credentials are not used."""
-        return _POD_NAMESPACE.read_text(encoding="utf-8").strip() if self.in_cluster else ""
+        return service_account.namespace() if self.in_cluster else ""
 
     @property
     def files(self) -> str:
         """The path of the kubeconfig file, or a list of paths in the format of KUBECONFIG."""
-        return self.kubeconfig or os.environ.get("KUBECONFIG") or str(Path.home() / ".kube" / "config")
+        return self.kubeconfig or os.environ.get("KUBECONFIG") or os.path.expanduser("~/.kube/config")  # noqa: PTH111
 
     def context_namespace(self) -> str:
         """Return the namespace that kubectl would use; empty if none is set. Raises CredentialsError."""
-        if self.in_cluster:
-            return self.namespace if _POD_NAMESPACE.is_file() else ""
-        self.check_files()
+        if not self.in_cluster:
+            self.check_files()
         try:
-            return load_context(self._existing_files(), self.context).namespace
+            namespace = self._load_context().namespace
         except KubeconfigError as error:
-            raise CredentialsError(f"kubeconfig {self.files}: {error}") from None
+            if not (isinstance(error, NoClusterError) and self.in_cluster):
+                raise CredentialsError(f"kubeconfig {self.files}: {error}") from None
+            namespace = error.namespace
+        if namespace or not service_account.is_available():
+            return namespace
+        # kubectl takes the Pod's namespace even if the context is that of another cluster.
+        return os.environ.get("POD_NAMESPACE") or service_account.namespace()
 
     def check_files(self) -> None:
         """Raise CredentialsError if none of the kubeconfig files exists."""
-        if not self._existing_files():
+        if not existing_files(self.files):
             raise CredentialsError(
                 f"there is no kubeconfig file {self.files}: name one with --kubeconfig, or serve a cluster from a file "
                 "with --cluster FILE"
@@ -96,96 +113,123 @@ class Source:
 
     async def read(self) -> Credentials:
         """Load the credentials, and run the exec plugin if there is one. Raises CredentialsError."""
-        if not self.in_cluster:
+        in_cluster = self.in_cluster
+        if not in_cluster:
             self.check_files()
         try:
-            return (
-                _of_pod() if self.in_cluster else await _of_context(load_context(self._existing_files(), self.context))
-            )
-        except Exception as error:  # the library raises many types
-            where = "the Pod's service account" if self.in_cluster else self.files
-            raise CredentialsError(f"cannot load cluster credentials from {where}: {error}") from error
+            return await _of_context(service_account.context() if in_cluster else self._load_context(), self)
+        except Exception as error:  # noqa: BLE001 - a running server must outlive any content of these files
+            where = "the Pod's service account" if in_cluster else self.files
+            raise CredentialsError(f"cannot load cluster credentials from {where}: {error}") from None
 
-    def _existing_files(self) -> list[Path]:
-        paths = (Path(file).expanduser() for file in self.files.split(os.pathsep) if file)
-        return [path for path in paths if path.is_file()]
+    def _selects_no_cluster(self) -> bool:
+        if self.kubeconfig and not existing_files(self.files):
+            return False
+        try:
+            self._load_context()
+        except KubeconfigError as error:
+            # A broken file is reported. It must not lead to answers about another cluster.
+            return isinstance(error, NoClusterError)
+        return False
+
+    def _load_context(self) -> Context:
+        return load_context(existing_files(self.files), self.context)
 
 
-def _of_pod() -> Credentials:
-    from kubernetes_asyncio import client, config  # noqa: PLC0415
+@dataclass(frozen=True, slots=True, repr=False)
+class _Identity:
+    """What a user presents to the API server, and when to load it again."""
 
-    loaded = client.Configuration()
-    config.load_incluster_config(loaded, try_refresh_token=False)  # type: ignore[no-untyped-call]
-    server = str(loaded.host)
+    authorization: str | None
+    certificate: bytes | None
+    key: bytes | None
+    aged_at: datetime | None
+
+
+async def _of_context(context: Context, source: Source) -> Credentials:
+    cluster = context.cluster
+    authority = None
+    if cluster.url.scheme == "https":
+        file, data = cluster.certificate_authority, cluster.certificate_authority_data
+        authority = read_field("certificate-authority", file, data)
+    # Without a scheme, kubectl uses plain HTTP. Nobody asked for that, so no credentials are sent.
+    identity = await _identity(context, authority, source) if cluster.has_scheme else _Identity(None, None, None, None)
+    # Errors print the server, so leave out a password in its URL.
+    server = cluster.url._replace(netloc=cluster.url.netloc.rpartition("@")[2]).geturl().rstrip("/")
     return Credentials(
         server=server,
-        server_name=None,
-        tls=Tls(_content("ca.crt", str(loaded.ssl_ca_cert))),
-        authorization=loaded.api_key["BearerToken"].strip(),
-        proxy=proxy_of(server, None),
-        context="",
-        aged_at=datetime.now(UTC) + FILES_AGE,
-    )
-
-
-async def _of_context(context: Context) -> Credentials:
-    cluster, user = context.cluster, context.user
-    authority = certificate = key = None
-    if cluster.server.startswith("https://"):
-        authority = _content("certificate-authority", cluster.certificate_authority, cluster.certificate_authority_data)
-        certificate = _content("client-certificate", user.client_certificate, user.client_certificate_data)
-        key = _content("client-key", user.client_key, user.client_key_data)
-    authorization = await _authorization(user)
-    reads_files = cluster.certificate_authority or user.token_file or user.client_certificate or user.client_key
-    aged_at = datetime.now(UTC) + FILES_AGE if reads_files else None
-    # As in kubectl, any static credential takes precedence over the plugin.
-    if user.exec is not None and not (authorization or certificate):
-        status = await run_plugin(user.exec, cluster, authority)
-        authorization = f"Bearer {status.token.strip()}" if status.token else None
-        if status.client_certificate_data and status.client_key_data:
-            certificate, key = status.client_certificate_data.encode(), status.client_key_data.encode()
-        aged_at = None if status.expiration_timestamp is None else status.expiration_timestamp - EXPIRES_AHEAD
-    return Credentials(
-        server=cluster.server.rstrip("/"),
         server_name=cluster.tls_server_name or None,
-        tls=Tls(authority, certificate, key, verify=not cluster.insecure_skip_tls_verify),
-        authorization=authorization,
-        proxy=proxy_of(cluster.server, cluster.proxy_url),
+        tls=Tls(authority, identity.certificate, identity.key, verify=not cluster.insecure_skip_tls_verify),
+        authorization=identity.authorization,
+        proxy=proxy_of(server, cluster.proxy_url),
         context=context.name,
-        aged_at=aged_at,
-        impersonation=_impersonation(user),
+        aged_at=identity.aged_at,
+        impersonation=_impersonation(context.user),
     )
 
 
-async def _authorization(user: User) -> str | None:
-    """Return the Authorization header for the user's token, password or auth provider."""
-    if user.auth_provider.get("name") in {"oidc", "gcp"}:
-        return await _of_auth_provider(user)
+async def _identity(context: Context, authority: bytes | None, source: Source) -> _Identity:
+    """As in kubectl, a token or password wins over an auth provider, and any credential over an exec plugin."""
+    user, provider = context.user, context.user.auth_provider
+    static = _static_identity(user, context.cluster)
+    if static.authorization:
+        return static
+    if provider.name == "oidc":
+        assert context.user_entry is not None, "only a file defines an auth provider"
+        token = await source.login.id_token(context.user_entry, provider.settings, must_save=source.like_kubectl)
+        aged_at = min(filter(None, (static.aged_at, token.aged_at)), default=None)
+        return replace(static, authorization=_bearer(token.value), aged_at=aged_at)
+    if provider.name == "gcp":
+        return replace(static, authorization=_bearer(await gcp.access_token(provider)))
+    if static.certificate:
+        return static
+    if user.exec is not None:
+        return _plugin_identity(await run_plugin(user.exec, context.cluster, authority))
+    if provider.name and context.cluster.url.scheme == "https":
+        raise KubeconfigError(f"auth-provider {provider.name!r} is not supported: replace it with an exec plugin")
+    return static
+
+
+def _static_identity(user: User, cluster: Cluster) -> _Identity:
+    url, certificate, key = cluster.url, None, None
+    if url.scheme == "https":
+        certificate = read_field("client-certificate", user.client_certificate, user.client_certificate_data)
+        key = read_field("client-key", user.client_key, user.client_key_data)
+    authorization = _static_authorization(user)
+    if not authorization and url.username:
+        authorization = basic_authorization(unquote(url.username), unquote(url.password or ""))
+    reads_files = cluster.certificate_authority or user.token_file or user.client_certificate or user.client_key
+    return _Identity(authorization, certificate, key, datetime.now(UTC) + FILES_AGE if reads_files else None)
+
+
+def _plugin_identity(status: ExecStatus) -> _Identity:
+    certificate = key = aged_at = None
+    if status.client_certificate_data and status.client_key_data:
+        certificate, key = status.client_certificate_data.encode(), status.client_key_data.encode()
+    if status.expires_at is not None:
+        aged_at = max(status.expires_at, datetime.now(UTC)) - EXPIRES_AHEAD  # the earliest times would overflow
+    return _Identity(_bearer(status.token) if status.token else None, certificate, key, aged_at)
+
+
+def _static_authorization(user: User) -> str | None:
+    """Return the Authorization header for the user's token or password."""
     token = user.token
     try:
-        token = (_content("tokenFile", user.token_file) or b"").decode().strip() or token
+        token = (read_field("tokenFile", user.token_file) or b"").decode().strip() or token
     except KubeconfigError:
         if not token:
             raise
     if token:
-        return f"Bearer {token.strip()}"
+        return _bearer(token)
     if user.username or user.password:
-        return f"Basic {base64.b64encode(f'{user.username}:{user.password}'.encode()).decode()}"
+        return basic_authorization(user.username, user.password)
     return None
 
 
-async def _of_auth_provider(user: User) -> str:
-    from kubernetes_asyncio import client  # noqa: PLC0415
-    from kubernetes_asyncio.config.kube_config import KubeConfigLoader  # noqa: PLC0415
-
-    config = {
-        "clusters": [{"name": "only", "cluster": {"server": ""}}],
-        "users": [{"name": "only", "user": {"auth-provider": user.auth_provider}}],
-        "contexts": [{"name": "only", "context": {"cluster": "only", "user": "only"}}],
-    }
-    loader = KubeConfigLoader(config, active_context="only")
-    await loader.load_and_set(client.Configuration())
-    return loader.token
+def _bearer(token: str) -> str:
+    if not token.strip().isprintable():
+        raise KubeconfigError("the token contains a line break or a control character: remove it")
+    return f"Bearer {token.strip()}"
 
 
 def _impersonation(user: User) -> tuple[tuple[str, str], ...]:
@@ -195,15 +239,3 @@ def _impersonation(user: User) -> tuple[tuple[str, str], ...]:
     for name, values in user.as_user_extra.items():
         headers += [(f"Impersonate-Extra-{quote(name, safe='')}", value) for value in values]
     return tuple(headers)
-
-
-def _content(name: str, file: str, data: str = "") -> bytes | None:
-    """Return the bytes of the kubeconfig field `name`: base64 `data` if set, else the content of `file`, else None."""
-    try:
-        if data:
-            return base64.b64decode(data)
-        return Path(file).read_bytes() if file else None
-    except OSError as error:
-        raise KubeconfigError(f"{name}: cannot read {file}: {error.strerror}") from None
-    except ValueError as error:
-        raise KubeconfigError(f"{name}-data is not base64: {error}") from None

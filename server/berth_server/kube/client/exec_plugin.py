@@ -3,14 +3,18 @@
 import asyncio
 import os
 from asyncio.subprocess import DEVNULL, PIPE
-from datetime import datetime
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
 from typing import Annotated, Any, Final
 
 import msgspec
 
+from berth.manifests.limits import SETTINGS_LIMIT
 from berth_server.kube.client.kubeconfig import Cluster, Exec, KubeconfigError
 
 _EXTENSION: Final = "client.authentication.k8s.io/exec"
+_ZERO_TIME: Final = datetime.min.replace(tzinfo=UTC)
+"""What a plugin in Go prints for an expiry that it did not set."""
 
 
 class ExecStatus(msgspec.Struct, rename="camel"):
@@ -21,11 +25,36 @@ class ExecStatus(msgspec.Struct, rename="camel"):
     client_key_data: str | None = None
     expiration_timestamp: Annotated[datetime, msgspec.Meta(tz=True)] | None = None
 
+    @property
+    def expires_at(self) -> datetime | None:
+        """When the credentials expire; None if they do not."""
+        return None if self.expiration_timestamp == _ZERO_TIME else self.expiration_timestamp
+
+
+class _Output(asyncio.SubprocessProtocol):
+    """Collects a command's standard output. `done` is set when the command has ended or printed too much."""
+
+    def __init__(self) -> None:
+        self.data = bytearray()
+        self.done = asyncio.Event()
+        self.exited = asyncio.Event()
+
+    def pipe_data_received(self, _fd: int, data: bytes) -> None:
+        self.data += data
+        if len(self.data) > SETTINGS_LIMIT:
+            self.done.set()
+
+    def process_exited(self) -> None:
+        self.exited.set()
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self.done.set()
+
 
 async def run_plugin(plugin: Exec, cluster: Cluster, authority: bytes | None) -> ExecStatus:
     """Run the plugin, and kill it if the caller is cancelled. Raises KubeconfigError.
 
-    `authority`: the cluster's CA bundle in PEM. An interactive plugin prompts on this process's terminal.
+    `authority`: the cluster's CA bundle in PEM. An interactive plugin reads from this process's terminal.
     """
     interactive = plugin.interactive_mode != "Never" and os.isatty(0)
     if plugin.interactive_mode == "Always" and not interactive:
@@ -34,27 +63,47 @@ async def run_plugin(plugin: Exec, cluster: Cluster, authority: bytes | None) ->
     if plugin.provide_cluster_info:
         spec["cluster"] = _cluster_info(cluster, authority)
     info = msgspec.json.encode({"apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": spec})
+    variables = {variable.name: variable.value for variable in plugin.env} | {"KUBERNETES_EXEC_INFO": info.decode()}
     try:
-        process = await asyncio.create_subprocess_exec(
-            plugin.command,
-            *plugin.args,
-            env={**os.environ, **{each.name: each.value for each in plugin.env}, "KUBERNETES_EXEC_INFO": info.decode()},
-            stdin=None if interactive else DEVNULL,
-            stdout=PIPE,
-            stderr=None if interactive else PIPE,
-        )
+        output = await output_of("exec", plugin.command, plugin.args, variables, interactive=interactive)
     except OSError as error:
         hint = " ".join(plugin.install_hint.split()) or "Install it, or correct exec.command."
         raise KubeconfigError(f"exec: cannot run {plugin.command}: {error.strerror}. {hint}") from None
-    try:
-        output, errors = await process.communicate()
-    finally:
-        if process.returncode is None:
-            process.kill()
-    if process.returncode:
-        message = f": {errors.decode(errors='replace').strip()}" if errors else ""
-        raise KubeconfigError(f"exec: {plugin.command} ended with {process.returncode}{message}")
     return _status(plugin, output)
+
+
+async def output_of(
+    field: str,
+    command: str,
+    args: Sequence[str],
+    variables: Mapping[str, str] | None = None,
+    *,
+    interactive: bool = False,
+) -> bytes:
+    """Return what the command of the kubeconfig's `field` prints. Raises OSError and KubeconfigError.
+
+    As in kubectl, the command always shares this process's standard error, where it may ask the user to sign in.
+    """
+    process, output = await asyncio.get_running_loop().subprocess_exec(
+        _Output,
+        command,
+        *args,
+        env={**os.environ, **(variables or {})},
+        stdin=None if interactive else DEVNULL,
+        stdout=PIPE,
+        stderr=None,
+    )
+    try:
+        await output.done.wait()
+    finally:
+        process.close()  # kills the command if it still runs
+        await output.exited.wait()
+    if len(output.data) > SETTINGS_LIMIT:
+        problem = f"printed more than the limit of {SETTINGS_LIMIT >> 20} MiB"
+        raise KubeconfigError(f"{field}: {command} {problem}: check that it is the right command")
+    if process.get_returncode():
+        raise KubeconfigError(f"{field}: {command} ended with {process.get_returncode()}: see its standard error")
+    return bytes(output.data)
 
 
 def _cluster_info(cluster: Cluster, authority: bytes | None) -> dict[str, Any]:

@@ -4,19 +4,36 @@ If several files set `current-context`, or define a cluster, user or context wit
 Entries are never merged field by field. Relative paths are resolved against the file that defines the entry.
 """
 
+import base64
 import os
+import stat
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Final, Literal, TypeVar
+from urllib.parse import SplitResult, urlsplit
 
 import msgspec
 import yaml
 from msgspec import Struct, field
 
+from berth.manifests.limits import problem_of, read_bytes
+from berth.manifests.settings_yaml import load_yaml
+
+_SHORTEST_SECRET: Final = 256
+"""Keys in base64 and ServiceAccount tokens are longer than this, and paths seldom are."""
+
 
 class KubeconfigError(Exception):
     """The files do not describe a usable context. The message never contains a secret."""
+
+
+class NoClusterError(KubeconfigError):
+    """The files select no cluster. In a Pod, kubectl then uses the Pod's own, in the context's `namespace`."""
+
+    def __init__(self, problem: str, namespace: str = "") -> None:
+        super().__init__(problem)
+        self.namespace = namespace
 
 
 class Extension(Struct):
@@ -38,6 +55,16 @@ class Cluster(Struct, rename="kebab"):
     disable_compression: bool = False
     extensions: tuple[Extension, ...] = ()
 
+    @property
+    def has_scheme(self) -> bool:
+        """Whether `server` is a URL, and not only a host with an optional port."""
+        return "://" in self.server
+
+    @property
+    def url(self) -> SplitResult:
+        """The parts of `server`. As in kubectl, the default scheme is http, even with a CA. Raises ValueError."""
+        return urlsplit(self.server if self.has_scheme else f"http://{self.server}")
+
 
 class Variable(Struct):
     """An environment variable of an exec plugin."""
@@ -58,6 +85,18 @@ class Exec(Struct, rename="camel"):
     interactive_mode: Literal["", "Never", "IfAvailable", "Always"] = ""
 
 
+class AuthProvider(Struct):
+    """The older way to get a token, which exec plugins replace."""
+
+    name: str = ""
+    config: dict[str, Any] = {}
+
+    @property
+    def settings(self) -> dict[str, str]:
+        """`config` as text. YAML reads an unquoted `expiry` as a time."""
+        return {key: str(value) for key, value in self.config.items()}
+
+
 class User(Struct, rename="kebab"):
     """An entry of `users`. The `_data` fields are base64."""
 
@@ -73,7 +112,7 @@ class User(Struct, rename="kebab"):
     as_uid: str = ""
     as_groups: tuple[str, ...] = ()
     as_user_extra: dict[str, tuple[str, ...]] = {}
-    auth_provider: dict[str, Any] = {}
+    auth_provider: AuthProvider = field(default_factory=AuthProvider)
     exec: Exec | None = None
 
 
@@ -105,6 +144,18 @@ class _File(Struct, rename="kebab"):
     contexts: tuple[_NamedContext, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class UserEntry:
+    """Where a user is defined."""
+
+    file: Path
+    name: str
+
+    def read(self) -> User:
+        """Return the user as the file has it now; an empty one if it is gone. Raises KubeconfigError."""
+        return next((named.user for named in _read(self.file).users if named.name == self.name), User())
+
+
 @dataclass(frozen=True, slots=True, repr=False)
 class Context:
     """A context with its cluster and user. All paths are absolute. `namespace` is empty if it sets none."""
@@ -113,6 +164,7 @@ class Context:
     namespace: str
     cluster: Cluster
     user: User
+    user_entry: UserEntry | None = None
 
 
 _T = TypeVar("_T")
@@ -120,26 +172,79 @@ _T = TypeVar("_T")
 
 def load_context(paths: Iterable[Path], name: str = "") -> Context:
     """Return the context `name` of the merged files, or their current context. Raises KubeconfigError."""
-    files = [_read(path) for path in paths]
+    by_path = {path: _read(path) for path in paths}
+    files = by_path.values()
     name = name or next((file.current_context for file in files if file.current_context), "")
     contexts = _first_wins((each.name, each.context) for file in files for each in file.contexts)
     if name not in contexts:
-        problem = f"there is no context {name!r}" if name else "current-context is not set"
         fix = f"pass --context with one of {', '.join(map(repr, sorted(contexts)))}" if contexts else "add a context"
-        raise KubeconfigError(f"{problem}: {fix}")
+        if name:
+            raise KubeconfigError(f"there is no context {name!r}: {fix}")
+        raise NoClusterError(f"current-context is not set: {fix}")
     context = contexts[name]
     cluster = _first_wins((each.name, each.cluster) for file in files for each in file.clusters).get(context.cluster)
     if cluster is None:
-        raise KubeconfigError(f"context {name!r} refers to cluster {context.cluster!r}: add it to clusters")
-    if not cluster.server.startswith(("https://", "http://")):
+        problem = f"context {name!r} refers to cluster {context.cluster!r}: add it to clusters"
+        raise NoClusterError(problem, context.namespace)
+    if not _has_address(cluster):
         raise KubeconfigError(f"cluster {context.cluster!r}: set server to a URL such as https://example.com:6443")
-    # Without a user, requests are anonymous.
-    user = _first_wins((each.name, each.user) for file in files for each in file.users).get(context.user, User())
+    users = _first_wins(
+        (named.name, (named.user, UserEntry(path, named.name)))
+        for path, file in by_path.items()
+        for named in file.users
+    )
+    user, entry = users.get(context.user, (User(), None))  # without a user, requests are anonymous
     if not user.as_user and (user.as_uid or user.as_groups or user.as_user_extra):
         raise KubeconfigError(f"user {context.user!r}: as-uid, as-groups and as-user-extra need a user name: set as")
     if user.exec is not None and not (user.exec.command and user.exec.api_version):
         raise KubeconfigError(f"user {context.user!r}: set exec.command and exec.apiVersion")
-    return Context(name, context.namespace, cluster, user)
+    return Context(name, context.namespace, cluster, user, entry)
+
+
+def existing_files(files: str) -> list[Path]:
+    """Return the paths of a KUBECONFIG list that are not known to be missing. One that cannot be read is an error."""
+    paths = []
+    for file in filter(None, files.split(os.pathsep)):
+        path = Path(os.path.expanduser(file))  # noqa: PTH111 - Path.expanduser fails for a user without a home
+        try:
+            is_missing = stat.S_ISDIR(path.stat().st_mode)
+        except OSError as error:
+            is_missing = isinstance(error, (FileNotFoundError, NotADirectoryError))
+        if not is_missing:
+            paths.append(path)
+    return paths
+
+
+def read_field(name: str, file: str, data: str = "") -> bytes | None:
+    """Return the bytes of the field `name`: base64 `data` if set, else the content of `file`, else None."""
+    try:
+        if data:
+            return base64.b64decode(data)
+        return read_bytes(file) if file else None
+    except OSError as error:
+        # A key or token that was pasted in place of its path must not be printed.
+        shown = file if os.path.lexists(file) or _looks_like_path(file) else "the file that it names"
+        raise KubeconfigError(f"{name}: cannot read {shown}: {error.strerror}") from None
+    except ValueError as error:
+        raise KubeconfigError(f"{name}-data is not base64: {error}") from None
+
+
+def basic_authorization(name: str, password: str) -> str:
+    """Return the Authorization header for a name and a password."""
+    return f"Basic {base64.b64encode(f'{name}:{password}'.encode()).decode()}"
+
+
+def _looks_like_path(text: str) -> bool:
+    return text.isprintable() and len(text) < _SHORTEST_SECRET
+
+
+def _has_address(cluster: Cluster) -> bool:
+    try:
+        url = cluster.url
+        _ = url.port  # raises ValueError unless it is a number
+    except ValueError:
+        return False
+    return url.scheme in {"https", "http"} and bool(url.hostname) and (cluster.has_scheme or url.path in {"", "/"})
 
 
 def _first_wins(entries: Iterable[tuple[str, _T]]) -> dict[str, _T]:
@@ -148,13 +253,25 @@ def _first_wins(entries: Iterable[tuple[str, _T]]) -> dict[str, _T]:
 
 def _read(path: Path) -> _File:
     try:
-        # Pass a stream: with a string, PyYAML's errors would quote the faulty line, which may hold a token.
-        with path.open("rb") as stream:
-            file = msgspec.convert(_without_nulls(yaml.safe_load(stream) or {}), _File)
-    except (OSError, yaml.YAMLError, msgspec.ValidationError) as error:
+        if path.is_fifo():
+            raise KubeconfigError(f"cannot read {path}: it is a pipe, which can be read only once; save it in a file")
+        file = msgspec.convert(_without_nulls(load_yaml(read_bytes(path)) or {}), _File)
+    except OSError as error:
+        raise KubeconfigError(f"cannot read {path}: {problem_of(error)}") from None
+    except yaml.MarkedYAMLError as error:
+        raise KubeconfigError(f"cannot read {path}: {_yaml_problem(error)}") from None
+    except (yaml.YAMLError, msgspec.ValidationError) as error:
         raise KubeconfigError(f"cannot read {path}: {' '.join(str(error).split())}") from None
     _resolve_paths(file, path.absolute().parent)
     return file
+
+
+def _yaml_problem(error: yaml.MarkedYAMLError) -> str:
+    """Describe the error without PyYAML's quotes of the line, the tag or the alias, any of which may be a secret."""
+    is_syntax = isinstance(error, (yaml.scanner.ScannerError, yaml.parser.ParserError))
+    problem = error.problem if is_syntax else "this is not plain YAML data; put the value in quotes"
+    mark = error.problem_mark
+    return f"line {mark.line + 1}, column {mark.column + 1}: {problem}" if mark else str(problem)
 
 
 def _without_nulls(value: Any) -> Any:

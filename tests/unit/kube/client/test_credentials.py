@@ -1,7 +1,9 @@
 """Loading of cluster credentials, and the errors when that fails."""
 
+import asyncio
 import base64
 import json
+import os
 from datetime import UTC, datetime, tzinfo
 from pathlib import Path
 from typing import Any, Self
@@ -12,6 +14,7 @@ import yaml
 from berth_server.kube.client import credentials
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
+from testkit.cluster.berth import until
 
 
 @pytest.mark.parametrize(
@@ -60,9 +63,17 @@ def plugin(*, output: str = "", code: int = 0) -> dict[str, Any]:
     return {"exec": {"apiVersion": version, "command": "sh", "args": ["-c", script], "interactiveMode": "Never"}}
 
 
+def provider(name, config):
+    return {"auth-provider": {"name": name, "config": config}}
+
+
 def credential(**status: str) -> str:
     """Return an ExecCredential as JSON."""
     return json.dumps({"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "status": status})
+
+
+def expiring(timestamp):
+    return plugin(output=credential(**TOKEN, expirationTimestamp=timestamp))
 
 
 TOKEN = {"token": "t"}
@@ -82,7 +93,20 @@ NEITHER = "exec: sh gave neither a token nor a client certificate with its key"
         pytest.param({}, {"client-certificate-data": "Z2FyYmFnZQ=="}, "certificate and its key", id="no PEM of a user"),
         pytest.param({}, {"tokenFile": "a"}, "No such file", id="no token"),
         pytest.param({"proxy-url": PROXY.replace("http", "socks5")}, {}, "socks5://p is not", id="SOCKS"),
-        pytest.param({"server": "api.example"}, TOKEN, "cluster 'c': set server to a URL", id="no scheme"),
+        pytest.param({"server": "127.0.0.1/a"}, TOKEN, "cluster 'c': set server to a URL", id="a path, no scheme"),
+        pytest.param({"server": "ftp://127.0.0.1"}, TOKEN, "set server to a URL", id="another scheme"),
+        pytest.param({"server": "https://u:secret"}, TOKEN, "set server to a URL", id="no port"),
+        pytest.param({"server": ""}, TOKEN, "set server to a URL", id="no server"),
+        pytest.param({}, {"token": "secret\nsecret"}, "the token contains a line break", id="two lines"),
+        pytest.param({}, {"client-key": "secret" * 50}, "cannot read the file that it names", id="a key as a path"),
+        pytest.param({}, {"tokenFile": "/dev/zero"}, "tokenFile: .* limit of 16 MiB", id="endless token"),
+        pytest.param({"certificate-authority": "/dev/zero"}, {}, "limit of 16 MiB", id="endless authority"),
+        pytest.param({}, {"exec": {"apiVersion": "v1", "command": "yes"}}, "limit of 16 MiB", id="endless plugin"),
+        pytest.param({}, provider("azure", {"access-token": "secret"}), "'azure' is not supported", id="azure"),
+        pytest.param({}, provider("gcp", {}), "no valid access-token and no cmd-path", id="gcp without a command"),
+        pytest.param({}, provider("gcp", {"cmd-path": "/none"}), "gcp: cannot run /none", id="no gcloud"),
+        pytest.param({}, provider("gcp", {"cmd-path": "false"}), "gcp: false ended with 1", id="gcloud fails"),
+        pytest.param({}, provider("gcp", {"cmd-path": "echo", "cmd-args": "secret"}), "did not print", id="gcp, text"),
         pytest.param({}, {"as-uid": "1"}, "user 'c': as-uid, .* need a user name: set as", id="no user to impersonate"),
         pytest.param({}, {"token": ["secret"]}, r"got `array` - at `\$.users\[0\].user.token`", id="wrong type"),
         pytest.param({}, {"exec": {"command": "sh"}}, "set exec.command and exec.apiVersion", id="incomplete exec"),
@@ -90,7 +114,7 @@ NEITHER = "exec: sh gave neither a token nor a client certificate with its key"
             {}, {"exec": {"apiVersion": "v1", "command": "/none", "installHint": "Get\nit"}}, "Get it", id="installHint"
         ),
         pytest.param({}, plugin(output=credential(token=1)), "printed an invalid status", id="a token that is no text"),
-        pytest.param({}, plugin(code=1), "exec: sh ended with 1: log in first", id="a plugin that fails"),
+        pytest.param({}, plugin(code=1), "exec: sh ended with 1: see its standard error", id="a plugin that fails"),
         pytest.param({}, plugin(output="?"), "exec: sh did not print JSON", id="a plugin that prints something else"),
         pytest.param({}, plugin(output="[]"), "did not print a credential of client", id="a plugin that prints a list"),
         pytest.param({}, plugin(output="{}"), "did not print a credential of client", id="a plugin without a version"),
@@ -123,6 +147,10 @@ async def test_no_credentials(tmp_path: Path, cluster: dict[str, str], user: dic
             -60,
             id="token expires",
         ),
+        pytest.param({}, expiring("0001-01-01T00:00:00Z"), None, id="Go's zero time never expires"),
+        pytest.param({}, expiring("0001-01-01T01:00:00+01:00"), None, id="the same in another zone"),
+        pytest.param({}, expiring("0001-01-01T00:00:01Z"), -60, id="a second later has expired"),
+        pytest.param({}, expiring("0001-01-01T00:00:00-01:00"), -60, id="an hour later has expired"),
         pytest.param(
             {},
             plugin(
@@ -177,6 +205,9 @@ async def test_what_is_secret(tmp_path: Path) -> None:
             id="no such cluster",
         ),
         pytest.param("users: [{user: {token: secret: x}}]", "cannot read .* line 1, column", id="not YAML"),
+        pytest.param("users: [{user: {password: *secret}}]", "column 27: .* in quotes", id="read as an alias"),
+        pytest.param("users: [{user: {password: !secret }}]", "column 27: .* in quotes", id="read as a tag"),
+        pytest.param("a: &a [*a]", "more than 200,000 values", id="endless aliases"),
     ],
 )
 async def test_a_file_without_a_usable_context(tmp_path, text, want):
@@ -192,17 +223,59 @@ async def test_a_file_without_a_usable_context(tmp_path, text, want):
 ID_TOKEN = f"a.{base64.b64encode(json.dumps({'exp': 2**33}).encode()).decode()}.c"
 
 
+GCLOUD = {"cmd-path": "echo", "cmd-args": """'{"credential": {"access_token": "new"}}'""", "access-token": "t"}
+
+
 @pytest.mark.parametrize(
     ("user", "want"),
     [
         pytest.param({}, None, id="anonymous"),
         pytest.param({"username": "a", "password": "b"}, "Basic YTpi", id="password"),
+        pytest.param(provider("oidc", {"id-token": ID_TOKEN}), f"Bearer {ID_TOKEN}", id="oidc"),
+        pytest.param(provider("oidc", {"id-token": ID_TOKEN}) | TOKEN, "Bearer t", id="a token wins over oidc"),
+        pytest.param(provider("azure", {}) | TOKEN, "Bearer t", id="a token beside azure"),
+        pytest.param(provider("gcp", GCLOUD), "Bearer t", id="gcp"),
+        pytest.param(provider("gcp", GCLOUD | {"expiry": "2999-01-01T00:00:00Z"}), "Bearer t", id="gcp, valid"),
+        pytest.param(provider("gcp", GCLOUD | {"expiry": "2020-01-01T00:00:00Z"}), "Bearer new", id="gcp, expired"),
         pytest.param(
-            {"auth-provider": {"name": "oidc", "config": {"id-token": ID_TOKEN}}}, f"Bearer {ID_TOKEN}", id="oidc"
+            provider("gcp", GCLOUD | {"expiry": datetime(2999, 1, 1, tzinfo=UTC)}), "Bearer t", id="gcp, unquoted time"
         ),
-        pytest.param({"auth-provider": {"name": "gcp", "config": {"access-token": "t"}}}, "Bearer t", id="gcp"),
     ],
 )
-@pytest.mark.filterwarnings("ignore:datetime.datetime.utc:DeprecationWarning:kubernetes_asyncio.config.kube_config")
 async def test_older_authentication_methods(tmp_path, user, want):
     assert (await Source(kubeconfig(tmp_path, {}, user)).read()).authorization == want
+
+
+@pytest.mark.parametrize(
+    ("cluster", "user", "want"),
+    [
+        pytest.param({"server": "127.0.0.1:8001"}, TOKEN, ("http://127.0.0.1:8001", None), id="no scheme"),
+        pytest.param({"server": "localhost/"}, plugin(code=1), ("http://localhost", None), id="no scheme, no plugin"),
+        pytest.param({"server": "[::1]:1", "insecure-skip-tls-verify": True}, TOKEN, ("http://[::1]:1", None), id="v6"),
+        pytest.param({"server": "http://localhost/a/"}, TOKEN, ("http://localhost/a", "Bearer t"), id="http"),
+        pytest.param({"server": "https://a:b@localhost"}, {}, ("https://localhost", "Basic YTpi"), id="password"),
+    ],
+)
+async def test_forms_of_the_server(tmp_path, cluster, user, want):
+    """A server without a scheme is plain HTTP and gets no credentials. The URL that errors print has no password."""
+    read = await Source(kubeconfig(tmp_path, cluster, user)).read()
+    assert (read.server, read.authorization) == want
+
+
+async def test_a_prompt_shows_while_the_plugin_waits(tmp_path, capfd):
+    """The plugin ends only after its prompt was seen, and neither stdin nor stderr is a terminal."""
+    answer = tmp_path / "answer"
+    user = plugin()
+    user["exec"]["args"][1] = f"printf 'code 1234' >&2; until [ -e {answer} ]; do sleep 0.01; done; cat {answer}"
+    reading = asyncio.create_task(Source(kubeconfig(tmp_path, {}, user)).read())
+    await until(lambda: "code 1234" in capfd.readouterr().err, "the prompt shows")
+    (tmp_path / "draft").write_text(credential(**TOKEN))
+    (tmp_path / "draft").rename(answer)
+    assert (await reading).authorization == "Bearer t"
+
+
+async def test_a_kubeconfig_that_is_no_regular_file(tmp_path):
+    os.mkfifo(tmp_path / "pipe")
+    for path, want in (("/dev/zero", "limit of 16 MiB"), (tmp_path / "pipe", "it is a pipe")):
+        with pytest.raises(CredentialsError, match=want):
+            await Source(str(path)).read()

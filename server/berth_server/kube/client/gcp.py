@@ -1,0 +1,50 @@
+"""The `gcp` auth provider of older kubeconfig files. kubectl dropped it in 1.26, so new tokens are not saved."""
+
+import shlex
+from datetime import UTC, datetime, timedelta
+from typing import Final
+
+import msgspec
+
+from berth_server.kube.client.exec_plugin import output_of
+from berth_server.kube.client.kubeconfig import AuthProvider, KubeconfigError
+
+_EXPIRES_AHEAD: Final = timedelta(minutes=5)
+_FIX: Final = "run gcloud container clusters get-credentials again"
+
+
+class _Credential(msgspec.Struct):
+    access_token: str
+
+
+class _Output(msgspec.Struct):
+    """What `gcloud config config-helper --format=json` prints."""
+
+    credential: _Credential
+
+
+async def access_token(provider: AuthProvider) -> str:
+    """Return the stored token, or a new one from `cmd-path` if it has expired. Raises KubeconfigError."""
+    config = provider.settings
+    if config.get("access-token") and not _has_expired(config.get("expiry", "")):
+        return config["access-token"]
+    command = config.get("cmd-path")
+    if not command:
+        raise KubeconfigError(f"gcp: there is no valid access-token and no cmd-path: {_FIX}")
+    try:
+        output = await output_of("gcp", command, shlex.split(config.get("cmd-args", "")))
+        return msgspec.json.decode(output, type=_Output).credential.access_token
+    except OSError as error:
+        raise KubeconfigError(f"gcp: cannot run {command}: {error.strerror}; {_FIX}") from None
+    except msgspec.DecodeError:
+        raise KubeconfigError(f"gcp: {command} did not print credential.access_token in JSON: {_FIX}") from None
+
+
+def _has_expired(expiry: str) -> bool:
+    if not expiry:
+        return False
+    try:
+        instant = datetime.fromisoformat(expiry)
+    except ValueError:
+        return True
+    return instant.replace(tzinfo=instant.tzinfo or UTC) <= datetime.now(UTC) + _EXPIRES_AHEAD

@@ -1,0 +1,133 @@
+"""Saves new tokens in a kubeconfig file that kubectl and other Berth processes may use at the same time."""
+
+import asyncio
+import errno
+import fcntl
+import os
+import shutil
+import tempfile
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import ExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Final
+
+import yaml
+
+from berth.manifests.limits import problem_of, read_bytes
+from berth_server.kube.client.kubeconfig import KubeconfigError, UserEntry
+from berth_server.kube.client.kubeconfig_text import with_provider_settings
+
+_LOCK_SECONDS: Final = 5.0
+"""kubectl holds its lock for milliseconds, so an older lock was left by a process that died."""
+_TURN_SECONDS: Final = 50.0
+"""Longer than the requests of one refresh may take."""
+_POLL_SECONDS: Final = 0.05
+
+
+@asynccontextmanager
+async def one_refresh_at_a_time(file: Path) -> AsyncIterator[None]:
+    """Keep other Berth processes from spending the same refresh token. Raises KubeconfigError.
+
+    kubectl's lock does not suit this: kubectl fails at once while it is held, and it outlives a killed process.
+    """
+    with ExitStack() as stack:
+
+        def lock() -> None:
+            # Lock the folder, because saving replaces the file.
+            with ExitStack() as attempt:
+                folder = os.open(file.resolve().parent, os.O_RDONLY)
+                attempt.callback(os.close, folder)
+                fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                stack.push(attempt.pop_all())
+
+        if not await _wait_for(lock, _TURN_SECONDS):
+            raise KubeconfigError(f"another process is refreshing a token in {file}: try again")
+        yield
+
+
+async def provider_settings(entry: UserEntry) -> dict[str, str]:
+    """Return the settings of the user's auth provider, once kubectl is not writing them. Raises KubeconfigError."""
+    async with _kubectl_lock(entry.file) as is_free:
+        if not is_free:
+            raise KubeconfigError(f"{entry.file} is locked: if no kubectl is running, remove {entry.file}.lock")
+        return entry.read().auth_provider.settings
+
+
+def is_writable(file: Path) -> bool:
+    """Whether the file's mode and its file system let this process change it."""
+    return os.access(file, os.W_OK)
+
+
+async def save_tokens(entry: UserEntry, tokens: Mapping[str, str], *, replaces: str) -> None:
+    """Set `tokens` in the user's auth provider, if its refresh token is still `replaces`. Raises KubeconfigError."""
+    if not is_writable(entry.file):
+        raise KubeconfigError(f"{entry.file} is read-only")
+    # Write even if a dead process has left the lock meanwhile: this is the only copy of the token.
+    async with _kubectl_lock(entry.file):
+        if entry.read().auth_provider.settings.get("refresh-token") != replaces:
+            return  # kubectl or a new login has saved other tokens
+        try:
+            _write(entry.file.resolve(), with_provider_settings(read_bytes(entry.file), entry.name, tokens))
+        except OSError as error:
+            raise KubeconfigError(f"cannot write {entry.file}: {problem_of(error)}") from None
+        except yaml.YAMLError:
+            raise KubeconfigError(f"cannot write {entry.file}: another program is changing it") from None
+
+
+@asynccontextmanager
+async def _kubectl_lock(file: Path) -> AsyncIterator[bool]:
+    """Hold the lock file that kubectl creates while it writes. Yield False if another process keeps it."""
+    path = Path(f"{file}.lock")
+    with ExitStack() as stack:
+
+        def lock() -> None:
+            path.touch(mode=0, exist_ok=False)
+            stack.callback(path.unlink, missing_ok=True)
+
+        yield await _wait_for(lock, _LOCK_SECONDS)
+
+
+async def _wait_for(lock: Callable[[], None], seconds: float) -> bool:
+    """Try to take a lock for that long. Return False if another process still holds it."""
+    for _ in range(round(seconds / _POLL_SECONDS)):
+        try:
+            lock()
+        except (FileExistsError, BlockingIOError):
+            await asyncio.sleep(_POLL_SECONDS)
+            continue
+        except OSError:
+            pass  # no process can lock here, for example in a read-only folder
+        return True
+    return False
+
+
+def _write(file: Path, content: bytes) -> None:
+    """Replace the file atomically. Where a new file cannot take its place, overwrite it as kubectl does."""
+    if file.stat().st_nlink == 1:
+        try:
+            _replace(file, content)
+        except OSError as error:
+            # The folder is read-only, the owner is another user, or the file is a mount point in a container.
+            if error.errno not in {errno.EACCES, errno.EROFS, errno.EPERM, errno.EBUSY}:
+                raise
+        else:
+            return
+    with file.open("r+b") as stream:
+        stream.write(content)
+        stream.truncate()
+        os.fsync(stream.fileno())
+
+
+def _replace(file: Path, content: bytes) -> None:
+    descriptor, name = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}.")
+    temporary, status = Path(name), file.stat()
+    try:
+        with os.fdopen(descriptor, "wb") as stream:
+            os.fchown(descriptor, status.st_uid, status.st_gid)
+            shutil.copystat(file, temporary)  # the mode and ACLs; before the write, which sets the time
+            stream.write(content)
+            stream.flush()
+            os.fsync(descriptor)
+        temporary.replace(file)
+    finally:
+        temporary.unlink(missing_ok=True)

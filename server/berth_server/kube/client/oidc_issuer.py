@@ -1,0 +1,155 @@
+"""Exchanges a refresh token at an OpenID Connect issuer, with the requests that kubectl sends.
+
+An issuer may repeat a token in its response, so no error quotes a response.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Final, TypeVar
+from urllib.parse import quote_plus
+
+import aiohttp
+import msgspec
+from aiohttp.http import HttpProcessingError
+from yarl import URL
+
+from berth.manifests.limits import SETTINGS_LIMIT
+from berth_server.api.ports import RefusedError
+from berth_server.kube.client.kubeconfig import KubeconfigError, basic_authorization, read_field
+from berth_server.kube.client.outages import outage
+from berth_server.kube.client.proxies import proxy_of
+from berth_server.kube.client.tls import Tls, TlsError
+
+_REQUEST_SECONDS: Final = 15.0
+"""A refresh takes up to three requests, and must end within the minute that a reload of credentials has."""
+_ERROR_CODES: Final = frozenset(
+    {"invalid_request", "invalid_client", "invalid_grant", "unauthorized_client", "unsupported_grant_type"}
+)
+"""The error codes of RFC 6749 for a refresh. They are the only part of a response that is safe to print."""
+_CHECK_URL: Final = "check idp-issuer-url"
+_T = TypeVar("_T")
+
+
+class RefreshRefusedError(KubeconfigError):
+    """The issuer did not accept the refresh token or the client."""
+
+
+class _Discovery(msgspec.Struct):
+    token_endpoint: str = ""
+
+
+class _Grant(msgspec.Struct):
+    id_token: str | None = None
+    refresh_token: str | None = None
+    error: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Issuer:
+    """The issuer of an `oidc` auth provider, whose settings are `config`. Its methods raise KubeconfigError."""
+
+    config: Mapping[str, str] = field(repr=False)
+
+    async def token_endpoint(self) -> URL:
+        """Return the URL that exchanges refresh tokens."""
+        for name in ("idp-issuer-url", "client-id"):
+            if not self.config.get(name):
+                raise KubeconfigError(f"set {name} in auth-provider.config")
+        issuer = self.config["idp-issuer-url"].removesuffix("/")
+        url = _url("idp-issuer-url", f"{issuer}/.well-known/openid-configuration")
+        status, body = await self._request(url)
+        discovery = _decoded(body, _Discovery)
+        if status != HTTPStatus.OK or not discovery.token_endpoint:
+            raise KubeconfigError(f"{url.with_user(None)} answers {status} without a token_endpoint: {_CHECK_URL}")
+        endpoint = _url("the issuer's token_endpoint", discovery.token_endpoint)
+        _check_no_downgrade(url, endpoint)
+        return endpoint
+
+    async def refresh(self, endpoint: URL) -> dict[str, str]:
+        """Spend the refresh token, and return the settings that replace it: `id-token`, `refresh-token`, or both."""
+        client, secret = self.config["client-id"], self.config.get("client-secret", "")
+        form = {"grant_type": "refresh_token", "refresh_token": self.config["refresh-token"]}
+        # Some issuers want the client in a header and others in the form, so try both in the order of kubectl.
+        header = {"Authorization": basic_authorization(quote_plus(client), quote_plus(secret))}
+        in_form = {"client_id": client} | ({"client_secret": secret} if secret else {})
+        for fields, headers in ((form, header), (form | in_form, {})):
+            status, body = await self._request(endpoint, fields, headers)
+            grant = _decoded(body, _Grant)
+            if status < HTTPStatus.MULTIPLE_CHOICES and not grant.error:
+                tokens = {"id-token": grant.id_token, "refresh-token": grant.refresh_token}
+                return {name: token for name, token in tokens.items() if token}
+        answer = f"{status} {grant.error}" if grant.error in _ERROR_CODES else status
+        fix = "try again later" if status >= HTTPStatus.INTERNAL_SERVER_ERROR else "log in again"
+        raise RefreshRefusedError(f"{endpoint.origin()} answers {answer} to the refresh-token: {fix}")
+
+    async def _request(
+        self, url: URL, form: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
+    ) -> tuple[int, bytes]:
+        """Send a GET, or a POST of `form`, and return the status and the body."""
+        origin, proxy = str(url.origin()), proxy_of(str(url), None)
+        trusted_by, authority = self._authority()
+        try:
+            async with (
+                aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(_REQUEST_SECONDS), auto_decompress=False) as http,
+                http.request(
+                    "GET" if form is None else "POST",
+                    url,
+                    data=form,
+                    # Without compression, the limit on the body also limits memory.
+                    headers={"Accept-Encoding": "identity", **(headers or {})},
+                    ssl=Tls(authority).context(),
+                    proxy=proxy,
+                    allow_redirects=form is None,  # secrets go only to the endpoint that was checked
+                ) as response,
+            ):
+                for step in (*response.history, response):
+                    _check_no_downgrade(url, step.url)
+                return response.status, await _body(response)
+        except TlsError as error:
+            raise KubeconfigError(f"{trusted_by}: {error}") from None
+        except (aiohttp.ClientError, HttpProcessingError, OSError) as error:
+            failure = outage(error, origin, trusted_by, proxy)
+            # The other failures quote what was received.
+            problem = failure if isinstance(failure, RefusedError) else f"no complete answer from {origin}"
+            raise KubeconfigError(f"{problem}; {_CHECK_URL} and idp-certificate-authority") from None
+
+    def _authority(self) -> tuple[str, bytes | None]:
+        """Return the name and the content of the issuer's CA bundle."""
+        # As in kubectl, this one path is relative to the working directory, and not to the kubeconfig.
+        name = "idp-certificate-authority"
+        authority = read_field(name, self.config.get(name, ""), self.config.get(f"{name}-data", ""))
+        return ("this system" if authority is None else name), authority
+
+
+def _url(name: str, text: str) -> URL:
+    try:
+        url = URL(text)
+    except ValueError:
+        url = URL()
+    if url.scheme not in {"https", "http"} or not url.host:
+        raise KubeconfigError(f"{name} is not a URL such as https://example.com: {_CHECK_URL}")
+    return url
+
+
+def _check_no_downgrade(issuer: URL, url: URL) -> None:
+    if issuer.scheme == "https" and url.scheme != "https":
+        raise KubeconfigError(f"{issuer.origin()} refers to {url.origin()}, which has no TLS: correct the issuer")
+
+
+async def _body(response: aiohttp.ClientResponse) -> bytes:
+    body = bytearray()
+    async for chunk in response.content.iter_any():
+        body += chunk
+        if len(body) > SETTINGS_LIMIT:
+            problem = f"sent more than the limit of {SETTINGS_LIMIT >> 20} MiB"
+            raise KubeconfigError(f"{response.url.origin()} {problem}: {_CHECK_URL}")
+    return bytes(body)
+
+
+def _decoded(body: bytes, shape: type[_T]) -> _T:
+    """Return the JSON body as `shape`, with no field set if it is something else, such as an error page."""
+    try:
+        return msgspec.json.decode(body, type=shape)
+    except (msgspec.DecodeError, UnicodeError):
+        return shape()

@@ -1,0 +1,37 @@
+"""What Kubernetes gives every Pod to reach the API server: two environment variables and three files."""
+
+import os
+from pathlib import Path
+from typing import Final
+
+from berth_server.kube.client.kubeconfig import Cluster, Context, KubeconfigError, User, read_field
+
+FOLDER: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+HOST_VARIABLE: Final = "KUBERNETES_SERVICE_HOST"
+_PORT_VARIABLE: Final = "KUBERNETES_SERVICE_PORT"
+
+
+def is_available() -> bool:
+    """Whether this process runs in a Pod that has a token."""
+    return bool(os.environ.get(HOST_VARIABLE) and os.environ.get(_PORT_VARIABLE)) and (FOLDER / "token").is_file()
+
+
+def context() -> Context:
+    """Return the Pod's credentials as a context without a name. Raises KubeconfigError."""
+    host, port = os.environ.get(HOST_VARIABLE), os.environ.get(_PORT_VARIABLE)
+    if not host or not port:
+        raise KubeconfigError(f"set both {HOST_VARIABLE} and {_PORT_VARIABLE}, or pass --kubeconfig")
+    token = FOLDER / "token"
+    if not token.is_file() or not token.stat().st_size:
+        raise KubeconfigError(f"there is no token in {token}: set automountServiceAccountToken, or pass --kubeconfig")
+    address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    cluster = Cluster(server=f"https://{address}", certificate_authority=str(FOLDER / "ca.crt"))
+    return Context("", "", cluster, User(token_file=str(token)))
+
+
+def namespace() -> str:
+    """Return the Pod's namespace; empty if it is not mounted."""
+    try:
+        return (read_field("namespace", str(FOLDER / "namespace")) or b"").decode().strip()
+    except KubeconfigError:
+        return ""
