@@ -44,6 +44,9 @@ class _Grant(msgspec.Struct):
     refresh_token: str | None = None
     error: str | None = None
 
+    def is_refusal(self, status: int) -> bool:
+        return status >= HTTPStatus.MULTIPLE_CHOICES or bool(self.error)  # some issuers send an error with 200
+
 
 @dataclass(frozen=True, slots=True)
 class Issuer:
@@ -73,15 +76,19 @@ class Issuer:
         # Some issuers want the client in a header and others in the form, so try both in the order of kubectl.
         header = {"Authorization": basic_authorization(quote_plus(client), quote_plus(secret))}
         in_form = {"client_id": client} | ({"client_secret": secret} if secret else {})
-        for fields, headers in ((form, header), (form | in_form, {})):
-            status, body = await self._request(endpoint, fields, headers)
-            grant = _decoded(body, _Grant)
-            if status < HTTPStatus.MULTIPLE_CHOICES and not grant.error:
-                tokens = {"id-token": grant.id_token, "refresh-token": grant.refresh_token}
-                return {name: token for name, token in tokens.items() if token}
+        status, grant = await self._post(endpoint, form, header)
+        if grant.is_refusal(status):
+            status, grant = await self._post(endpoint, form | in_form, {})
+        if not grant.is_refusal(status):
+            tokens = {"id-token": grant.id_token, "refresh-token": grant.refresh_token}
+            return {name: token for name, token in tokens.items() if token}
         answer = f"{status} {grant.error}" if grant.error in _ERROR_CODES else status
         fix = "try again later" if status >= HTTPStatus.INTERNAL_SERVER_ERROR else "log in again"
         raise RefreshRefusedError(f"{endpoint.origin()} answers {answer} to the refresh-token: {fix}")
+
+    async def _post(self, url: URL, form: Mapping[str, str], headers: Mapping[str, str]) -> tuple[int, _Grant]:
+        status, body = await self._request(url, form, headers)
+        return status, _decoded(body, _Grant)
 
     async def _request(
         self, url: URL, form: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
