@@ -60,8 +60,10 @@ POD: Final = pod_json(
     status={
         "conditions": [{"type": "PodResizePending", "status": "True", "reason": "Infeasible"}],
         "containerStatuses": [
-            {"name": "main", "allocatedResources": {"cpu": "1"}, "resources": {"requests": {"cpu": "1"}}}
+            {"name": "main", "allocatedResources": {"cpu": "1"}, "resources": {"requests": {"cpu": "1"}}},
+            {"name": "removed", "allocatedResources": {"cpu": "1"}, "state": {"running": {}}},
         ],
+        "extraNodeAllocatableResources": [{"containerName": "", "requests": {"cpu": "1"}}],
         "resources": {"requests": {"cpu": "1"}},
         "allocatedResources": {"cpu": "1"},
         "nominatedNodeName": "n1",

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from random import Random
 
 from testkit.oracle.pods.random_terms import choose_nodes, constraints, pod_terms, toleration
+from testkit.oracle.pods.requests import asked
 from testkit.oracle.pods.world import Json
 
 IMAGES = ("app", "db:1", "registry.example:5000/web")
@@ -58,7 +59,7 @@ def pod(rng: Random, name: str, claims: Sequence[Json] = (), *, on: str = "") ->
 
 
 def _live(rng: Random, found: Json) -> None:
-    """Randomly make a bound Pod terminating, finished or in the middle of a resize."""
+    """Randomly make a bound Pod terminating, finished, in the middle of a resize, or a user of extra resources."""
     stage = rng.random()
     if stage < 0.15:
         found["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
@@ -73,6 +74,15 @@ def _live(rng: Random, found: Json) -> None:
         if rng.random() < 0.4:
             # These Pod-level values override the container statuses.
             found["status"] |= {"allocatedResources": had, "resources": {"requests": {**had, "cpu": "500m"}}}
+        if stage < 0.25:
+            found["status"]["conditions"] = [{"type": "PodResizePending", "status": "True", "reason": "Infeasible"}]
+    elif stage < 0.4:
+        taken = {"cpu": "250m", "memory": "128Mi"}
+        found["status"] = {"extraNodeAllocatableResources": [{"containerName": "", "requests": taken, "limits": taken}]}
+    elif "overhead" in found["spec"]:
+        # A kubelet's totals include the overhead.
+        total = {"cpu": f"{asked(found, 'cpu')}m", "memory": str(asked(found, "memory"))}
+        found["status"] = {"phase": "Running", "allocatedResources": total, "resources": {"requests": total}}
 
 
 def _running() -> Json:

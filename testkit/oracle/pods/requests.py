@@ -11,7 +11,11 @@ ASSUMED = {"cpu": "100m", "memory": "200Mi"}
 """The requests that scoring assumes for a container that does not set them."""
 SUFFIXES = {
     "": Fraction(1),
+    "u": Fraction(1, 10**6),
     "m": Fraction(1, 1000),
+    "k": Fraction(10**3),
+    "M": Fraction(10**6),
+    "G": Fraction(10**9),
     "Ki": Fraction(2**10),
     "Mi": Fraction(2**20),
     "Gi": Fraction(2**30),
@@ -21,49 +25,67 @@ SUFFIXES = {
 @cache
 def amount(text: str) -> Fraction:
     """Read a quantity."""
-    digits = text.rstrip("mKMGi")
+    digits = text.rstrip("umkKMGi")
     return Fraction(digits) * SUFFIXES[text[len(digits) :]]
 
 
 def requests(pod: Json, default: dict[str, str] | None = None) -> Amounts:
-    """Return the larger of a Pod's requests and its allocation. `default` fills in missing container requests."""
-    status = pod.get("status", {})
-    if "allocatedResources" in status and "requests" in status.get("resources", {}):
-        held = [read(status["allocatedResources"]), read(status["resources"]["requests"])]
+    """Return what a Pod asks for, or holds if that is more. `default` fills in missing container requests."""
+    spec, default = pod["spec"], default or {}
+    status = pod.get("status", {}) if spec.get("nodeName") else {}
+    overhead = read(spec.get("overhead", {}))
+    for_pod = [one for one in status.get("extraNodeAllocatableResources", []) if one["containerName"] == ""]
+    extra = read(for_pod[0].get("requests", {})) if for_pod else {}
+    infeasible = any(
+        (one["type"], one.get("reason")) == ("PodResizePending", "Infeasible") for one in status.get("conditions", [])
+    )
+    desired = {one["name"]: stated(one) or {} for one in (*spec["containers"], *spec.get("initContainers", []))}
+    reports = [*status.get("containerStatuses", []), *status.get("initContainerStatuses", [])]
+    allocated = {} if infeasible else dict(desired)
+    allocated |= {one["name"]: one["allocatedResources"] for one in reports if "allocatedResources" in one}
+    actuated = allocated | {one["name"]: stated(one) for one in reports if stated(one) is not None}
+    # The kubelet's totals have the overhead and the extra resources in them.
+    totals = [
+        minus(read(one), overhead) for one in (status.get("allocatedResources"), stated(status)) if one is not None
+    ]
+    if len(totals) == 2:
+        counts = list(totals)
     else:
-        allocated = {
-            one["name"]: one["allocatedResources"]
-            for one in status.get("containerStatuses", [])
-            if "allocatedResources" in one
-        }
-        held = [of_containers(pod, allocated, default or {})]
-    total = largest(of_containers(pod, {}, default or {}), *held)
-    whole = read(pod["spec"].get("resources", {}).get("requests", {}))
-    if whole and "resources" in status:
-        reported = status["resources"].get("requests", {}), status.get("allocatedResources", {})
-        whole = largest(whole, *map(read, reported))
-    total |= whole
-    return plus(total, read(pod["spec"].get("overhead", {})))
+        counts = [plus(of_containers(spec, status, allocated, default), extra)]
+        counts.append(of_containers(spec, status, actuated, default))
+    if not infeasible:
+        counts.append(plus(of_containers(spec, status, desired, default), extra))
+    whole = read(stated(spec) or {})
+    if whole and status.keys() & {"resources", "allocatedResources"}:
+        whole = largest({} if infeasible else whole, *totals)
+    whole = {key: value for key, value in whole.items() if key.startswith(("cpu", "memory", "hugepages-"))}
+    return plus(largest(*counts) | whole, overhead)
 
 
-def of_containers(pod: Json, allocated: dict[str, dict[str, str]], default: dict[str, str]) -> Amounts:
-    """Sum the containers' requests. An entry in `allocated`, keyed by container name, replaces that one's requests."""
+def stated(holder: Json) -> Json | None:
+    """Return `resources.requests` of a spec or a status, of a Pod or a container."""
+    return holder.get("resources", {}).get("requests")
 
-    def of(container: Json) -> Amounts:
-        wanted = container.get("resources", {}).get("requests", {})
-        return read(default | allocated.get(container["name"], wanted))
+
+def of_containers(spec: Json, status: Json, by_name: Json, default: dict[str, str]) -> Amounts:
+    """Sum the requests in `by_name` over the containers, and over those that only the status has and that still run."""
+
+    def listed(field: str, status_field: str) -> list[tuple[Amounts, Json]]:
+        containers = spec.get(field, [])
+        names = {one["name"] for one in containers}
+        running = [one["name"] for one in status.get(status_field, []) if "running" in one.get("state", {})]
+        removed = [(read(by_name.get(name, {})), {}) for name in running if name not in names]
+        return [(read(default | by_name.get(one["name"], {})), one) for one in containers] + removed
 
     total: Amounts = {}
-    for container in pod["spec"]["containers"]:
-        total = plus(total, of(container))
+    for own, _ in listed("containers", "containerStatuses"):
+        total = plus(total, own)
     sidecars: Amounts = {}
     peaks: list[Amounts] = []
-    for container in pod["spec"].get("initContainers", []):
+    for own, container in listed("initContainers", "initContainerStatuses"):
+        peaks.append(plus(sidecars, own))
         if container.get("restartPolicy") == "Always":
-            total, sidecars = plus(total, of(container)), plus(sidecars, of(container))
-            peaks.append(sidecars)
-        else:
-            peaks.append(plus(sidecars, of(container)))
+            total, sidecars = plus(total, own), plus(sidecars, own)
     return largest(total, *peaks)
 
 
@@ -74,6 +96,10 @@ def read(found: dict[str, str]) -> Amounts:
 
 def plus(one: Amounts, other: Amounts) -> Amounts:
     return {key: one.get(key, Fraction(0)) + other.get(key, Fraction(0)) for key in {*one, *other}}
+
+
+def minus(one: Amounts, other: Amounts) -> Amounts:
+    return {key: max(value - other.get(key, Fraction(0)), Fraction(0)) for key, value in one.items()}
 
 
 def largest(*lists: Amounts) -> Amounts:

@@ -127,12 +127,30 @@ class PodSpec(resources.PodSpec, frozen=True, rename="camel"):
     volumes: list[Volume] | None = None
 
 
+class Running(msgspec.Struct, frozen=True):
+    """The state of a running container. Its start time differs from Pod to Pod, so is skipped."""
+
+
+class ContainerState(msgspec.Struct, frozen=True):
+    """The state of a container, as far as it says whether the container runs."""
+
+    running: Running | None = None
+
+
 class ContainerStatus(msgspec.Struct, frozen=True, rename="camel"):
     """The resources that the kubelet reports for a container. They differ from the spec during a resize."""
 
     name: Any = None
     allocated_resources: Any = None
     resources: Any = None
+    state: ContainerState | None = None
+
+
+class ExtraResources(msgspec.Struct, frozen=True, rename="camel"):
+    """What the devices of a container, or of the whole Pod, take of the Node's own resources."""
+
+    container_name: str | None = None
+    requests: Any = None
 
 
 class PodCondition(resources.Condition, frozen=True, rename="camel"):
@@ -159,6 +177,7 @@ class PodStatus(resources.PodStatus, frozen=True, rename="camel"):
     init_container_statuses: list[ContainerStatus] | None = None
     resources: Any = None
     allocated_resources: Any = None
+    extra_node_allocatable_resources: list[ExtraResources] | None = None
     resource_claim_statuses: list[ClaimStatus] | None = None
     extended_resource_claim_status: ClaimStatus | None = None
 
@@ -176,6 +195,7 @@ class PodStatus(resources.PodStatus, frozen=True, rename="camel"):
             init_container_statuses=self.init_container_statuses,
             resources=self.resources,
             allocated_resources=self.allocated_resources,
+            extra_node_allocatable_resources=self.extra_node_allocatable_resources,
         )
         return None if found == _NO_RESOURCES else found
 

@@ -1,16 +1,16 @@
-"""Computes a Pod's resource requests as kube-scheduler 1.37 does (`PodRequests` in k8s.io/component-helpers).
+"""Computes a Pod's resource requests as kube-scheduler 1.38 does (`PodRequests` in k8s.io/component-helpers).
 
-Containers run together. Init containers run one at a time, alongside the sidecars that started before them. Pod-level
-resources replace the sum, and overhead is added. During a resize, the larger of the desired and the allocated amount
-counts. cpu is in millicores and other resources are in base units. Amounts stay exact and are rounded up only at the
-end.
+Containers run together. Init containers run one at a time, alongside the sidecars that started before them. The extra
+resources of the Pod's devices are added, Pod-level resources replace that sum, and overhead is added last. During a
+resize, the largest of the desired, the allocated and the actuated amount counts. cpu is in millicores and other
+resources are in base units. Amounts stay exact and are rounded up only at the end.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 from math import ceil
-from typing import Any, Final
+from typing import Any, Final, Literal, NamedTuple
 
 from berth_server.kinds.pod.objects import RESIZE_PENDING, Container, ContainerStatus, PodSpec, PodStatus
 from berth_server.objects import quantity
@@ -33,6 +33,7 @@ _ASSUMED: Final = {CPU: 100, MEMORY: 200 * 2**20}
 _NATIVE: Final = frozenset({CPU, MEMORY, EPHEMERAL_STORAGE, PODS})
 _SCALAR_PREFIXES: Final = ("hugepages-", "attachable-volumes-")
 _INFEASIBLE: Final = "Infeasible"
+_NO_STATUS: Final = PodStatus()
 MILLI: Final = 1000
 """Millicores per core."""
 
@@ -54,10 +55,10 @@ class Asked:
 
 
 def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
-    """Compute the requests of a Pod. `status` is None if no kubelet has reported resources for it."""
-    own = _Declared(spec, status, faults)
-    requests = own.total({})
-    assumed = own.total(_ASSUMED)
+    """Compute the requests of a Pod. `status` is None if the Pod is not bound, or reports no resources."""
+    pod = _PodAmounts(spec, status or _NO_STATUS, faults)
+    requests = pod.total({})
+    assumed = pod.total(_ASSUMED)
     whole = {**{name: ceil(amount) for name, amount in requests.items() if is_counted(name)}, PODS: 1}
     for name, amount in whole.items():
         if amount > MAX_REQUEST:
@@ -103,88 +104,121 @@ def written(resource: str, units: int) -> str:
     return quantity.amount(units) if resource != CPU else f"{units}m" if milli else str(cores)
 
 
-class _Declared:
-    """The parsed resource amounts from a Pod's spec and status.
+class _ContainerAmounts(NamedTuple):
+    """The requests of one container. A container that was removed from the spec has only those of its status."""
 
-    `_lists` holds up to three distinct lists of amounts: desired, allocated by the kubelet, and actuated (applied to
-    the running containers). Each list has one entry per container, followed by the init containers. `_reported` holds
-    the allocated and actuated amounts of the whole Pod. If the status reports these totals, they replace the allocated
-    and actuated lists.
-    """
+    desired: Amounts
+    allocated: Amounts
+    """What the kubelet has admitted."""
+    actuated: Amounts
+    """What the running container has."""
+    is_init: bool
+    is_sidecar: bool
+    is_removed: bool
 
-    def __init__(self, spec: PodSpec, status: PodStatus | None, faults: Faults) -> None:
-        containers, init = spec.containers or (), spec.init_containers or ()
-        wanted = [
-            requests_of(one.resources, f"spec.containers[{index}].resources", faults)
-            for index, one in enumerate(containers)
-        ] + [
-            requests_of(one.resources, f"spec.initContainers[{index}].resources", faults)
-            for index, one in enumerate(init)
+
+class _PodAmounts:
+    """The parsed resource amounts from a Pod's spec and status."""
+
+    def __init__(self, spec: PodSpec, status: PodStatus, faults: Faults) -> None:
+        # The kubelet will never grant an infeasible resize, so the spec of such a Pod does not count.
+        self._infeasible = _is_infeasible(status)
+        self._containers = [
+            *self._parse(spec.containers, status.container_statuses, faults, is_init=False),
+            *self._parse(spec.init_containers, status.init_container_statuses, faults, is_init=True),
         ]
-        self._sidecars = [None] * len(containers) + [one.restart_policy == "Always" for one in init]
-        whole = requests_of(spec.resources, "spec.resources", faults)
-        self._pod = {name: amount for name, amount in whole.items() if _is_pod_level(name)}
+        self._pod_level = self._parse_pod_level(spec.resources, faults)
         self._overhead = amounts(spec.overhead, "spec.overhead", faults)
-        self._status = status
-        self._infeasible = status is not None and _is_infeasible(status)
-        statuses = {} if status is None else _by_name(status)
-        self._lists = [wanted]
-        self._reported = _of_the_whole(status)
-        if self._reported:
-            self._lists = [] if self._infeasible else [wanted]
-        elif statuses:
-            seen = [statuses.get(_name(one)) for one in (*containers, *init)]
-            allocated = [self._allocated(own, one) for own, one in zip(wanted, seen, strict=True)]
-            actuated = [_actuated(own, one) for own, one in zip(allocated, seen, strict=True)]
-            every = (allocated, actuated) if self._infeasible else (wanted, allocated, actuated)
-            self._lists = [each for index, each in enumerate(every) if each not in every[:index]]
+        self._extra = _extra_requests(status)
+        # Kubelets report these two totals since 1.36. They include the overhead, which `total` adds again.
+        totals = (_reported(status.allocated_resources), _reported_requests(status.resources))
+        self._totals = [_less(total, self._overhead) for total in totals if total is not None]
+        self._has_both_totals = None not in totals
+        self._has_pod_status = status.allocated_resources is not None or status.resources is not None
+        self._is_spec_only = status is _NO_STATUS
 
     def total(self, missing: Mapping[str, Amount]) -> Amounts:
         """Return the Pod's effective requests. `missing` holds defaults for container requests that are not set."""
-        total = largest(
-            *self._reported, *(self._aggregate([{**missing, **own} for own in each]) for each in self._lists)
-        )
-        if self._pod:
-            total = {**total, **self._of_pod()}
-        return added(total, self._overhead)
+        desired = {} if self._infeasible else added(self._sum("desired", missing), self._extra)
+        if self._has_both_totals or self._is_spec_only:
+            held = self._totals
+        else:
+            # Of the amounts in a container's status, only the actuated ones include its extra resources.
+            held = [added(self._sum("allocated", missing), self._extra), self._sum("actuated", missing)]
+        return added(largest(desired, *held) | self._effective_pod_level(), self._overhead)
 
-    def _aggregate(self, every: Iterable[Amounts]) -> Amounts:
+    def _sum(self, step: Literal["desired", "allocated", "actuated"], missing: Mapping[str, Amount]) -> Amounts:
+        """Return the peak of the containers' amounts at one step of a resize."""
         running: Amounts = {}
         sidecars: Amounts = {}
         peak: Amounts = {}
-        for own, is_sidecar in zip(every, self._sidecars, strict=True):
-            if is_sidecar is None:
-                running = added(running, own)
-            elif is_sidecar:
+        for container in self._containers:
+            own: Amounts = getattr(container, step)
+            if not container.is_removed:
+                own = {**missing, **own}
+            if container.is_sidecar:
                 running = added(running, own)
                 sidecars = added(sidecars, own)
-                peak = largest(peak, sidecars)
-            else:
+            elif container.is_init:
                 peak = largest(peak, added(own, sidecars))
+            else:
+                running = added(running, own)
         return largest(running, peak)
 
-    def _allocated(self, own: Amounts, status: ContainerStatus | None) -> Amounts:
-        if status is not None and status.allocated_resources is not None:
-            return _seen(status.allocated_resources)
-        return {} if self._infeasible else own
+    def _effective_pod_level(self) -> Amounts:
+        """Return the amounts that replace the containers' sum. There are none without a Pod-level request."""
+        if not self._pod_level or not self._has_pod_status:
+            return self._pod_level
+        effective = largest({} if self._infeasible else self._pod_level, *self._totals)
+        return {name: amount for name, amount in effective.items() if _is_pod_level(name)}
 
-    def _of_pod(self) -> Amounts:
-        status = self._status
-        if status is None or status.resources is None:
-            return self._pod
-        reported = status.resources.get("requests") if isinstance(status.resources, dict) else None
-        found = largest(_seen(reported), _seen(status.allocated_resources))
-        if not self._infeasible:
-            found = largest(self._pod, found)
-        return {name: amount for name, amount in found.items() if _is_pod_level(name)}
+    def _parse(
+        self,
+        containers: list[Container] | None,
+        statuses: list[ContainerStatus] | None,
+        faults: Faults,
+        *,
+        is_init: bool,
+    ) -> Iterator[_ContainerAmounts]:
+        path = "spec.initContainers" if is_init else "spec.containers"
+        unmatched = {status.name: status for status in statuses or () if isinstance(status.name, str)}
+        for index, container in enumerate(containers or ()):
+            desired = requests_of(container.resources, f"{path}[{index}].resources", faults)
+            status = unmatched.pop(container.name, None) if isinstance(container.name, str) else None
+            allocated, actuated = _held(status, {} if self._infeasible else desired)
+            is_sidecar = is_init and container.restart_policy == "Always"
+            yield _ContainerAmounts(desired, allocated, actuated, is_init, is_sidecar, is_removed=False)
+        # A container that was removed from the spec keeps its resources until it stops.
+        for status in unmatched.values():
+            if status.state is not None and status.state.running is not None:
+                yield _ContainerAmounts({}, *_held(status, {}), is_init, is_sidecar=False, is_removed=True)
+
+    def _parse_pod_level(self, resources: Any, faults: Faults) -> Amounts:
+        requests = requests_of(resources, "spec.resources", faults)
+        explicit = _reported_requests(resources) or {}
+        for name in (CPU, MEMORY):
+            # The API server defaults a Pod-level request to the limit only if no container requests the resource.
+            if name in requests and name not in explicit and any(name in one.desired for one in self._containers):
+                del requests[name]
+        return {name: amount for name, amount in requests.items() if _is_pod_level(name)}
 
 
-def _of_the_whole(status: PodStatus | None) -> tuple[Amounts, ...]:
-    """Return the allocated and the actuated amounts of the whole Pod, or () unless the status has both."""
-    requests = status.resources.get("requests") if status is not None and isinstance(status.resources, dict) else None
-    if status is None or status.allocated_resources is None or requests is None:
-        return ()
-    return _seen(status.allocated_resources), _seen(requests)
+def _held(status: ContainerStatus | None, default: Amounts) -> tuple[Amounts, Amounts]:
+    """Return the allocated and the actuated requests of a container. Each defaults to the step before it."""
+    if status is None:
+        return default, default
+    allocated, actuated = _reported(status.allocated_resources), _reported_requests(status.resources)
+    if allocated is None:
+        allocated = default
+    return allocated, allocated if actuated is None else actuated
+
+
+def _extra_requests(status: PodStatus) -> Amounts:
+    """Return what the Pod's devices take of the Node's own resources. The entry without a container has the total."""
+    for entry in status.extra_node_allocatable_resources or ():
+        if not entry.container_name:
+            return _reported(entry.requests) or {}
+    return {}
 
 
 def added(one: Amounts, other: Mapping[str, Amount]) -> Amounts:
@@ -205,15 +239,17 @@ def largest(*lists: Mapping[str, Amount]) -> Amounts:
     return result
 
 
-def _actuated(allocated: Amounts, status: ContainerStatus | None) -> Amounts:
-    resources = None if status is None else status.resources
-    found = resources.get("requests") if isinstance(resources, dict) else None
-    return allocated if found is None else _seen(found)
+def _less(total: Amounts, part: Amounts) -> Amounts:
+    return {name: max(amount - part.get(name, 0), 0) for name, amount in total.items()}
 
 
-def _seen(raw: Any) -> Amounts:
-    """Parse amounts that the kubelet wrote. Malformed values are ignored, because the user cannot fix them."""
-    return amounts(raw, "status", Faults())
+def _reported(raw: Any) -> Amounts | None:
+    """Parse amounts in a status, or return None if there are none. The user cannot fix malformed ones, so skip them."""
+    return None if raw is None else amounts(raw, "status", Faults())
+
+
+def _reported_requests(resources: Any) -> Amounts | None:
+    return _reported(resources.get("requests")) if isinstance(resources, dict) else None
 
 
 def requests_of(resources: Any, path: str, faults: Faults) -> Amounts:
@@ -252,12 +288,3 @@ def _is_pod_level(name: str) -> bool:
 def _is_infeasible(status: PodStatus) -> bool:
     found = next((each for each in status.conditions or () if each.type == RESIZE_PENDING), None)
     return found is not None and found.reason == _INFEASIBLE
-
-
-def _name(container: Container) -> str:
-    return container.name if isinstance(container.name, str) else ""
-
-
-def _by_name(status: PodStatus) -> dict[str, ContainerStatus]:
-    every: Iterable[ContainerStatus] = (*(status.init_container_statuses or ()), *(status.container_statuses or ()))
-    return {each.name: each for each in every if isinstance(each.name, str)}

@@ -159,13 +159,14 @@ _manifests: Final = msgspec.json.Decoder(_Manifest)
 
 
 def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None) -> PodNeeds:
-    """Parse a Pod. `status` provides the resources that the kubelet has allocated. Never raises, for any JSON."""
+    """Parse a Pod. `status` provides the resources that a bound Pod holds. Never raises, for any JSON."""
     volumes = [volume for volume in spec.volumes or () if volume.bears]
     names_claims = any(volume.ephemeral is not None for volume in volumes)
     looks_at_labels = spec.affinity is not None or spec.topology_spread_constraints is not None
     manifest = _Manifest(
         msgspec.structs.replace(spec, node_name=None, scheduling_group=None, volumes=volumes),
-        None if status is None else status.of_resources(),
+        # A pending Pod holds nothing. Extra resources in its status are left from a binding that failed.
+        status.of_resources() if status is not None and spec.node_name else None,
         metadata.namespace,
         metadata.name if names_claims else "",
         (metadata.labels or {}) if looks_at_labels else {},

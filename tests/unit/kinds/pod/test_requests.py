@@ -1,4 +1,4 @@
-"""A Pod's resource requests, computed as in kube-scheduler 1.37."""
+"""A Pod's resource requests, computed as in kube-scheduler 1.38."""
 
 from typing import Any
 
@@ -80,6 +80,11 @@ def asked(spec: dict[str, Any], status: dict[str, Any] | None = None) -> dict[st
             {"containers": [{"name": "main", "resources": {"limits": {"cpu": "1"}}}]},
             {"cpu": 1000, "pods": 1},
             id="a limit without a request",
+        ),
+        pytest.param(
+            {"containers": [container(cpu="1")], "resources": {"limits": {"cpu": "4", "memory": "4Mi"}}},
+            {"cpu": 1000, "memory": 4 * MIB, "pods": 1},
+            id="the Pod's own limit, only where no container has a request",
         ),
     ],
 )
