@@ -1,4 +1,7 @@
-"""Reads scheduler_rules.yaml and generates its page in the docs. Run as a program, it rewrites that page."""
+"""Reads scheduler_rules.yaml and generates its page in the docs.
+
+Run as a program, it reads the feature gates from Kubernetes' sources, which needs Go, and rewrites that page.
+"""
 
 from pathlib import Path
 from typing import Final
@@ -6,18 +9,22 @@ from typing import Final
 import msgspec
 import yaml
 
+from testkit.generators import feature_gates
 from testkit.markdown import ROOT
 
 TABLE: Final = Path(__file__).with_suffix(".yaml")
 PAGE: Final = ROOT / "docs" / "reference" / "scheduler-rules.md"
-SCHEMAS: Final = ("PodSpec", "NodeSpec", "NodeStatus")
+_SECTIONS: Final = yaml.safe_load(TABLE.read_text())
+SCHEMAS: Final = tuple(name for name in _SECTIONS if name != "plugins")
+"""Types of core/v1 and resource/v1."""
 _HEAD: Final = """\
 # Rules of kube-scheduler
 
 <!-- Generated from testkit/generators/scheduler_rules.yaml by `make rules-docs`. -->
 
-This page lists every default plugin of kube-scheduler 1.38, and every field of a Pod's spec and of a Node. A test
-compares the lists with the real programs, so a new Kubernetes release cannot add a plugin or such a field unnoticed.
+This page lists every default plugin of kube-scheduler 1.38, and the fields of a Pod, a Node, a ResourceSlice and a
+ResourceClaim. A test compares the lists with the real programs, so a new Kubernetes release cannot add a plugin or
+such a field unnoticed. The stage of a field, and whether it is on by default, come from Kubernetes' sources.
 
 - **evaluated**: Berth follows the rule. [Pods on Nodes](../concepts/pods.md#differences-from-kube-scheduler) lists the
   small differences.
@@ -50,7 +57,7 @@ class Rule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def rules(section: str) -> dict[str, Rule]:
     """Return the entries of `plugins` or of one of the SCHEMAS, by name."""
-    return msgspec.convert(yaml.safe_load(TABLE.read_text())[section], dict[str, Rule])
+    return msgspec.convert(_SECTIONS[section], dict[str, Rule])
 
 
 def page() -> str:
@@ -60,10 +67,21 @@ def page() -> str:
         ours = rule.filter or rule.score
         gate = f" kube-scheduler needs the feature gate {rule.gate}." if rule.gate else ""
         lines.append(f"| `{name}` | {rule.status} | {f'`{ours}`' if ours else '-'} | {_notes(rule)}{gate} |")
+    gates = feature_gates.stored()
     for schema in SCHEMAS:
-        lines += [f"\n## {schema}\n", "| field | status | notes |", "|---|---|---|"]
-        lines += [f"| `{name}` | {rule.status} | {_notes(rule)} |" for name, rule in rules(schema).items()]
+        lines += [f"\n## {schema}\n", "| field | stage | status | notes |", "|---|---|---|---|"]
+        for name, rule in rules(schema).items():
+            lines.append(f"| `{name}` | {_stage(gates.get(f'{schema}.{name}', {}))} | {rule.status} | {_notes(rule)} |")
     return "\n".join(lines) + "\n"
+
+
+def _stage(gates: dict[str, dict[str, str | bool]]) -> str:
+    stages = [
+        f"{str(gate['stage']).lower()}, {'on' if gate['default'] else 'off'} (`{name}`)"
+        for name, gate in gates.items()
+        if gate["stage"] != "GA"
+    ]
+    return "; ".join(stages) or "GA"
 
 
 def _notes(rule: Rule) -> str:
@@ -71,4 +89,5 @@ def _notes(rule: Rule) -> str:
 
 
 if __name__ == "__main__":
+    feature_gates.store(feature_gates.from_sources(SCHEMAS))
     PAGE.write_text(page())

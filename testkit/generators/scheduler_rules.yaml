@@ -1,9 +1,10 @@
-# How Berth treats each default plugin of kube-scheduler, and each field of a Pod and a Node.
+# How Berth treats each default plugin of kube-scheduler, and each field of a Pod, a Node, a ResourceSlice and a
+# ResourceClaim. The stage and default of each field are in feature_gates.yaml.
 # tests/cluster/test_completeness.py compares the names with the real programs. `make rules-docs` updates the docs.
 #
 # Each entry has exactly one of these keys, whose value is the explanation in the docs:
 #   evaluated    Berth follows the rule. A plugin's entry names Berth's `filter`, or its `score` and `weight`, or both.
-#   caveat       An answer that the rule could change has a caveat, which starts with the name of the plugin.
+#   caveat       An answer that the rule could change has a caveat, which starts with the name of a plugin.
 #   irrelevant   The rule changes no placement.
 # A plugin that needs a feature gate names it as `gate`. A field that only admission reads has `admission: true`.
 plugins:
@@ -125,3 +126,205 @@ NodeStatus:
   runtimeHandlers: *runtime
   volumesAttached: &attached {irrelevant: Attach limits count the volumes of Pods and VolumeAttachments instead.}
   volumesInUse: *attached
+
+PodStatus:
+  allocatedResources: &totals {evaluated: "A total for a bound Pod, which includes its overhead and extra resources."}
+  conditions: {evaluated: "PodScheduled, the eviction of a group, and whether a resize is infeasible."}
+  containerStatuses: &containers {evaluated: The requests of a bound Pod during a resize.}
+  ephemeralContainerStatuses: {irrelevant: Ephemeral containers request no resources.}
+  extendedResourceClaimStatus: {evaluated: DynamicResources.}
+  extraNodeAllocatableResources: {evaluated: They are added to the requests of a bound Pod.}
+  hostIP: *addresses
+  hostIPs: *addresses
+  initContainerStatuses: *containers
+  message: &report {irrelevant: kube-scheduler does not read it.}
+  nominatedNodeName: {evaluated: The Pod holds capacity on that Node against Pods of the same or lower priority.}
+  observedGeneration: *report
+  phase: {evaluated: A Pod that has succeeded or failed uses no capacity.}
+  podIP: *addresses
+  podIPs: *addresses
+  qosClass: *report
+  reason: *report
+  resize: {irrelevant: The condition PodResizePending has replaced it.}
+  resourceClaimStatuses: {evaluated: DynamicResources.}
+  resources: *totals
+  startTime: {evaluated: The order of victims.}
+  volumeStatuses: *report
+
+ContainerStatus:
+  allocatedResources: {evaluated: The requests that the kubelet has admitted.}
+  allocatedResourcesStatus: *report
+  containerID: *report
+  image: *report
+  imageID: *report
+  lastState: *report
+  name: &name {evaluated: Other fields refer to it.}
+  ready: *report
+  resources: {evaluated: The requests that the running container has.}
+  restartCount: *report
+  started: *report
+  state: {evaluated: A container that was removed from the spec counts while it runs.}
+  stopSignal: *report
+  user: *report
+  volumeMounts: *report
+
+ExtraNodeAllocatableResource:
+  containerName: {evaluated: The entry without a name has the Pod's total.}
+  limits: {irrelevant: Only requests use capacity.}
+  requests: {evaluated: NodeResourcesFit.}
+
+ResourceSliceSpec:
+  allNodes: &reach {evaluated: The Nodes that can use a device.}
+  devices: {evaluated: The devices to allocate.}
+  driver: &device {evaluated: It identifies a device.}
+  nodeName: *reach
+  nodeSelector: *reach
+  partitionTypeAttribute: *report
+  perDeviceNodeSelection: *reach
+  pool: {evaluated: Only the devices of a complete pool are allocated.}
+  sharedCounters: &counters {evaluated: Partitionable devices.}
+  skipNodeOperations: &skipped {caveat: The devices that it concerns are skipped.}
+
+ResourcePool:
+  generation: {evaluated: Only the newest generation counts.}
+  name: *device
+  resourceSliceCount: {evaluated: Whether the pool is complete.}
+
+CounterSet:
+  counters: *counters
+  name: *name
+
+Counter:
+  consumptionPolicy: *skipped
+  value: *counters
+
+Device:
+  allNodes: *reach
+  allowMultipleAllocations: &capacity {evaluated: Consumable capacity.}
+  attributes: &attributes {evaluated: Selectors and constraints.}
+  bindingConditions: &conditions {evaluated: Binding conditions.}
+  bindingFailureConditions: *conditions
+  bindsToNode: {evaluated: The allocation is limited to the chosen Node.}
+  capacity: &amount {evaluated: Selectors and consumable capacity.}
+  consumesCounters: *counters
+  name: *device
+  nodeAllocatableResources: *skipped
+  nodeName: *reach
+  nodeSelector: *reach
+  taints: &taints {evaluated: Device taints.}
+
+DeviceAttribute:
+  bool: *attributes
+  bools: *skipped
+  int: *attributes
+  ints: *skipped
+  string: *attributes
+  strings: *skipped
+  version: *attributes
+  versions: *skipped
+
+DeviceCapacity:
+  requestPolicy: *capacity
+  value: *amount
+
+CapacityRequestPolicy: {default: *capacity, validRange: *capacity, validValues: *capacity}
+
+CapacityRequestPolicyRange: {max: *capacity, min: *capacity, step: *capacity}
+
+DeviceCounterConsumption:
+  compatibilityGroups: *skipped
+  counterSet: *counters
+  counters: *counters
+
+CounterRequirement:
+  value: *counters
+  valueFrom: *skipped
+
+DeviceTaint:
+  effect: *taints
+  key: *taints
+  timeAdded: {irrelevant: It only sets when a running Pod is evicted.}
+  value: *taints
+
+ResourceClaimSpec:
+  devices: &wanted {evaluated: The devices to search for.}
+
+DeviceClaim:
+  config: &copied {irrelevant: It is only copied into the allocation.}
+  constraints: &constraints {evaluated: Constraints across devices.}
+  requests: *wanted
+
+DeviceRequest:
+  exactly: *wanted
+  firstAvailable: {evaluated: Prioritized lists.}
+  name: *name
+
+ExactDeviceRequest:
+  adminAccess: &admin {evaluated: Admin access.}
+  allocationMode: *wanted
+  capacity: *capacity
+  count: *wanted
+  derivedAttributes: &unbound {caveat: The Pod is not bound.}
+  deviceClassName: *wanted
+  selectors: *wanted
+  tolerations: *taints
+
+DeviceSubRequest:
+  allocationMode: *wanted
+  capacity: *capacity
+  count: *wanted
+  derivedAttributes: *unbound
+  deviceClassName: *wanted
+  name: *name
+  selectors: *wanted
+  tolerations: *taints
+
+DeviceSelector:
+  cel: &cel {evaluated: "[Devices](../concepts/devices.md#what-berth-supports) lists the functions that get a caveat."}
+
+CELDeviceSelector: {expression: *cel}
+
+CapacityRequirements: {requests: *capacity}
+
+DeviceToleration: {effect: *taints, key: *taints, operator: *taints, tolerationSeconds: *copied, value: *taints}
+
+DeviceConstraint: {distinctAttribute: *constraints, matchAttribute: *constraints, requests: *constraints}
+
+ResourceClaimStatus:
+  allocation: &allocated {evaluated: The devices that are in use.}
+  devices: *conditions
+  reservedFor: &consumer {evaluated: The Pods and PodGroups that use the claim.}
+
+AllocationResult:
+  allocationTimestamp: {evaluated: The wait for binding conditions starts then.}
+  devices: *allocated
+  nodeSelector: {evaluated: The Nodes that can use the claim.}
+
+DeviceAllocationResult:
+  config: &driver {irrelevant: Only the kubelet or the driver acts on it.}
+  results: *allocated
+
+DeviceRequestAllocationResult:
+  adminAccess: *admin
+  bindingConditions: *conditions
+  bindingFailureConditions: *conditions
+  consumedCapacity: *capacity
+  consumedCounters: {caveat: It is not counted. The pool of such a device has a caveat.}
+  device: *device
+  driver: *device
+  pool: *device
+  request: {evaluated: The entry of a prioritized list that was chosen.}
+  shareID: *capacity
+  skipNodeOperations: *driver
+  tolerations: {irrelevant: They only prevent the eviction of a running Pod.}
+
+ResourceClaimConsumerReference: {apiGroup: *consumer, name: *consumer, resource: *consumer, uid: *consumer}
+
+AllocatedDeviceStatus:
+  conditions: *conditions
+  data: *report
+  device: *device
+  driver: *device
+  networkData: *report
+  pool: *device
+  shareID: *capacity

@@ -1,5 +1,8 @@
 """The table of kube-scheduler's rules has every plugin and field of the real programs, and nothing else."""
 
+import json
+import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -9,11 +12,13 @@ import yaml
 from testkit.cluster.api import admin
 from testkit.cluster.binaries import Binaries
 from testkit.cluster.processes import Cluster
+from testkit.generators import feature_gates
 from testkit.generators.scheduler_rules import SCHEMAS, TABLE, rules
 from testkit.needs import skip
 
 pytestmark = pytest.mark.cluster
 FIX = f"classify each new name in {TABLE.name}, remove the others, and run make rules-docs"
+DEVICES = ("apis/resource.k8s.io/v1", "io.k8s.api.resource.v1.")
 
 
 @pytest.mark.parametrize("all_gates", [pytest.param(False, id="default gates"), pytest.param(True, id="all gates")])
@@ -38,10 +43,37 @@ def test_every_default_plugin_is_classified(
     assert weights == {name: found[name] or int(bool(table[name].score)) for name in weights}
 
 
-@pytest.mark.parametrize("schema", SCHEMAS)
-async def test_every_field_is_classified(shared_cluster: Cluster, schema: str) -> None:
-    """The table has the fields of the API server's OpenAPI schema, which includes those behind feature gates."""
-    async with admin(shared_cluster) as api:
-        schemas = (await api.send("GET", "/openapi/v3/api/v1"))["components"]["schemas"]
+async def schemas_of(cluster: Cluster, path: str, package: str) -> dict[str, dict]:
+    """Return the properties of each type of a package. OpenAPI includes the fields behind feature gates."""
+    async with admin(cluster) as api:
+        schemas = (await api.send("GET", f"/openapi/v3/{path}"))["components"]["schemas"]
+    return {
+        name.removeprefix(package): schema.get("properties", {})
+        for name, schema in schemas.items()
+        if name.startswith(package)
+    }
 
-    assert set(schemas[f"io.k8s.api.core.v1.{schema}"]["properties"]) == set(rules(schema)), FIX
+
+async def test_every_field_is_classified(shared_cluster: Cluster) -> None:
+    schemas = await schemas_of(shared_cluster, "api/v1", "io.k8s.api.core.v1.")
+    schemas |= await schemas_of(shared_cluster, *DEVICES)
+
+    assert {name: set(schemas[name]) for name in SCHEMAS} == {name: set(rules(name)) for name in SCHEMAS}, FIX
+
+
+async def test_every_type_in_a_slice_or_claim_is_classified(shared_cluster: Cluster) -> None:
+    """A field that is a caveat or irrelevant stands for everything in it."""
+    schemas = await schemas_of(shared_cluster, *DEVICES)
+    classified = schemas.keys() & set(SCHEMAS)
+    evaluated = [schemas[name][field] for name in classified for field, rule in rules(name).items() if rule.evaluated]
+
+    fields = json.dumps([schemas["ResourceSlice"], schemas["ResourceClaim"], *evaluated])
+
+    assert set(re.findall(rf"#/components/schemas/{re.escape(DEVICES[1])}(\w+)", fields)) == classified, FIX
+
+
+def test_the_stages_and_defaults_are_those_of_the_sources() -> None:
+    if shutil.which("go") is None:
+        skip("Kubernetes' sources come from Go's module cache: install Go")
+
+    assert feature_gates.stored() == feature_gates.from_sources(SCHEMAS), "run make rules-docs"

@@ -4,9 +4,11 @@ import msgspec
 import pytest
 
 from berth_server.kinds.pod import objects, preemption
+from berth_server.kinds.pod.devices import objects as devices
 from berth_server.objects.changes import FREED
 from testkit.builders import metadata
-from testkit.devices import device_claim, device_class, uses
+from testkit.devices import allocated, device_claim, device_class, device_slice, results_of, uses
+from testkit.generators import feature_gates
 from testkit.generators.scheduler_rules import PAGE, SCHEMAS, page, rules
 from testkit.pods import POD_PROFILE, claim_json, node_json, pod_json
 from testkit.property.pod_service import PodService
@@ -139,12 +141,106 @@ def test_the_caveat_covers_every_reason_for_which_berth_looks_for_victims():
     assert freed - preemption.UNRESOLVABLE - {"ReservedForWaiting"} == preemption._RESOLVABLE
 
 
-@pytest.mark.parametrize("schema", SCHEMAS)
-def test_exactly_the_relevant_fields_are_decoded(schema):
-    """A field that is not decoded cannot be evaluated, and cannot cause a caveat."""
-    decoded = {each.encode_name for each in msgspec.structs.fields(getattr(objects, schema))}
+# The struct that decodes a type, if it has another name. Similar types share one.
+STRUCTS = {
+    "ExtraNodeAllocatableResource": objects.ExtraResources,
+    "ResourceSliceSpec": devices.SliceSpec,
+    "ResourcePool": devices.PoolSpec,
+    "DeviceCounterConsumption": devices.CounterSet,
+    **dict.fromkeys(("Counter", "CounterRequirement", "DeviceCapacity"), devices.Value),
+    "Device": devices.DeviceSpec,
+    "DeviceAttribute": devices.Attribute,
+    "CapacityRequestPolicy": devices.RequestPolicy,
+    "CapacityRequestPolicyRange": devices.ValidRange,
+    "ResourceClaimSpec": devices.ClaimSpec,
+    **dict.fromkeys(("ExactDeviceRequest", "DeviceSubRequest"), devices.ExactRequest),
+    "CELDeviceSelector": devices.Expression,
+    "CapacityRequirements": devices.CapacityRequests,
+    "ResourceClaimStatus": devices.ClaimStatus,
+    "AllocationResult": devices.Allocation,
+    "DeviceAllocationResult": devices.Results,
+    "DeviceRequestAllocationResult": devices.Result,
+    "ResourceClaimConsumerReference": devices.Consumer,
+    "AllocatedDeviceStatus": devices.DeviceStatus,
+}
+# These fields are copied into an allocation, or exist only in an earlier release.
+ALSO_DECODED = {
+    devices.DeviceClaim: {"config"},
+    devices.DeviceToleration: {"tolerationSeconds"},
+    devices.Result: {"tolerations"},
+    devices.DeviceSpec: {"nodeAllocatableResourceMappings"},
+}
+# These fields get their caveat from another one: an attribute without a known value, or the device's `valueFrom`.
+NOT_DECODED = {devices.Attribute: {"bools", "ints", "strings", "versions"}, devices.Result: {"consumedCounters"}}
 
-    assert decoded == {name for name, rule in rules(schema).items() if not (rule.irrelevant or rule.admission)}
+
+def struct_of(schema):
+    return STRUCTS.get(schema) or getattr(objects, schema, None) or getattr(devices, schema)
+
+
+@pytest.mark.parametrize("struct", dict.fromkeys(map(struct_of, SCHEMAS)))
+def test_exactly_the_relevant_fields_are_decoded(struct):
+    """A field that is not decoded cannot be evaluated, and cannot cause a caveat."""
+    fields = [field for schema in SCHEMAS if struct_of(schema) is struct for field in rules(schema).items()]
+    relevant = {name for name, rule in fields if not (rule.irrelevant or rule.admission)}
+
+    decoded = {each.encode_name for each in msgspec.structs.fields(struct)}
+
+    assert decoded == (relevant | ALSO_DECODED.get(struct, set())) - NOT_DECODED.get(struct, set())
+
+
+def gpu(*, slice_spec=None, counter=None, use=None, **device):
+    """Return a pool with one device, which has these fields and takes all of a counter."""
+    counters = {"memory": {"value": "1"}}
+    consumed = {"counterSet": "card", "counters": counters} | (use or {})
+    own, shared = device_slice("n1", consumesCounters=[consumed], **device), device_slice("n1", 0)
+    own["spec"] |= slice_spec or {}
+    shared["metadata"] |= {"name": "counters", "uid": "counters"}
+    shared["spec"]["sharedCounters"] = [{"name": "card", "counters": {"memory": counters["memory"] | (counter or {})}}]
+    for part in (own, shared):
+        part["spec"]["pool"]["resourceSliceCount"] = 2
+    return [own, shared]
+
+
+CLAIM = device_claim("c")
+DERIVED = {"deviceClassName": "gpu", "derivedAttributes": [{"name": "a/b", "expression": "1"}]}
+LISTED = CLAIM | {"spec": {"devices": {"requests": [{"name": "gpu", "firstAvailable": [DERIVED | {"name": "a"}]}]}}}
+FROM_CAPACITY = [CLAIM, *gpu(use={"counters": {"memory": {"valueFrom": {"capacityName": "memory"}}}})]
+CONSUMER = allocated(device_claim("other"), "n1")
+results_of(CONSUMER)[0]["consumedCounters"] = [{"counterSet": "card", "counters": {"memory": "1"}}]
+# For each field of a slice or claim that is a caveat: the claim `c` and a pool, one of which has the field.
+DEVICE_CAVEATS = {
+    "ResourceSliceSpec.skipNodeOperations": [CLAIM, *gpu(slice_spec={"skipNodeOperations": ["*"]})],
+    "Counter.consumptionPolicy": [CLAIM, *gpu(counter={"consumptionPolicy": {"default": "1"}})],
+    "Device.nodeAllocatableResources": [CLAIM, *gpu(nodeAllocatableResources={"cpu": {"mapping": {}}})],
+    "DeviceAttribute.bools": [CLAIM, *gpu(attributes={"a": {"bools": [True]}})],
+    "DeviceAttribute.ints": [CLAIM, *gpu(attributes={"a": {"ints": [1]}})],
+    "DeviceAttribute.strings": [CLAIM, *gpu(attributes={"a": {"strings": ["x"]}})],
+    "DeviceAttribute.versions": [CLAIM, *gpu(attributes={"a": {"versions": ["1.0.0"]}})],
+    "DeviceCounterConsumption.compatibilityGroups": [CLAIM, *gpu(use={"compatibilityGroups": ["a"]})],
+    "CounterRequirement.valueFrom": FROM_CAPACITY,
+    "DeviceRequestAllocationResult.consumedCounters": [*FROM_CAPACITY, CONSUMER],
+    "ExactDeviceRequest.derivedAttributes": [device_claim("c", **DERIVED), *gpu()],
+    "DeviceSubRequest.derivedAttributes": [LISTED, *gpu()],
+}
+FIELD_CAVEATS = {f"{schema}.{name}" for schema in SCHEMAS for name, rule in rules(schema).items() if rule.caveat}
+
+
+@pytest.mark.parametrize("field", sorted((FIELD_CAVEATS | set(DEVICE_CAVEATS)) - {"PodSpec.preemptionPolicy"}))
+async def test_each_device_field_that_is_a_caveat_is_in_the_answer(field):
+    """The caveat says that the field is not GA, which must be so in Kubernetes' sources."""
+    _, diagnosis = await evaluate([NODE, device_class(), *DEVICE_CAVEATS[field]], {"resourceClaims": uses("c")})
+
+    (caveat,) = diagnosis.caveats
+    assert field in FIELD_CAVEATS
+    assert "not GA" in caveat
+    assert {gate["stage"] for gate in feature_gates.stored()[field].values()} <= {"Alpha", "Beta"}
+
+
+async def test_the_same_device_without_such_a_field_has_no_caveat():
+    verdict, diagnosis = await evaluate([NODE, device_class(), CLAIM, *gpu()], {"resourceClaims": uses("c")})
+
+    assert (verdict.rejections, diagnosis.caveats) == ({}, ())
 
 
 def test_the_page_is_up_to_date():

@@ -100,8 +100,8 @@ class Search:
 
     def obstacle(self, option: Option, device: Device) -> str:
         """Return why a device that the selectors accept cannot serve the option now, or "" if it can."""
-        if device.alpha:
-            return "with alpha fields"
+        if device.unsupported:
+            return "with fields that are not GA"
         if not option.admin and (
             self._is_taken(device) or (device.id in self._uses and not device.properties.shareable)
         ):
@@ -265,7 +265,7 @@ class Search:
                     for each in constraints
                 ),
                 (device.id[:2], *device.counters.items()) if device.counters else None,
-                (device.taints, device.alpha, device.id in self._uses),
+                (device.taints, device.unsupported, device.id in self._uses),
             )
         return found
 

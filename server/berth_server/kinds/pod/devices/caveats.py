@@ -53,7 +53,7 @@ def device_caveats(item: Item, view: View) -> Iterator[str]:
         found.append("cannot list resourceclaimtemplates")
     if needs.resource_claims or extended.delegated(item, view):
         sites = view.index(DeviceIndex).layout(view).sites
-        if any(pool.alpha for site in sites for pool in site.pools):
+        if any(pool.unsupported for site in sites for pool in site.pools):
             found.append("devices with fields that are not GA are skipped")
     return (f"{DYNAMIC_RESOURCES} ({each})" for each in dict.fromkeys(found))
 

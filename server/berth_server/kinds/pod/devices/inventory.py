@@ -91,8 +91,8 @@ class Device:
     counters: Counters
     taints: tuple[DeviceTaint, ...]
     """The taints that prevent allocation, from the slice and from rules."""
-    alpha: bool
-    """Whether the device uses an alpha field. Berth does not allocate such a device."""
+    unsupported: bool
+    """Whether the device uses an alpha or beta field. Berth does not allocate such a device."""
 
     @property
     def title(self) -> str:
@@ -110,8 +110,8 @@ class DevicePool:
     counters: Counters = field(default_factory=dict)
     problem: str = ""
     """INCOMPLETE, or why the pool is invalid, or empty."""
-    alpha: bool = False
-    """Whether one of its devices uses an alpha field."""
+    unsupported: bool = False
+    """Whether one of its devices is unsupported."""
 
     def devices(self) -> Iterable[Device]:
         """Return all devices of the pool, on any Node."""
@@ -144,7 +144,7 @@ def build_pool(pool: PoolId, slices: Mapping[str, SliceSpec], rules: Iterable[Ru
         _validate(built, sets)
     except ValueError as error:
         return DevicePool(pool, unusable, problem=f"invalid: {error}")
-    return replace(built, alpha=any(each.alpha for each in built.devices()))
+    return replace(built, unsupported=any(each.unsupported for each in built.devices()))
 
 
 def _validate(pool: DevicePool, sets: list[CounterSet]) -> None:
@@ -170,9 +170,9 @@ def _device(
     totals = tuple((name, each.total) for name, each in capacity.items())
     taints = (*(spec.taints or ()), *(rule.taint for rule in rules if _selects(rule, identity)))
     consumed = spec.consumes_counters or []
-    alpha = (
+    unsupported = (
         len(attributes) < len(values)
-        or any((owner.alpha_skipped, spec.alpha_resources, spec.alpha_mappings))
+        or any((owner.beta_skipped, spec.beta_resources, spec.alpha_mappings))
         or any(map(_is_alpha, consumed and (*consumed, *sets)))
     )
     return Device(
@@ -183,7 +183,7 @@ def _device(
         capacity,
         _counters(consumed),
         tuple(each for each in taints if each.effect in _BLOCKING),
-        alpha,
+        unsupported,
     )
 
 

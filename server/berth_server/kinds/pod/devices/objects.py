@@ -1,7 +1,7 @@
 """The fields of the resources of resource.k8s.io/v1, as msgspec structs.
 
-The state stores the fields declared here as JSON, so dumps use Kubernetes' own field names. A field named `alpha_*` is
-only detected, never evaluated.
+The state stores the fields declared here as JSON, so dumps use Kubernetes' own field names. A field named `alpha_*` or
+`beta_*` is only detected, never evaluated.
 """
 
 from typing import Any
@@ -15,12 +15,12 @@ class Fields(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     """The options that all structs of this module share."""
 
 
-def _alpha(name: str) -> Any:
+def _detected(name: str) -> Any:
     return msgspec.field(default=None, name=name)
 
 
 class Attribute(Fields, frozen=True):
-    """The value of a device attribute. If no field is set, it has an alpha type, such as a list."""
+    """The value of a device attribute. If no field is set, it is a list, which is beta, or of a newer type."""
 
     integer: int | None = msgspec.field(default=None, name="int")
     boolean: bool | None = msgspec.field(default=None, name="bool")
@@ -49,8 +49,8 @@ class Value(Fields, frozen=True):
 
     value: Quantity = 0
     request_policy: RequestPolicy | None = None
-    alpha_policy: Any = _alpha("consumptionPolicy")
-    alpha_source: Any = _alpha("valueFrom")
+    alpha_policy: Any = _detected("consumptionPolicy")
+    alpha_source: Any = _detected("valueFrom")
 
 
 class CounterSet(Fields, frozen=True):
@@ -59,7 +59,7 @@ class CounterSet(Fields, frozen=True):
     name: str = ""
     counter_set: str = ""
     counters: dict[str, Value] | None = None
-    alpha_groups: Any = _alpha("compatibilityGroups")
+    alpha_groups: Any = _detected("compatibilityGroups")
 
 
 class DeviceTaint(Fields, frozen=True):
@@ -90,8 +90,8 @@ class DeviceSpec(Reach, frozen=True):
     binding_conditions: list[str] | None = None
     binding_failure_conditions: list[str] | None = None
     allow_multiple_allocations: bool | None = None
-    alpha_resources: Any = _alpha("nodeAllocatableResources")
-    alpha_mappings: Any = _alpha("nodeAllocatableResourceMappings")
+    beta_resources: Any = _detected("nodeAllocatableResources")
+    alpha_mappings: Any = _detected("nodeAllocatableResourceMappings")
 
 
 class PoolSpec(Fields, frozen=True):
@@ -110,7 +110,7 @@ class SliceSpec(Reach, frozen=True):
     per_device_node_selection: bool | None = None
     devices: list[DeviceSpec] | None = None
     shared_counters: list[CounterSet] | None = None
-    alpha_skipped: Any = _alpha("skipNodeOperations")
+    beta_skipped: Any = _detected("skipNodeOperations")
 
 
 class Expression(Fields, frozen=True):
@@ -131,7 +131,7 @@ class ClassSpec(Fields, frozen=True):
     selectors: list[DeviceSelector] | None = None
     config: list[dict[str, Any]] | None = None
     extended_resource_name: str | None = None
-    alpha_request: Any = _alpha("extendedResourceRequest")
+    alpha_request: Any = _detected("extendedResourceRequest")
 
 
 class RuleSelector(Fields, frozen=True):
@@ -176,7 +176,7 @@ class ExactRequest(Fields, frozen=True):
     admin_access: bool | None = None
     tolerations: list[DeviceToleration] | None = None
     capacity: CapacityRequests | None = None
-    alpha_attributes: Any = _alpha("derivedAttributes")
+    alpha_attributes: Any = _detected("derivedAttributes")
 
 
 class DeviceRequest(Fields, frozen=True):
