@@ -1,4 +1,7 @@
-"""Calls every RPC through the released SDK, which `test_released_sdk.py` puts on the path. Takes a server address."""
+"""Calls every RPC through a released SDK, which `test_released_sdk.py` puts on the path.
+
+Takes a server address and the commit of the SDK.
+"""
 
 import asyncio
 import json
@@ -8,6 +11,12 @@ from contextlib import aclosing
 import pytest
 
 import berth
+
+
+def manifest(name, cpu="1", **spec):
+    container = {"name": "main", "image": "main:1", "resources": {"requests": {"cpu": cpu}}}
+    metadata = {"name": name, "namespace": "ns"}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [container], **spec}}
 
 
 def read(client):
@@ -26,6 +35,27 @@ def read(client):
     with pytest.raises(berth.errors.NotFoundError) as failure:
         client.explain("ns/no-such-run")
     assert failure.value.metadata["name"] == "no-such-run"
+
+
+def read_as_of_34482939(client):
+    """Call the RPCs, and pass the arguments, that this commit added."""
+    causes = client.explain_pending(namespace="ns").causes
+    assert [[key.name for key in cause.items] for cause in causes if "NoRuntimePods" in cause.reasons] == [["waits"]]
+    assert "foreign" not in [row.item.name for row in client.list_pending().items]
+    assert "foreign" in [row.item.name for row in client.each(berth.listing.pending, include_unqueued=True)]
+    assert client.score("pod/ns/web").chosen.name == "n1"
+
+    on_n2 = manifest("urgent", priorityClassName="high", nodeSelector={"kubernetes.io/hostname": "n2"})
+    high = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "high"}, "value": 9}
+    assert not client.simulate(on_n2, objects=[high]).fits
+    (result,) = client.simulate(on_n2, objects=[high], preempt=True).results
+    assert [victim.name for victim in result.preemption.victims] == ["low"]
+    preview = client.preview_preemption(manifest("urgent", priority=9, nodeSelector=on_n2["spec"]["nodeSelector"]))
+    assert [(victim.name, victim.candidate) for victim in preview.victims] == [("low", "n2")]
+
+    assert client.simulate([manifest("new", cpu="500m")], copies="max").copies == 4
+    (moved,) = client.simulate(changes=[berth.whatif.drain(berth.whatif.node("n2"))]).evicted
+    assert moved.fits
 
 
 def place(client):
@@ -71,6 +101,8 @@ async def stream(target):
 if __name__ == "__main__":
     with berth.SyncClient(sys.argv[1]) as opened:
         read(opened)
+        if sys.argv[2] != "b25db46":
+            read_as_of_34482939(opened)
         place(opened)
         place_group(opened)
     asyncio.run(stream(sys.argv[1]))

@@ -1,11 +1,13 @@
-"""Stored dumps stay readable: the schema is fixed, and dumps of format 1 list what they listed when written.
+"""Stored dumps stay readable: the schema is fixed, and they list what they listed when written.
 
-Commit b25db46 wrote the dumps in `dumps/`. Each `.lists.json` is the output of its `berth get WHAT -A -o json`.
+Commit b25db46 wrote the dumps of format 1 in `dumps/`, and 34482939 those of format 2. Each `.lists.json` is the output
+of that commit's `berth get WHAT -A -o json`.
 """
 
 import gzip
 import json
 import re
+from collections import Counter
 from dataclasses import is_dataclass, make_dataclass
 from enum import Enum
 from pathlib import Path
@@ -26,12 +28,13 @@ from tools.compat import snapshot
 from tools.compat.dump import surface as schema
 
 DUMPS = Path(__file__).with_name("dumps")
-NAMES = ["dump-1-group-reserved", "dump-1-quickstart-redacted", "dump-1-pod-features"]
+FORMAT_1 = ["dump-1-group-reserved", "dump-1-quickstart-redacted", "dump-1-pod-features"]
+FORMAT_2 = ["dump-2-devices", "dump-2-quickstart-living"]
 NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
 
 def stored(name):
-    """Return the text of a stored dump."""
+    """Return the text of a compressed file."""
     return gzip.decompress((DUMPS / f"{name}.json.gz").read_bytes()).decode()
 
 
@@ -44,14 +47,15 @@ def restricted_to(expected, actual):
     return actual
 
 
-@pytest.mark.parametrize("name", NAMES)
-def test_format_1_lists_the_same_objects_use_and_reservations(name):
+@pytest.mark.parametrize("name", FORMAT_1 + FORMAT_2)
+def test_a_dump_lists_the_same_objects_use_and_reservations(name):
     """Compares every list that `berth get` prints."""
-    for what, expected in json.loads((DUMPS / f"{name}.lists.json").read_text()).items():
+    lists = (DUMPS / f"{name}.lists.json").read_text() if name in FORMAT_1 else stored(f"{name}.lists")
+    for what, expected in json.loads(lists).items():
         result = berth("get", what, "-A", "-o", "json", "--cluster", "-", text=stored(name))
         assert result.exit_code == 0, result.output
         actual = json.loads(result.stdout)
-        if what == "pending":
+        if what == "pending" and name in FORMAT_1:
             # The queue is what the dump stores. The list now goes on with the items that are not in the queue.
             actual["items"] = [each for each in actual["items"] if each["state"] not in NOT_IN_THE_QUEUE]
         assert restricted_to(expected, actual) == expected, what
@@ -59,7 +63,7 @@ def test_format_1_lists_the_same_objects_use_and_reservations(name):
         assert result.stdout.count('"used"') == json.dumps(expected).count('"used"'), what
 
 
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", FORMAT_1)
 def test_replay_of_format_1_warns_of_older_rules(name):
     """The note goes to standard error, and every decision is reported."""
     result = berth("replay", "-", "-o", "json", text=stored(name))
@@ -70,12 +74,43 @@ def test_replay_of_format_1_warns_of_older_rules(name):
     assert len(json.loads(result.stdout)["decisions"]) == len(json.loads(stored(name))["decisions"])
 
 
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", FORMAT_1)
 async def test_format_2_has_no_module_paths(name):
     """Every `$type` is a name of the schema."""
     text = "".join([chunk async for chunk in write(read(stored(name).encode(), RECORDS), RECORDS)])
     assert text.startswith('{"berthDump":2,')
     assert set(re.findall(r'"\$type":"([^"]*)"', text)) <= snapshot.load("dump").keys()
+
+
+@pytest.mark.parametrize("name", FORMAT_2)
+async def test_format_2_is_read_whole(name):
+    """Writing it again gives back every record and field."""
+    # A dump that is marked as redacted would get new pseudonyms.
+    unmarked = stored(name).replace('"redacted":true', '"redacted":false')
+    original = json.loads(unmarked)
+    text = "".join([chunk async for chunk in write(read(unmarked.encode(), RECORDS), RECORDS)])
+    assert restricted_to(original, json.loads(text)) == original
+
+
+@pytest.mark.parametrize(
+    ("name", "want_comparisons"),
+    [
+        pytest.param("dump-2-devices", {}, id="no decisions"),
+        pytest.param("dump-2-quickstart-living", {"identical": 60, "feasible": 1}, id="quickstart"),
+    ],
+)
+def test_format_2_replays_as_it_did_when_written(name, want_comparisons):
+    result = berth("replay", "-", "-o", "json", text=stored(name))
+    assert result.exit_code == 0, result.output
+    assert Counter(row["comparison"] for row in json.loads(result.stdout)["decisions"]) == want_comparisons
+
+
+def test_the_devices_of_format_2_still_decide_a_placement():
+    """The gang shares a device that only n2 and n3 reach. Without it, the larger n1 would win."""
+    result = berth(
+        "plan", "group/g", "--dry-run", "-n", "lab", "-o", "json", "--cluster", "-", text=stored(FORMAT_2[0])
+    )
+    assert [member["candidate"]["name"] for member in json.loads(result.stdout)["root"]["members"]] == ["n2", "n3"]
 
 
 def test_the_schema_is_the_committed_one():

@@ -1,6 +1,7 @@
-"""The SDK of commit b25db46 works against this server.
+"""The SDK of each released commit works against this server.
 
-The archive holds `client/berth` of that commit, without the command line, the workload library and the type stubs.
+An archive holds `client/berth` of its commit, without the command line, the web pages, the workload library, the
+linter, the test helpers and the type stubs.
 """
 
 import subprocess
@@ -13,22 +14,27 @@ import pytest
 from testkit.builders import pod, run
 from testkit.e2e.process import DEADLINE, environment, serving
 from testkit.group_objects import member_run, pod_group
+from testkit.markdown import ROOT
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
+from tools.compat import RELEASES
 
 HERE = Path(__file__).parent
 
 
 @pytest.mark.e2e
-def test_the_released_sdk_calls_every_rpc(tmp_path):
+@pytest.mark.parametrize("commit", RELEASES)
+def test_the_released_sdk_calls_every_rpc(tmp_path, commit):
     """The calls run in a process that imports `berth` from the archive."""
-    with tarfile.open(HERE / "sdk-b25db46.tar.gz") as archive:
+    with tarfile.open(HERE / f"sdk-{commit}.tar.gz") as archive:
         archive.extractall(tmp_path, filter="data")
     runs = run("a"), run("b"), run("c"), run("waits", runtime="none"), member_run("g1"), member_run("g2")
-    cluster = Cluster(tmp_path, pod(capacity={"runs": 9}), *runs, pod_group("g"), node_json("n1"), pod_json("web"))
+    pods = pod_json("web"), pod_json("low", on="n2", cpu="2"), pod_json("foreign", scheduler="other")
+    nodes = node_json("n1"), node_json("n2")
+    cluster = Cluster(tmp_path, pod(capacity={"runs": 9}), *runs, pod_group("g"), *nodes, *pods)
     with serving("--driver", "off", cluster=cluster.path) as (_, target):
         result = subprocess.run(  # noqa: S603 - our own script
-            [sys.executable, HERE / "released_sdk_calls.py", target],
+            [sys.executable, HERE / "released_sdk_calls.py", target, commit],
             env=environment() | {"PYTHONPATH": str(tmp_path)},
             capture_output=True,
             text=True,
@@ -37,3 +43,8 @@ def test_the_released_sdk_calls_every_rpc(tmp_path):
         )
     assert result.returncode == 0, result.stderr
     assert result.stdout == str(tmp_path / "berth" / "__init__.py")
+
+
+def test_the_docs_name_each_released_commit():
+    text = (ROOT / "docs" / "tasks" / "upgrading.md").read_text()
+    assert [commit for commit in RELEASES if commit not in text] == []

@@ -1,1 +1,6 @@
 """Checks that everything released keeps working. `python -m tools.compat --help` describes its use."""
+
+from typing import Final
+
+RELEASES: Final = ("b25db46", "34482939")
+"""The released commits, oldest first. The snapshots hold all that they offered, and tests/compat runs their SDKs."""
