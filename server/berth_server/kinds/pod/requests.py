@@ -140,7 +140,9 @@ class _PodAmounts:
     def total(self, missing: Mapping[str, Amount]) -> Amounts:
         """Return the Pod's effective requests. `missing` holds defaults for container requests that are not set."""
         desired = {} if self._infeasible else added(self._sum("desired", missing), self._extra)
-        if self._has_both_totals or self._is_spec_only:
+        if self._is_spec_only:
+            held: list[Amounts] = []
+        elif self._has_both_totals:
             held = self._totals
         else:
             # Of the amounts in a container's status, only the actuated ones include its extra resources.
