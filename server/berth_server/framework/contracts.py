@@ -178,7 +178,12 @@ class PluginError(Exception):
     def __init__(self, plugin: str, problem: str) -> None:
         super().__init__(f"plugin {plugin}: {problem}")
         self.plugin = plugin
+        self.problem = problem
 
 
 class CustomPluginError(PluginError):
     """A Custom plugin failed. This is not a bug in Berth, so callers may see the message."""
+
+    def on(self, candidate: str) -> "CustomPluginError":
+        """Return the error with the name of the candidate on which the plugin failed."""
+        return CustomPluginError(self.plugin, f"{self.problem} (on {candidate})")

@@ -5,7 +5,7 @@ Reservations, the queue, the cycle, simulation and the API are written once agai
 reads no clock and keeps no state.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import ClassVar, Protocol
 
@@ -154,6 +154,10 @@ class KindEligibility(Protocol):
 
     def blockers(self, item: Item, view: View) -> Sequence[str]:
         """Return the caveats that keep Berth from placing the item."""
+        return ()
+
+    def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
+        """Fill the caches that the item's cycle would take long to fill. The caller may await between two steps."""
         return ()
 
     def may_release(self, item: Item) -> bool:

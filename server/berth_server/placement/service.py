@@ -45,6 +45,7 @@ from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader, Replica
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timekeeper import Timekeeper
+from berth_server.placement.context.warm_ups import WarmUps
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.evaluate import filter_candidates, score_candidates
 from berth_server.placement.cycle.plan import Planner
@@ -119,6 +120,7 @@ class PlacementService:
         self.breaker = breaker = CircuitBreaker(held, clock, wakeup)
         self.decisions = decisions = DecisionRing(given.replica.instance, state, clock, given.tracer)
 
+        self.warm_ups = warm_ups = WarmUps(reader, queue, notifier, given.log)
         self.reporter = reporter = Reporter(reader, held, queue, api, telemetry, wakeup)
         keys = GroupKeys(reader, queue, wakeup, notifier)
         reporter.members = keys.waiting
@@ -144,7 +146,7 @@ class PlacementService:
         ingest.subscribe(changes.updated)
         ingest.subscribe_rewound(writer.rewound)
         post_filter = ClaimReleaser(reader, writer, given.log, self.preemption)
-        self._planner = Planner(reader, held, attempts, decisions, telemetry, self._reserver, post_filter)
+        self._planner = Planner(reader, held, attempts, decisions, telemetry, self._reserver, post_filter, warm_ups)
         self._pre_binder = pre = PreBinder(reader, held, attempts, writer, changes, api, telemetry, self.work.done)
         self.binder = Binder(reader, held, attempts, api, breaker, telemetry, self._reserver, pre, self.settler.take)
 
@@ -164,10 +166,11 @@ class PlacementService:
             decided,
             keys.report_later,
             post_filter,
+            warm_ups,
         )
         self._group_binder = GroupBinder(reader, held, attempts, trees, holds, self.binder, pre)
 
-        self.sweeper = Sweeper(reader, queue, telemetry)
+        self.sweeper = Sweeper(reader, queue, telemetry, warm_ups)
         self.group_sweeper = GroupSweeper(reader, queue, telemetry, keys, self._group_placer.would_fit)
         self.standing = StandingKeeper(reader, queue, ingest, notifier, telemetry)
         self.conflicts = ConflictReporter(reader, telemetry)
@@ -217,6 +220,7 @@ class PlacementService:
         """Stop watching the cluster, and abandon the binds that wait for claims."""
         if self.preemption is not None:
             self.preemption.tasks.cancel()
+        self.warm_ups.cancel()
         await self._pre_binder.stop()
         await self.ingest.stop()
 

@@ -32,7 +32,7 @@ async def problem_of(base, answer):
     with pytest.raises(CustomPluginError) as caught:
         decide(harness)
     assert harness.metric("berth_plugin_errors_total", plugin="P") == 1
-    return str(caught.value).removeprefix("plugin P: ")
+    return str(caught.value).removeprefix("plugin P: ").removesuffix(" (on n1)")
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ async def test_a_failure_reaches_the_status_and_other_items_are_placed():
     await harness.drive()
     assert (node_of(harness, "bad"), node_of(harness, "good")) == ("", "n1")
     condition = condition_of(harness, "bad")
-    assert (condition["reason"], condition["message"]) == ("SchedulerError", "plugin P: KeyError: 'a'")
+    assert (condition["reason"], condition["message"]) == ("SchedulerError", "plugin P: KeyError: 'a' (on n1)")
     assert harness.metric("kruntimes_scheduler_sync_total", result="selection_error") >= 1
 
     await harness.label("Pod", "bad", a="x")

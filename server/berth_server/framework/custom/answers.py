@@ -20,7 +20,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth.plugins import Reads
-from berth_server.framework.contracts import Codes, PluginError
+from berth_server.framework.contracts import Codes, CustomPluginError, PluginError
 from berth_server.framework.custom.calls import Caller
 from berth_server.framework.custom.views import Values, Views, candidate_values
 from berth_server.objects.candidate import Candidate
@@ -81,7 +81,14 @@ class Answers(ABC):
             return answers
         missing, first = np.unique(at[stale], return_index=True)
         amounts = amounts[:, stale][:, first]
-        table.answers[missing] = self._caller.run(self._compute, item, slots, missing, amounts)
+        try:
+            table.answers[missing] = self._caller.run(self._compute, item, slots, missing, amounts)
+        except CustomPluginError as error:
+            position = self._first_failure(item, slots, missing, amounts)
+            if position is None:
+                raise
+            row = np.arange(len(view.columns))[rows][stale][first[position]]
+            raise error.on(view.columns.names[row]) from error
         table.amounts[:, missing] = amounts
         return table.answers.take(at)
 
@@ -92,7 +99,10 @@ class Answers(ABC):
         if self._width:
             values += self._amounts_of_row(view, row)
         answer = self._memo.get((item, values))
-        return self._caller.run(self._memoize, item, values) if answer is None else answer
+        try:
+            return self._caller.run(self._memoize, item, values) if answer is None else answer
+        except CustomPluginError as error:
+            raise error.on(view.columns.names[row]) from error
 
     def tentative(self, item: Values, view: View, rows: Rows) -> Codes:
         """Like `of_rows`, for rows that other filters reject. The answer is 0 where the plugin fails."""
@@ -119,6 +129,25 @@ class Answers(ABC):
     @abstractmethod
     def _compute_one(self, item: Values, candidate: Values) -> int:
         """Ask the plugin about one candidate."""
+
+    def _first_failure(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> int | None:
+        """Halve a batch that failed until one slot is left, and return its position in `at`.
+
+        Return None if the plugin fails only on several slots together.
+        """
+        start, end = 0, len(at)
+        while end - start > 1:
+            middle = (start + end) // 2
+            for low, high in ((start, middle), (middle, end)):
+                part = item, slots, at[low:high], amounts[:, low:high]
+                try:
+                    self._caller.run(self._compute, *part, counts_errors=False)
+                except CustomPluginError:
+                    start, end = low, high
+                    break
+            else:
+                return None
+        return start
 
     def _memoize(self, item: Values, candidate: Values) -> int:
         if len(self._memo) >= MAX_MEMO:

@@ -8,6 +8,7 @@ be kept across a pause, and the cached rows are dropped if the state changed dur
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 import numpy as np
@@ -74,6 +75,14 @@ class PlacementContext:
         generation = self._state.generation
         if await self._pause() and generation != self._state.generation:
             self._rows.clear()
+
+    async def warm_up(self, members: Sequence[Item]) -> None:
+        """Run `Kind.warm_up` for the members, with pauses."""
+        for number, item in enumerate(members, 1):
+            for _ in self.kinds.of(item).warm_up(item, partial(self._state.view, item)):
+                await self.pause()
+            if not number % CHUNK:
+                await self.pause()
 
     def cycle(self, item: Item) -> Cycle:
         """Create a scheduling cycle for one member."""

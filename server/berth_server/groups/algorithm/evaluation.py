@@ -49,6 +49,7 @@ async def evaluate(
     With `skip`, members are not placed one by one in domains that cannot win. The placements and the message are the
     same, but the outcome does not describe every domain.
     """
+    await context.warm_up([item for leaf in leaves(root) for item in leaf.pending])
     mark = context.trial.mark()
     evaluation = _Evaluation(context, explain, skip=skip)
     try:

@@ -76,18 +76,20 @@ class CauseFinder:
             return Cause((IneligibleReason.SCHEDULING_GATED.value,), f"held by the scheduling gate {', '.join(gates)}")
         if item.uid in self._reader.state.holds:
             return Cause((WaitReason.RESERVED.value,), "reserved, and not bound yet")
+        await self._reader.warm_up(item)
         # The view is valid only until the next await, so evaluate the group last.
         rejected, waiting = self._rejected(kind, item), self._waiting(kind, item)
         return rejected or (await self._of_group(item) if item.group else None) or waiting
 
     def _rejected(self, kind: Kind, item: Item) -> Cause | None:
         engine = self._reader.engine(self._read.profile, item.kind)
-        key = item.pool, engine.signature(item, self._reader.state.view(item))
+        scored = [plugin.class_key(item) for plugin in engine.profile.custom.values()]
+        key = item.pool, engine.signature(item, self._reader.state.view(item)), *scored
         if key not in self._classes:
             try:
                 self._classes[key] = _no_fit(kind, self._reader.new_cycle(item, self._read.profile), self._now)
             except CustomPluginError as error:
-                self._classes[key] = Cause((SCHEDULER_ERROR,), str(error), unschedulable=True)
+                self._classes[key] = _failed(error)
         return self._classes[key]
 
     def _waiting(self, kind: Kind, item: Item) -> Cause:
@@ -107,9 +109,16 @@ class CauseFinder:
             request = PlanGroupRequest(ExistingItem(item.kind, item.namespace, item.name), self._read)
             try:
                 self._groups[key] = _group_cause(key, await self._service.plan_group(request))
+            except CustomPluginError as error:
+                self._groups[key] = _failed(error)
             except PlacementError:  # the server does not watch groups, or the member was deleted meanwhile
                 self._groups[key] = None
         return self._groups[key]
+
+
+def _failed(error: CustomPluginError) -> Cause:
+    """Return the cause of the items on which a custom plugin fails."""
+    return Cause((SCHEDULER_ERROR,), str(error), unschedulable=True)
 
 
 def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> Cause | None:
@@ -126,6 +135,8 @@ def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> Cause | None:
 def _no_fit(kind: Kind, cycle: Cycle, now: int) -> Cause | None:
     codes = cycle.filter()
     if not codes.all():
+        if cycle.profile.custom:
+            cycle.score(np.flatnonzero(codes == 0))  # an item that fits waits too if a plugin fails to score it
         return None
     message = summarize(cycle, np.bincount(codes).tolist(), kind).message
     nearest = nearest_candidate(kind, cycle, now)

@@ -10,6 +10,7 @@ from datetime import datetime
 from berth_server.api.explanation import ExplainRequest, ExplainResult, QueuePlace
 from berth_server.api.requests import ExistingItem
 from berth_server.api.results import Fits, PlanResult, Unschedulable
+from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.eligibility import IneligibleReason, Member
 from berth_server.framework.kind import Kind
 from berth_server.groups.model.assembly import root_of
@@ -19,12 +20,14 @@ from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.inspection.explain.reason import reason_of
 from berth_server.inspection.explain.remedies import remedies
 from berth_server.inspection.standing import standing_notes
+from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import format_time, instant, micros
 from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.dry_run import dry_run
+from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
+from berth_server.placement.cycle.dry_run import answered, dry_run
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.reservations import Reservations
@@ -51,7 +54,7 @@ class Explainer:
     async def explain(self, request: ExplainRequest) -> ExplainResult:
         """See ports.Inspection."""
         read, place = request.read, None
-        item = await self._reader.locate(request.item, read)
+        item = await self._reader.locate_for_cycle(request.item, read)
         is_known = isinstance(request.item, ExistingItem)
         if isinstance(request.item, ExistingItem):
             place = await self._place(item)
@@ -83,6 +86,18 @@ class Explainer:
         if plan.result != Unschedulable() or ineligibility is not None or blocked:
             return answer
         return replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_known))
+
+    def failed(self, item: Item, error: CustomPluginError) -> ExplainResult:
+        """Return the answer for an existing item on which `explain` raised `error`."""
+        plan = answered(self._reader, self._reader.new_cycle(item), EMPTY_DIAGNOSIS, Unschedulable())
+        return ExplainResult(
+            reason=SCHEDULER_ERROR,
+            message=f"{item.title} cannot be evaluated, because plugin {error.plugin} fails.",
+            plan=plan,
+            now=instant(self.now()),
+            phase=item.phase or "Pending",
+            created_at=instant(item.arrival) if item.arrival else None,
+        )
 
     def now(self) -> int:
         """Return the cluster's time in wall microseconds."""

@@ -15,6 +15,7 @@ from berth_server.api.explanation import (
 )
 from berth_server.api.requests import ExistingItem, ReadOptions
 from berth_server.api.results import PendingItem, PendingState
+from berth_server.framework.contracts import CustomPluginError
 from berth_server.inspection.explain.causes import Cause, CauseFinder
 from berth_server.inspection.explain.explainer import Explainer
 from berth_server.objects.item import Item, Stage
@@ -84,6 +85,8 @@ class PendingExplainer:
         for start, (first, cause) in enumerate(found):
             try:
                 example = await self._explainer.explain(ExplainRequest(_ref(first), request.read))
+            except CustomPluginError as error:
+                example = self._explainer.failed(first, error)
             except PlacementError:
                 if first.uid in self._reader.state.items:
                     raise

@@ -66,7 +66,7 @@ class Previewer:
     async def _of(self, what: ItemRef | GroupRef | InlineGroup) -> PreviewResult:
         self._reader.engines_of(self._read.profile)
         if isinstance(what, ExistingItem | HypotheticalItem):
-            item = await self._reader.locate(what, self._read)
+            item = await self._reader.locate_for_cycle(what, self._read)
             if not item.group:
                 return await self._of_item(item, is_new=isinstance(what, HypotheticalItem))
             if isinstance(what, HypotheticalItem):

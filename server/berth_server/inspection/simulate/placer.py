@@ -12,6 +12,7 @@ import numpy as np
 from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import Step, StepResult
 from berth_server.framework.admission import Admitted
+from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import Ineligible, Invalid
 from berth_server.framework.engine import Engine
@@ -22,6 +23,7 @@ from berth_server.inspection.explain.remedies import remedies
 from berth_server.inspection.simulate.budget import LIMIT_REACHED, Budget, LimitReachedError
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.preemptor import Preemptor
+from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import not_eligible
@@ -68,11 +70,10 @@ class Placer:
             case Invalid() as why:
                 return replace(result, reason=why.violations[0].reason, message=not_eligible(subject, why).message)
             case None if seat_of(fork, item) is None:
+                await self._reader.warm_up(item)
                 caveats = tuple(kind.caveats(item, fork.view(item)))
                 result = replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats))
-                if step.per_candidate:
-                    return await self._on_each(result, item, admitted)
-                return await self._copies(result, item, admitted, None if step.copies or item.uid else subject)
+                return await self._placed(result, item, admitted, None if step.copies or item.uid else subject)
         seat = fork.candidates.get(seat_of(fork, item) or "")
         message = f"{item.title} is already placed on {item.assigned_name if seat is None else seat.name}."
         return replace(result, placed=1, items_placed=1, reason=WaitReason.ASSIGNED.value, message=message)
@@ -80,6 +81,7 @@ class Placer:
     async def place_daemon(self, daemon: Item, candidates: Sequence[str]) -> None:
         """Put a copy of a DaemonSet's item on each added candidate, with the volumes and devices that it can get."""
         fork, engine, item = self._fork, self._engines[daemon.kind], self._reader.kind(daemon).recreated(daemon)
+        await self._reader.warm_up(item)
         presence, reserves = presence_of(item), bool(engine.cycle(item, fork.view(item)).reservers())
         async for uid in self._budget.pause.each(each for each in candidates if each in fork.candidates):
             if reserves:
@@ -88,10 +90,24 @@ class Placer:
             else:
                 fork.place_copy(presence, uid)
 
-    async def _copies(self, result: StepResult, item: Item, admitted: Admitted, removed: Item | None) -> StepResult:
+    async def _placed(self, result: StepResult, item: Item, admitted: Admitted, removed: Item | None) -> StepResult:
+        """Place the copies. A custom plugin that fails ends only this step, and the earlier copies stay."""
+        placements = Counter[str]()
+        try:
+            if result.step.per_candidate:
+                result = await self._on_each(result, item, admitted, placements)
+            else:
+                result = await self._copies(result, item, admitted, removed, placements)
+        except CustomPluginError as error:
+            result = replace(result, reason=SCHEDULER_ERROR, message=str(error))
+        return replace(result, placed=placements.total(), items_placed=placements.total(), placements=placements)
+
+    async def _copies(
+        self, result: StepResult, item: Item, admitted: Admitted, removed: Item | None, placements: Counter[str]
+    ) -> StepResult:
         """If `item` replaces one that was `removed`, it gets that identity, so that later steps find it."""
         fork, step, kind, engine = self._fork, result.step, self._reader.kind(item), self._engines[item.kind]
-        placed, placements = 0, Counter[str]()
+        placed = 0
         while step.fill or placed < step.requested:
             if placed:
                 item, admitted = self._next(step, item, admitted)
@@ -111,7 +127,7 @@ class Placer:
             placements[fork.candidates[found.candidate].name] += 1
             placed += 1
             self._place(found, admitted, removed)
-        return replace(result, placed=placed, items_placed=placed, placements=placements)
+        return result
 
     async def _preempted(self, result: StepResult, item: Item) -> Placed | None:
         return None if self._preemptor is None else await self._preemptor.for_item(result, item)
@@ -126,7 +142,9 @@ class Placer:
         result = replace(result, reason=reason, message=diagnosis.message, diagnosis=diagnosis)
         return replace(result, would_fit_if=remedies(self._fork, kind, cycle))
 
-    async def _on_each(self, result: StepResult, item: Item, admitted: Admitted) -> StepResult:
+    async def _on_each(
+        self, result: StepResult, item: Item, admitted: Admitted, placements: Counter[str]
+    ) -> StepResult:
         """Place one copy on each candidate that a DaemonSet selects."""
         fork, kind, engine = self._fork, self._reader.kind(item), self._engines[item.kind]
         # The controller selects the candidates before admission adds the selector and tolerations of a RuntimeClass.
@@ -134,7 +152,7 @@ class Placer:
         template = self._creator.template(what, field) if isinstance(what, HypotheticalItem) else item
         rows = kind.daemon_candidates(template, fork.view(template))
         result = replace(result, step=replace(result.step, count=len(rows)), items=len(rows))
-        placements, failed = Counter[str](), []
+        failed = []
         for row in rows:
             if stop := await self._obstacle(item, admitted):
                 result = replace(result, reason=stop[0], message=stop[1])
@@ -152,7 +170,7 @@ class Placer:
             diagnosis = replace(diagnosis, caveats=tuple(kind.caveats(item, cycle.view)))
             reason = diagnosis.reasons[0].reason if diagnosis.reasons else kind.MESSAGES.none
             result = replace(result, reason=reason, message=diagnosis.message, diagnosis=diagnosis)
-        return replace(result, placed=len(placements), items_placed=len(placements), placements=placements)
+        return result
 
     def _next(self, step: Step, item: Item, admitted: Admitted) -> tuple[Item, Admitted]:
         if isinstance(step.what, HypotheticalItem) and step.what.numbered is not None:

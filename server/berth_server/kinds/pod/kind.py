@@ -1,6 +1,6 @@
 """The Kind implementation for Pods. It delegates to the other modules of this package."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import ClassVar
 
 from berth_server.framework.admission import Admitted
@@ -17,6 +17,7 @@ from berth_server.kinds.pod.culprits import culprit
 from berth_server.kinds.pod.default_spread import spread_caveats
 from berth_server.kinds.pod.devices.conflicts import conflicts
 from berth_server.kinds.pod.devices.resources import device_resources
+from berth_server.kinds.pod.devices.warm_up import warm_up
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.item import item_of, routing_of
 from berth_server.kinds.pod.messages import MESSAGES
@@ -139,6 +140,11 @@ class PodKind(Kind):
     def blockers(self, item: Item, view: View) -> Sequence[str]:
         """See Kind."""
         return blockers(item, view)
+
+    def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
+        """See Kind."""
+        needs = needs_of(item)
+        return warm_up(item, current_view) if needs.resource_claims or needs.extended else ()
 
     def may_release(self, item: Item) -> bool:
         """See Kind."""

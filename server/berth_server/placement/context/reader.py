@@ -8,6 +8,7 @@ against its pool (its candidate Nodes or Runtime Pods). The driver and all other
 from collections.abc import Hashable, Mapping
 from copy import copy
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 from berth_server.api import results
@@ -31,6 +32,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.resources import Resource
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.steps import ShortSteps
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
@@ -79,6 +81,18 @@ class Reader:
             return self.hypothetical(ref, "item.manifest")
         await self.wait_for(ref.kind, ref.min_version, read)
         return self.find(ref)
+
+    async def locate_for_cycle(self, ref: ItemRef, read: ReadOptions) -> Item:
+        """Like `locate`, for a caller that evaluates the item on its whole pool next."""
+        item = await self.locate(ref, read)
+        return await self.locate(ref, read) if await self.warm_up(item) else item
+
+    async def warm_up(self, item: Item) -> bool:
+        """Run `Kind.warm_up` in short steps. Return whether other tasks ran meanwhile."""
+        pause, has_yielded = ShortSteps(self.clock), False
+        for _ in self.kind(item).warm_up(item, partial(self.state.view, item)):
+            has_yielded |= await pause()
+        return has_yielded
 
     async def wait_for(self, kind: str, version: int, read: ReadOptions) -> None:
         """Wait until the view of `kind` reaches `version`, unless that is 0. Raises PlacementError VIEW_BEHIND."""

@@ -15,7 +15,7 @@ from berth_server.placement.cycle.rows import best_rows, candidate_at, chosen, f
 
 async def filter_candidates(reader: Reader, request: FilterRequest) -> results.FilterResult:
     """See ports.Service."""
-    item = await reader.locate(request.item, request.read)
+    item = await reader.locate_for_cycle(request.item, request.read)
     cycle = reader.new_cycle(item, request.read.profile)
     fault = _unevaluable(reader, item)
     if fault is not None:
@@ -34,7 +34,7 @@ async def filter_candidates(reader: Reader, request: FilterRequest) -> results.F
 
 async def score_candidates(reader: Reader, request: ScoreRequest) -> results.ScoreResult:
     """See ports.Service."""
-    item = await reader.locate(request.item, request.read)
+    item = await reader.locate_for_cycle(request.item, request.read)
     cycle = reader.new_cycle(item, request.read.profile)
     fault = _unevaluable(reader, item)
     if fault is not None:

@@ -28,6 +28,7 @@ from berth_server.placement.context.post_filter import PostFilter, PostFilterReq
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.context.warm_ups import WarmUps
 from berth_server.placement.cycle.descriptions import check_owner, group_not_found, not_eligible, reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, summarize
 from berth_server.placement.cycle.dry_run import answered, dry_run
@@ -61,18 +62,21 @@ class Planner:
     _telemetry: Telemetry
     _reserver: Reserver
     _post_filter: PostFilter | None
+    _warm_ups: WarmUps
 
     async def plan(self, request: PlanRequest, trial: Trial | None = None) -> results.PlanResult:
         """See ports.Service. A dry run accounts for the items in `trial`, and adds its own item if it fits."""
         reader = self._reader
         if request.dry_run:
-            item = await reader.locate(request.item, request.read)
+            item = await reader.locate_for_cycle(request.item, request.read)
             return dry_run(reader, self._reservations, reader.new_cycle(item, request.read.profile, trial), trial)
         existing(request.item)
-        item = await reader.locate(request.item, request.read)
+        locate = reader.locate if request.attempt_id else reader.locate_for_cycle
+        item = await locate(request.item, request.read)
         with self._telemetry.tracer.span("scheduling_cycle", run_uid=item.uid) as trace:
             attempt = self._attempts.planning(request.attempt_id, item.uid, trace)
-            result = self._cycle(item, request)
+            postponed = None if attempt is None else self._warm_ups.postponed(item.uid, item.namespace, [item])
+            result: _Result = postponed or self._cycle(item, request)
             if attempt is not None and result.status is CycleStatus.UNSCHEDULABLE:
                 result = await self._post_filtered(item, request, attempt, result)
             return self._attempts.record(request.attempt_id, result).unwrap()
@@ -97,8 +101,9 @@ class Planner:
             await pause()
             try:
                 planned.append(request if isinstance(request, results.Failure) else await self.plan(request, trial))
-            except PlacementError as error:
-                planned.append(results.Failure(error.reason, error.message, error.metadata))
+            except (PlacementError, CustomPluginError) as error:
+                failure = error if isinstance(error, PlacementError) else plugin_failed(error.plugin, str(error))
+                planned.append(results.Failure(failure.reason, failure.message, failure.metadata))
         return planned
 
     def _cycle(self, item: Item, request: PlanRequest) -> _Result:

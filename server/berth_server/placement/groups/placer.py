@@ -29,6 +29,7 @@ from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.context.warm_ups import WarmUps
 from berth_server.placement.cycle.descriptions import not_eligible, reservation_info
 from berth_server.placement.groups.commit import GroupCommitter, GroupDecision
 from berth_server.placement.groups.holds import GroupHolds
@@ -63,6 +64,7 @@ class GroupPlacer:
     _report: Callable[[str, str, str], None]
     """Called with a tree's UID and a reason and message if it could not be evaluated, else empty strings."""
     _post_filter: PostFilter | None
+    _warm_ups: WarmUps
     _locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     """One lock per root UID, so that a second call on a tree sees either the first call's whole hold or none."""
 
@@ -112,6 +114,9 @@ class GroupPlacer:
             return CycleResult(CycleStatus.HELD, error, (error.metadata["why"],), error.message)
 
         # 3. Filter and Score the members, on a trial.
+        members = [item for leaf in leaves(ready.tree) for item in leaf.pending]
+        if attempt and members and (postponed := self._warm_ups.postponed(attempt.uid, members[0].namespace, members)):
+            return postponed
         rejections = Rejections(reader.kinds, self._planner.explain if request.explained else None)
         context = self._trees.context(request.read.profile, pause)
         outcome = await evaluate(context, ready.tree, rejections, skip=not request.explained)

@@ -11,6 +11,7 @@ from berth_server.framework.contracts import PluginError
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.context.warm_ups import WarmUps
 from berth_server.queue.pending import PendingQueue
 
 PERIOD_SECONDS: Final = 30.0
@@ -20,7 +21,10 @@ KEYS_A_SWEEP: Final = 256
 class Sweeper:
     """Checks the keys (queue entries) that are waiting for a cluster event, one batch per sweep."""
 
-    def __init__(self, reader: Reader, queue: PendingQueue, telemetry: Telemetry, *, keys: int = KEYS_A_SWEEP) -> None:
+    def __init__(
+        self, reader: Reader, queue: PendingQueue, telemetry: Telemetry, warm_ups: WarmUps, *, keys: int = KEYS_A_SWEEP
+    ) -> None:
+        self._warm_ups = warm_ups
         self._reader = reader
         self._queue = queue
         self._telemetry = telemetry
@@ -43,7 +47,7 @@ class Sweeper:
         return rescued
 
     def _fits(self, item: Item) -> bool:
-        if item.uid in self._reader.state.holds:
+        if item.uid in self._reader.state.holds or not self._warm_ups.try_now(item.namespace, [item]):
             return False
         cycle = self._reader.new_cycle(item)
         if self._reader.ineligibility(item) is not None or self._reader.kind(item).blockers(item, cycle.view):

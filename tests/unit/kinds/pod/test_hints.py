@@ -318,6 +318,7 @@ CASES += [
     device_case("ResourceClaimUnavailable", allocated(FREE, "n2", users=[pod_json("other")]), FREE),
     device_case("InsufficientDevices", None, device_slice("n1")),
     device_case("InvalidDevicePool", device_slice("n1", 2, name="twin"), device_slice("n1")),
+    device_case("DeviceSelectorLimit", device_class(selectors=selectors("1 in lists.range(999999)")), device_class()),
     device_case("DeviceSearchLimit", UNMATCHABLE, FREE),
 ]
 CASES[-1][1][2] = merge_patch(device_slice("n1"), {"spec": {"devices": PAIRS}})

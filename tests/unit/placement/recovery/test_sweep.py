@@ -50,7 +50,8 @@ async def test_a_sweep_goes_on_where_the_last_one_ended() -> None:
     await harness.drive()
     harness.service.state.remove_item(harness.item("a").uid)
     harness.service.state.take_events()
-    sweeper = Sweeper(harness.service.reader, harness.service.queue, harness.service.telemetry, keys=2)
+    service = harness.service
+    sweeper = Sweeper(service.reader, service.queue, service.telemetry, service.warm_ups, keys=2)
     assert [sweeper.sweep() for _ in range(3)] == [2, 2, 1]
 
 

@@ -12,7 +12,7 @@ from functools import partial
 from berth_server.kinds.pod.devices.amounts import Amount, qualified
 from berth_server.kinds.pod.devices.claims import MAX_DEVICES, Class, Option, Requests
 from berth_server.kinds.pod.devices.inventory import Counters, Device, DeviceId, DevicePool, PoolId
-from berth_server.kinds.pod.devices.selectors import verdict
+from berth_server.kinds.pod.devices.selectors import first_objection
 
 Share = Mapping[str, Amount]
 """The consumed amount of each capacity of a shareable device, by full name."""
@@ -88,15 +88,11 @@ class Search:
     def selects(self, option: Option, device: Device) -> bool | str:
         """Return whether the selectors of the class and the request accept a device, or the first error."""
         own = self._classes[option.device_class].selectors
-        for number, expression in enumerate(own + option.selectors):
-            found = verdict(expression, device.properties)
-            if found is False:
-                return False
-            if found is not True:
-                where = f"class {option.device_class}, " if number < len(own) else ""
-                number -= 0 if where else len(own)  # noqa: PLW2901
-                return f"request {option.name}: {where}selector #{number} on device {device.title}: {found}"
-        return True
+        objection = first_objection(own + option.selectors, device.properties)
+        if isinstance(objection, bool):
+            return objection
+        number, error = objection
+        return f"{option.selector_title(number, len(own))} on device {device.title}: {error}"
 
     def obstacle(self, option: Option, device: Device) -> str:
         """Return why a device that the selectors accept cannot serve the option now, or "" if it can."""

@@ -4,12 +4,12 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from berth_server.kinds.pod.devices import extended
+from berth_server.kinds.pod.devices.budget import first_limitation, is_oversized, selectors_of
 from berth_server.kinds.pod.devices.claims import Claim, Class
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import is_hypothetical, pod_claims
 from berth_server.kinds.pod.devices.reasons import Refusal
 from berth_server.kinds.pod.devices.resources import unlisted
-from berth_server.kinds.pod.devices.selectors import limitation
 from berth_server.kinds.pod.devices.stored import DeviceClass, ResourceClaimTemplate
 from berth_server.kinds.pod.item import routing_of
 from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES, needs_of
@@ -20,18 +20,13 @@ _OFF: Final = "device allocation is off: set kinds.pod.allocateDevices"
 _NOT_GA: Final = "a claim or class uses a field that is not GA"
 
 
-def unevaluable(index: DeviceIndex, claims: Iterable[Claim]) -> str:
-    """Return why Berth cannot search devices for one of the claims, or ""."""
-    for claim in claims:
-        if claim.allocation is not None:
-            continue
-        if claim.requests.alpha:
-            return _NOT_GA
-        for option in (option for options in claim.requests.options for option in options):
-            owner = index.classes.get(option.device_class)
-            if why := _unevaluable(owner, option.selectors):
-                return why
-    return ""
+def unevaluable(index: DeviceIndex, claims: Iterable[Claim]) -> dict[Claim, str]:
+    """Return those of a Pod's claims for which Berth cannot search devices, each with the reason."""
+    pending = [claim for claim in claims if claim.allocation is None]
+    if is_oversized(selectors_of(pending, index.classes)):
+        return {}  # the filter rejects the Pod, without compiling a selector
+    reasons = {claim: _of_claim(index, claim) for claim in pending}
+    return {claim: why for claim, why in reasons.items() if why}
 
 
 def device_blockers(item: Item, view: View) -> Iterator[str]:
@@ -39,7 +34,8 @@ def device_blockers(item: Item, view: View) -> Iterator[str]:
     why = f"cannot list {missing}" if (missing := unlisted(view)) else ""
     claims = [] if why else pod_claims(item, view)
     if not isinstance(claims, Refusal):
-        why = why or unevaluable(view.index(DeviceIndex), (each.claim for each in claims))
+        reasons = unevaluable(view.index(DeviceIndex), (each.claim for each in claims))
+        why = why or next(iter(reasons.values()), "")
     if why := why or (_OFF if claims and not routing_of(item).allocates else ""):
         yield f"{DYNAMIC_RESOURCES} ({why})"
 
@@ -58,6 +54,15 @@ def device_caveats(item: Item, view: View) -> Iterator[str]:
     return (f"{DYNAMIC_RESOURCES} ({each})" for each in dict.fromkeys(found))
 
 
+def _of_claim(index: DeviceIndex, claim: Claim) -> str:
+    if claim.requests.alpha:
+        return _NOT_GA
+    for option in (option for options in claim.requests.options for option in options):
+        if why := _unevaluable(index.classes.get(option.device_class), option.selectors):
+            return why
+    return ""
+
+
 def _of_extended(item: Item, view: View) -> Iterator[str]:
     if view.is_forbidden(DeviceClass.kind):
         if any(extended.lacking(view, each.resource).any() for each in needs_of(item).extended):
@@ -72,4 +77,4 @@ def _of_extended(item: Item, view: View) -> Iterator[str]:
 def _unevaluable(owner: Class | None, selectors: tuple[str, ...]) -> str:
     if owner is None:
         return ""
-    return _NOT_GA if owner.alpha else next(filter(None, map(limitation, (*owner.selectors, *selectors))), "")
+    return _NOT_GA if owner.alpha else first_limitation(owner.selectors + selectors)

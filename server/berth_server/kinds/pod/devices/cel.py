@@ -9,12 +9,15 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from fractions import Fraction
 from functools import cache, lru_cache
+from math import inf
 from typing import Any, Final
 
 from cel_expr_python import cel
 from google.protobuf.api_pb2 import Mixin as _Boxed
 
-from berth_server.kinds.pod.devices.inventory import Properties
+from berth_server.kinds.pod.devices.cel_cost import CHARACTER_CLASS, TooExpensiveError, steps_of
+from berth_server.kinds.pod.devices.cel_syntax import tree_of
+from berth_server.kinds.pod.devices.inventory import Extent, Properties
 from berth_server.kinds.pod.devices.semver import Version, parse_version
 from berth_server.objects.quantity import parse_quantity
 
@@ -23,7 +26,7 @@ extensions: [name: bindings, name: optional, name: strings, name: lists, name: s
              name: two-var-comprehensions]
 """
 _TOKENS: Final = re.compile(
-    r"""//[^\n]*|(?P<quote>"{3}|'{3}|["'])(?P<text>(?:\\.|[^\\])*?)(?P=quote)"""
+    r"""//[^\n]*|(?P<quote>"{3}|'{3}|["'])(?P<text>(?:\\.|[^\\])*?)(?:(?P=quote)|\\?\Z)"""
     r"|\bdevice\s*\.\s*(?P<map>attributes|capacity)(?=\s*\[)",
     re.DOTALL,
 )
@@ -31,50 +34,80 @@ _STATUS: Final = re.compile(r"^[A-Z_]+: (ERROR: <input>:)?| \[[A-Z_]+\]$")
 _MISSING_KEY: Final = re.compile(r'Key not found in map : "?(.*?)"?$')
 _UNDECLARED: Final = re.compile(r"undeclared reference to '(?:\w+\.)*(\w+)'")
 _QUANTITY, _VERSION = "quantity", "version"
+_START_STEPS, _ENTRY_STEPS = 200, 10
+"""The steps that it takes to pass a device to the library: once, and for each entry of its maps."""
+_MAX_MESSAGE: Final = 400
+"""A message may quote a long string, and one is cached for each device."""
 
 
 class UnsupportedError(Exception):
     """The expression calls a function that this module does not provide. Kubernetes may provide it."""
 
 
-def compile_selector(expression: str) -> Callable[[Properties], bool | str]:
-    """Return a function that gives a device's verdict or an error message. Raises ValueError or UnsupportedError.
+class Program:
+    """A compiled selector.
 
     In Kubernetes, `device.attributes[domain]` is an empty map for an unknown domain. The library has no such maps, so
     lookups are redirected to copies that have an entry for every string literal of the expression.
     """
-    domains = {found["text"] for found in _TOKENS.finditer(expression) if found["quote"]}
-    try:
-        _environment().compile(expression)
-        program = _environment().compile(
-            _TOKENS.sub(lambda found: f"device.padded_{found['map']}" if found["map"] else found[0], expression)
-        )
-    except RuntimeError as error:
-        if any(re.search(rf"\b{name}\s*\(", expression) for name in _UNDECLARED.findall(str(error))):
-            raise UnsupportedError(_message(error)) from None
-        raise ValueError(_message(error)) from None
 
-    def evaluate(device: Properties) -> bool | str:
+    def __init__(self, expression: str) -> None:
+        """Raises ValueError, UnsupportedError or TooExpensiveError."""
+        self._domains = {token["text"] for token in _TOKENS.finditer(expression) if token["quote"]}
+        redirected = _TOKENS.sub(
+            lambda token: f"device.padded_{token['map']}" if token["map"] else token[0], expression
+        )
         try:
-            result = program.eval(data={"device": _variable(device, domains)})
-            value = result.value()
+            # Type checking can take exponential time, so it comes after a first estimate.
+            self._tree = tree_of(_compiled(redirected, expression, checked=False).serialize())
+            self._known = Extent(), steps_of(self._tree, Extent())
+            self._program = _compiled(redirected, expression, checked=True)
+        except RecursionError:
+            raise TooExpensiveError from None
+        except RuntimeError as error:
+            if any(re.search(rf"\b{name}\s*\(", expression) for name in set(_UNDECLARED.findall(str(error)))):
+                raise UnsupportedError(_message(error)) from None
+            raise ValueError(_message(error)) from None
+
+    def steps(self, extent: Extent) -> float:
+        """Return the most steps of `evaluate`, or infinity if the expression is above the limit."""
+        if self._known[0] != extent:
+            try:
+                self._known = extent, steps_of(self._tree, extent)
+            except TooExpensiveError:
+                return inf
+        return self._known[1] + _START_STEPS + _ENTRY_STEPS * (extent.names + len(self._domains))
+
+    def evaluate(self, device: Properties) -> bool | str:
+        """Return the device's verdict, or an error message."""
+        try:
+            result = self._program.eval(data={"device": _variable(device, self._domains)})
         except RuntimeError as error:
             return _message(error)
         if result.type() == cel.Type.ERROR:
-            return _message(value)
-        return value if isinstance(value, bool) else f"the result is of type {result.type().name().lower()}, not bool"
+            return _message(result.value())
+        if result.type() != cel.Type.BOOL:
+            return f"the result is of type {result.type().name().lower()}, not bool"
+        return bool(result.value())
 
-    return evaluate
+
+def _compiled(redirected: str, written: str, *, checked: bool) -> cel.Expression:
+    try:
+        return _environment().compile(redirected, disable_check=not checked)
+    except RuntimeError:
+        # Raise the error with its position in what the user wrote.
+        _environment().compile(written, disable_check=not checked)
+        raise
 
 
 def _message(error: object) -> str:
-    text = _STATUS.sub("", str(error).partition("\n")[0])
+    text = _STATUS.sub("", str(error).partition("\n")[0][:_MAX_MESSAGE])
     if missing := _MISSING_KEY.match(text):
         return f"no such key: {missing[1]}; guard it with has(), or use .? and orValue()"
     if _Boxed.DESCRIPTOR.full_name in text:
         text = text.replace(_Boxed.DESCRIPTOR.full_name, "quantity or version")
         return f"{text}; compare them with compareTo(), isGreaterThan() or isLessThan()"
-    return "the expression is too expensive" if "budget exceeded" in text else text
+    return text
 
 
 def _variable(device: Properties, domains: Iterable[str]) -> dict[str, Any]:
@@ -168,9 +201,7 @@ def _find_all(text: str, pattern: str, limit: int = -1) -> list[str]:
 @lru_cache(maxsize=64)
 def _without_groups(pattern: str) -> str:
     """Make groups non-capturing, because `regex.extractAll` would return a group instead of the whole match."""
-    return re.sub(
-        r"(\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]\\])*\])|\((?:\?P?<\w+>|(?!\?))", lambda m: m[1] or "(?:", pattern
-    )
+    return re.sub(rf"(\\.|{CHARACTER_CLASS})|\((?:\?P?<\w+>|(?!\?))", lambda m: m[1] or "(?:", pattern)
 
 
 @cache

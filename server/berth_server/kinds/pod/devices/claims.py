@@ -51,6 +51,12 @@ class Option:
         """Return an option that accepts every device of the class."""
         return replace(self, selectors=())
 
+    def selector_title(self, number: int, of_class: int) -> str:
+        """Name a selector for messages. `number` counts the `of_class` selectors of the class first."""
+        if number < of_class:
+            return f"request {self.name}: class {self.device_class}, selector #{number}"
+        return f"request {self.name}: selector #{number - of_class}"
+
     def is_in(self, names: list[str] | None) -> bool:
         """Whether a list of request names covers this option. An empty list covers all."""
         return not names or self.name in names or self.name.partition("/")[0] in names

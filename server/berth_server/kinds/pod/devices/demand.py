@@ -1,6 +1,6 @@
 """What one Pod needs from the devices of each Node, on one view. This is the plugin's PreFilter result."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -58,6 +58,8 @@ class Variant:
     """The name of the claim for extended resources, and its ExtendedClaim as JSON."""
     in_the_way: Claim | None = None
     """A claim that an earlier attempt created for other extended resources than these Nodes need."""
+    declined: str = ""
+    """Why Berth does not evaluate the selectors of the pending claims, or empty."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +102,9 @@ class Demand:
         pending = [claim for claim, allocation in found if allocation is None]
         allocated = [(claim, allocation) for claim, allocation in found if allocation is not None]
         self.refusal = self.refusal or next(filter(None, map(self._refusal, pending)), None)
-        self.variants.append(Variant(rows, pending, allocated, ("" if extra is None else extra.name, spec)))
+        declined = self.index.layout(self.view).budget.excess(pending, self.index.classes) if pending else ""
+        name = "" if extra is None else extra.name
+        self.variants.append(Variant(rows, pending, allocated, (name, spec), declined=declined))
 
     def filter(self, rows: Rows) -> Codes:
         """Return a code for each row. As in kube-scheduler, an error on one of them rejects all."""
@@ -111,6 +115,9 @@ class Demand:
             own = np.arange(len(rows)) if variant.rows is None else np.flatnonzero(variant.rows[rows])
             if variant.in_the_way is not None:
                 codes[own] = Reason.UNAVAILABLE
+                continue
+            if variant.declined:
+                codes[own] = Reason.SELECTOR_LIMIT
                 continue
             for claim, allocation in variant.allocated:
                 reaches = self.available(claim, allocation)[rows[own]]
@@ -129,7 +136,7 @@ class Demand:
         for variant in self.variants if self.refusal is None else ():
             options = [each for claim in variant.pending for each in claim.requests.options]
             known = _rank(option for pair in variant.allocated for option in chosen_options(*pair))
-            if options and (known or any("/" in each[0].name for each in options)):
+            if options and not variant.declined and (known or any("/" in each[0].name for each in options)):
                 own = slice(None) if variant.rows is None else variant.rows[rows]
                 self._searched(variant, rows[own])
                 layout, results = self._results(variant)
@@ -164,15 +171,18 @@ class Demand:
             return np.zeros(len(self.view.columns), np.bool_)
         return selected(allocation.node_selector, self.view)
 
-    def search(self, claims: Sequence[Claim], site: Site, steps: int = NODE_STEPS) -> Search:
-        """Return a search on this view. It is valid until another Demand is used."""
+    def searches(self, rows: Iterable[int]) -> Iterator[tuple[Sequence[Claim], Site, Search]]:
+        """Yield each row's pending claims, devices and search. They are valid until another Demand is used."""
         self._show()
-        return Search([each.requests for each in claims], self.index.classes, site, self.index.usage.uses, steps)
+        layout, classes, uses = self.index.layout(self.view), self.index.classes, self.index.usage.uses
+        for row in rows:
+            claims, site = self.variant(row).pending, layout.site(row)
+            yield claims, site, Search([each.requests for each in claims], classes, site, uses, NODE_STEPS)
 
     def solve(self, row: int) -> Solution:
         """Search one Node without the cache."""
-        claims, site = self.variant(row).pending, self.index.layout(self.view).site(row)
-        return _solved(self.search(claims, site), claims, site)
+        ((claims, site, search),) = self.searches([row])
+        return _solved(search, claims, site)
 
     def _show(self) -> None:
         self.index.usage.show(self._assumed, self._released)

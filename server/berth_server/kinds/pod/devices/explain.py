@@ -1,6 +1,7 @@
 """Explains why a Node lacks devices: the request at fault, and how many matching devices are free there."""
 
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,6 +16,8 @@ from berth_server.kinds.pod.devices.reasons import Reason
 from berth_server.state.view import Rows
 
 _MAX_EXPRESSION: Final = 120
+_MAX_CHECKS: Final = 100_000
+"""How many pairs of a request and a device are compared to find the nearest Node, which happens without yielding."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,18 +51,31 @@ def detail(demand: Demand, row: int, code: int) -> str:
         return _shortage(demand, row)
     if code == Reason.INVALID:
         return demand.error
+    if code == Reason.SELECTOR_LIMIT:
+        return demand.variant(row).declined
     return demand.solve(row).message or "the search used up its steps on other Nodes"
 
 
 def nearest(demand: Demand, rows: Rows, code: int) -> Nearest:
     """Return the Node that misses the fewest devices. Other reasons have no nearest Node, only an example."""
     row = int(rows[0])
-    if demand.refusal is not None or code == Reason.INVALID:
+    if demand.refusal is not None or code in (Reason.INVALID, Reason.SELECTOR_LIMIT):
         return Nearest(-1, detail(demand, row, code))
     if code == Reason.INSUFFICIENT:
         _, firsts = np.unique(demand.index.layout(demand.view).site_of[rows], return_index=True)
-        row = min(np.sort(rows[firsts]).tolist(), key=lambda each: _distance(_supplies(demand, each)))
+        row = _least_short(demand, np.sort(rows[firsts]).tolist())
     return Nearest(row, detail(demand, row, code))
+
+
+def _least_short(demand: Demand, rows: list[int]) -> int:
+    """Return the nearest of the first rows, up to _MAX_CHECKS."""
+    distances, checks = {}, 0
+    for row, (claims, site, search) in zip(rows, demand.searches(rows), strict=True):
+        distances[row] = _distance(_supplies(claims, site, search))
+        checks += (len(site.devices) + 1) * sum(len(options) for claim in claims for options in claim.requests.options)
+        if checks > _MAX_CHECKS:
+            break
+    return min(distances, key=distances.__getitem__)
 
 
 def _unavailable(demand: Demand, row: int) -> str:
@@ -71,10 +87,8 @@ def _unavailable(demand: Demand, row: int) -> str:
     return failed_condition(claim) or f"{claim.title} is allocated from pool {pools}, for other Nodes"
 
 
-def _supplies(demand: Demand, row: int) -> list[_Supply]:
+def _supplies(claims: Sequence[Claim], site: Site, search: Search) -> list[_Supply]:
     """Return the nearest option of each request."""
-    claims, site = demand.variant(row).pending, demand.index.layout(demand.view).site(row)
-    search = demand.search(claims, site)
     return [
         min((_supply(search, site, claim, option) for option in options), key=lambda each: each.distance[0])
         for claim in claims
@@ -83,7 +97,8 @@ def _supplies(demand: Demand, row: int) -> list[_Supply]:
 
 
 def _supply(search: Search, site: Site, claim: Claim, option: Option) -> _Supply:
-    of_class = [each for each in site.devices if search.selects(option.without_selectors(), each) is True]
+    any_of_class = option.without_selectors()
+    of_class = [each for each in site.devices if search.selects(any_of_class, each) is True]
     matching = (each for each in of_class if not option.selectors or search.selects(option, each) is True)
     return _Supply(claim, option, len(of_class), Counter(search.obstacle(option, each) for each in matching))
 
@@ -93,7 +108,8 @@ def _distance(supplies: list[_Supply]) -> tuple[int, ...]:
 
 
 def _shortage(demand: Demand, row: int) -> str:
-    supplies = _supplies(demand, row)
+    ((claims, site, search),) = demand.searches([row])
+    supplies = _supplies(claims, site, search)
     worst = max(supplies, key=lambda each: each.distance[0])
     option, free = worst.option, worst.obstacles[""]
     wanted = _many(option.count, "device") if option.count else "all devices"
@@ -101,7 +117,6 @@ def _shortage(demand: Demand, row: int) -> str:
     notes = [f"{count} {obstacle}" for obstacle, count in sorted(worst.obstacles.items()) if obstacle]
     if unmatched := worst.of_class - worst.obstacles.total():
         notes.append(f"{unmatched} not matching {_short(' && '.join(option.selectors))}")
-    site = demand.index.layout(demand.view).site(row)
     notes += [f"pool {'/'.join(each.id)} is {each.problem}" for each in site.pools if each.problem]
     if not worst.distance[0]:
         notes.append(_together(supplies))

@@ -10,11 +10,11 @@ import msgspec
 import numpy as np
 
 from berth_server.kinds.pod.device_needs import ExtendedRequest
+from berth_server.kinds.pod.devices.budget import first_limitation
 from berth_server.kinds.pod.devices.claims import Claim, Class, Requests, requests_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.objects import DeviceClaim, DeviceRequest, ExactRequest
 from berth_server.kinds.pod.devices.resources import unlisted
-from berth_server.kinds.pod.devices.selectors import limitation
 from berth_server.kinds.pod.devices.stored import to_json
 from berth_server.kinds.pod.item import routing_of
 from berth_server.kinds.pod.node_terms import Mask
@@ -61,7 +61,7 @@ def delegated(item: Item, view: View) -> Mapping[str, Class]:
     found = backed(item, view)
     if not found or unlisted(view):
         return {}
-    return {name: each for name, each in found.items() if not each.alpha and not any(map(limitation, each.selectors))}
+    return {name: each for name, each in found.items() if not each.alpha and not first_limitation(each.selectors)}
 
 
 def variants(item: Item, view: View, classes: Mapping[str, Class]) -> Iterator[tuple[Mask, Claim | None, str]]:

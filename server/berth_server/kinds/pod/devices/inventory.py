@@ -3,7 +3,7 @@
 from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from berth_server.kinds.pod.devices.amounts import Amount, amount_of, qualified
 from berth_server.kinds.pod.devices.objects import (
@@ -56,6 +56,16 @@ class Capacity:
         return rounded if self.maximum is None or rounded <= self.maximum else None
 
 
+class Extent(NamedTuple):
+    """The size of the largest device as a selector sees it. The cost of a selector depends on it."""
+
+    domains: int = 1
+    names: int = 1
+    """The number of attributes and capacities."""
+    text: int = 0
+    """The bytes of the longest name or value."""
+
+
 @dataclass(frozen=True, slots=True, eq=False)
 class Properties:
     """What a selector can read of a device. Devices with equal properties usually share one object."""
@@ -65,8 +75,8 @@ class Properties:
     attributes: tuple[tuple[str, type, AttributeValue], ...]
     """Each attribute's full name, type and value. The type keeps 1 and true apart."""
     capacity: tuple[tuple[str, Amount], ...]
-    verdicts: dict[str, bool | str] = field(default_factory=dict)
-    """The cached result, or the error message, of each selector."""
+    verdicts: dict[str | tuple[str, ...], Any] = field(default_factory=dict)
+    """The cache of `selectors`: the result of each selector, and of each list of them."""
 
     def only(self, names: frozenset[str]) -> "Properties":
         """Return the properties without the attributes and capacities whose full names are not in `names`."""
@@ -112,6 +122,7 @@ class DevicePool:
     """INCOMPLETE, or why the pool is invalid, or empty."""
     alpha: bool = False
     """Whether one of its devices uses an alpha field."""
+    extent: Extent = field(default_factory=Extent)
 
     def devices(self) -> Iterable[Device]:
         """Return all devices of the pool, on any Node."""
@@ -144,7 +155,24 @@ def build_pool(pool: PoolId, slices: Mapping[str, SliceSpec], rules: Iterable[Ru
         _validate(built, sets)
     except ValueError as error:
         return DevicePool(pool, unusable, problem=f"invalid: {error}")
-    return replace(built, alpha=any(each.alpha for each in built.devices()))
+    return replace(built, alpha=any(each.alpha for each in built.devices()), extent=_extent(built))
+
+
+def entries_of(devices: Iterable[Properties]) -> set[tuple[Any, ...]]:
+    """Return the different attributes and capacities. Each starts with its full name and ends with its value."""
+    return {entry for device in devices for entry in (*device.attributes, *device.capacity)}
+
+
+def _extent(pool: DevicePool) -> Extent:
+    different = {device.properties for device in pool.devices()}
+    entries = entries_of(different)
+    names = {entry[0] for entry in entries}
+    texts = (pool.id[0], *names, *(str(entry[-1]) for entry in entries))
+    return Extent(
+        len({name.partition("/")[0] for name in names}),
+        max((len(each.attributes) + len(each.capacity) for each in different), default=0),
+        max(len(text.encode(errors="replace")) for text in texts),
+    )
 
 
 def _validate(pool: DevicePool, sets: list[CounterSet]) -> None:

@@ -4,7 +4,7 @@ A shape is the list of requests that a Pod needs allocated. An allocation outdat
 reach its pools, so the next Pod of the same shape usually searches one Node.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -12,6 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.kinds.pod.devices.allocator import Site
+from berth_server.kinds.pod.devices.budget import SelectorBudget
 from berth_server.kinds.pod.devices.claims import Requests
 from berth_server.kinds.pod.devices.inventory import Device, DevicePool, PoolId
 from berth_server.kinds.pod.devices.objects import Reach
@@ -21,6 +22,7 @@ from berth_server.objects.faults import Faults
 from berth_server.state.view import Rows, View
 
 UNKNOWN: Final = -1
+COLD, FIRST_FREE, ALL_DEVICES = 0, 1, 2
 _MAX_SHAPES: Final = 64
 Shape = tuple[Requests, ...]
 _Parts = tuple[tuple[DevicePool, int], ...]
@@ -34,6 +36,19 @@ class Results:
     codes: NDArray[np.int8]
     """A filter code, or UNKNOWN."""
     scores: NDArray[np.int64]
+    warmth: NDArray[np.int8]
+    """COLD, or on which devices `warm_up` has evaluated the selectors: FIRST_FREE or ALL_DEVICES."""
+
+    @classmethod
+    def unknown(cls, sites: int) -> "Results":
+        """Return the results before any search."""
+        return cls(np.full(sites, UNKNOWN, np.int8), np.zeros(sites, np.int64), np.full(sites, COLD, np.int8))
+
+    def renumbered(self, old: list[int]) -> "Results":
+        """Return the results of the Sites whose earlier numbers are `old`. A new Site has the number UNKNOWN."""
+        # The index UNKNOWN selects the appended entry.
+        codes, scores = np.append(self.codes, np.int8(UNKNOWN)), np.append(self.scores, 0)
+        return Results(codes[old], scores[old], np.append(self.warmth, np.int8(COLD))[old])
 
 
 class Layout:
@@ -43,11 +58,12 @@ class Layout:
         self.sites: list[Site] = []
         self.site_of: Rows = np.zeros(0, np.intp)
         """Each row's index in `sites`."""
+        self.budget = SelectorBudget(())
         self._numbers: dict[_Parts, int] = {}
         self._reaching: dict[PoolId, list[int]] = {}
         self._results: dict[Shape, Results] = {}
 
-    def rebuild(self, pools: Iterable[DevicePool], view: View) -> None:
+    def rebuild(self, pools: Collection[DevicePool], view: View) -> None:
         """Lay out the view's Nodes. Sites that have not changed keep their results."""
         reached: list[list[tuple[DevicePool, int]]] = [[] for _ in range(len(view.columns))]
         for pool in pools:
@@ -62,11 +78,8 @@ class Layout:
         for number, site in enumerate(self.sites):
             for pool in site.pools:
                 self._reaching.setdefault(pool.id, []).append(number)
-        # The index UNKNOWN selects the appended entry.
-        self._results = {
-            shape: Results(np.append(each.codes, np.int8(UNKNOWN))[old], np.append(each.scores, 0)[old])
-            for shape, each in self._results.items()
-        }
+        self._results = {shape: results.renumbered(old) for shape, results in self._results.items()}
+        self.budget = SelectorBudget(tuple(pools))
 
     def site(self, row: int) -> Site:
         """Return the devices of one Node."""
@@ -77,7 +90,7 @@ class Layout:
         """Return the cached results of a shape. The caller fills in those that it needs."""
         found = self._results.pop(shape, None)
         if found is None:
-            found = Results(np.full(len(self.sites), UNKNOWN, np.int8), np.zeros(len(self.sites), np.int64))
+            found = Results.unknown(len(self.sites))
             if len(self._results) >= _MAX_SHAPES:
                 del self._results[next(iter(self._results))]
         self._results[shape] = found
@@ -88,6 +101,7 @@ class Layout:
         if numbers := self._reaching.get(pool):
             for each in self._results.values():
                 each.codes[numbers] = UNKNOWN
+                each.warmth[numbers] &= ALL_DEVICES  # other devices are the first free ones now
 
     def outdate_all(self) -> None:
         """Forget all results."""

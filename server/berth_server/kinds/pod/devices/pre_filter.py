@@ -24,7 +24,8 @@ def demand_of(item: Item, view: View, assumed: Mapping[ClaimKey, Assumption] | N
     own = pod_claims(item, view) if needs_of(item).resource_claims and not unlisted(view) else []
     if isinstance(own, Refusal):
         return Demand(item, view, {}, own)
-    claims = [each.claim for each in own if not unevaluable(index, [each.claim])]
+    skipped = unevaluable(index, (each.claim for each in own))
+    claims = [each.claim for each in own if each.claim not in skipped]
     has_leftovers = routing.allocates and (routing.extended_claim or extended.existing(index, item))
     if not claims and not classes and not has_leftovers:
         return None

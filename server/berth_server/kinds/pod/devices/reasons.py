@@ -18,6 +18,7 @@ class Reason(IntEnum):
     INSUFFICIENT = 8
     BAD_POOL = 9
     SEARCH_LIMIT = 10
+    SELECTOR_LIMIT = 11
 
 
 WORDS: Final = {
@@ -54,6 +55,11 @@ WORDS: Final = {
         "DeviceSearchLimit",
         "too many combinations of devices to search",
         "a claim with fewer alternatives or narrower selectors",
+    ),
+    Reason.SELECTOR_LIMIT: (
+        "DeviceSelectorLimit",
+        "device selectors are too expensive to evaluate",
+        "simpler selectors in its claim or DeviceClass",
     ),
 }
 """Each reason's name, its message (kube-scheduler's, where it has one) and its remedy."""

@@ -1,15 +1,24 @@
-"""Evaluates device selectors and caches the results. The CEL library is optional, and `cel` hides it."""
+"""Evaluates device selectors and caches the results. The CEL library is optional, and `cel` hides it.
+
+Nothing here limits the cost of an evaluation. Callers first ask `budget` whether a claim's selectors may be evaluated.
+"""
 
 import re
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import cache, lru_cache
 from importlib.util import find_spec
+from math import inf
 from typing import Final
 
-from berth_server.kinds.pod.devices.inventory import Properties
+from berth_server.kinds.pod.devices.inventory import Extent, Properties
+
+Selectors = tuple[str, ...]
+"""The expressions that a device must all pass: those of a class, and then those of a request."""
 
 _MAX_BYTES: Final = 10 * 1024
 """Kubernetes' limit on the length of an expression."""
+_SHORT: Final = 512
 _MAX_VERDICTS: Final = 256
 """The number of results that are cached for one device."""
 _PLAIN_READ: Final = re.compile(
@@ -20,57 +29,94 @@ NO_LIBRARY: Final = "selectors need the extra berth-scheduler[devices]"
 UNKNOWN_FUNCTION: Final = "a selector uses a CEL function that Berth does not have"
 
 
+@dataclass(frozen=True, slots=True)
+class Selector:
+    """A compiled expression."""
+
+    evaluate: Callable[[Properties], bool | str]
+    """Returns whether the expression selects a device, or the message of its error."""
+    steps: Callable[[Extent], float]
+    """Returns the most steps of one evaluation, or infinity if that is above the limit."""
+    names: frozenset[str] | None = frozenset()
+    """The full names of the attributes and capacities that the expression reads, or None if it may read any."""
+    limitation: str = ""
+
+
 @cache
 def has_library() -> bool:
     """Whether the CEL library is installed."""
     return find_spec("cel_expr_python") is not None
 
 
+def first_objection(selectors: Selectors, device: Properties) -> bool | tuple[int, str]:
+    """Return whether all the selectors accept the device, or the index and the error of one that fails on it."""
+    result: bool | tuple[int, str] | None = device.verdicts.get(selectors)
+    if result is None:
+        result = True
+        for number, expression in enumerate(selectors):
+            accepts = verdict(expression, device)
+            if accepts is not True:
+                result = False if accepts is False else (number, accepts)
+                break
+        _remember(device, selectors, result)
+    return result
+
+
 def verdict(expression: str, device: Properties) -> bool | str:
     """Return whether the expression selects the device, or the message of its error."""
-    found = device.verdicts.get(expression)
-    if found is None:
-        # Devices often differ only in attributes that the expression does not read, such as a UUID.
-        names = _names_read(expression)
-        alike = device if names is None else device.only(names)
-        found = alike.verdicts.get(expression)
-        if found is None:
-            found = _compiled(expression)[0](alike)
-        for each in (alike, device):
-            if len(each.verdicts) >= _MAX_VERDICTS:
-                each.verdicts.clear()
-            each.verdicts[expression] = found
-    return found
+    selector = compiled(expression)
+    # Devices often differ only in attributes that the expression does not read, such as a UUID.
+    alike = device if selector.names is None else device.only(selector.names)
+    result: bool | str | None = alike.verdicts.get(expression)
+    if result is None:
+        result = selector.evaluate(alike)
+        _remember(alike, expression, result)
+    return result
 
 
 def limitation(expression: str) -> str:
     """Return NO_LIBRARY or UNKNOWN_FUNCTION if Berth cannot evaluate an expression that may be valid, or else ""."""
-    return _compiled(expression)[1]
+    return compiled(expression).limitation
 
 
-@lru_cache(maxsize=1024)
+def compiled(expression: str) -> Selector:
+    """Compile an expression. A program is hundreds of times larger than its text, so fewer long ones are cached."""
+    return _short_selectors(expression) if len(expression) <= _SHORT else _long_selectors(expression)
+
+
+def _remember(device: Properties, key: str | Selectors, result: object) -> None:
+    if len(device.verdicts) >= _MAX_VERDICTS:
+        del device.verdicts[next(iter(device.verdicts))]
+    device.verdicts[key] = result
+
+
 def _names_read(expression: str) -> frozenset[str] | None:
-    """Return the full names of the attributes and capacities that the expression reads, or None if it may read any."""
     reads = _PLAIN_READ.findall(expression)
     is_plain = len(reads) == len(re.findall(r"\bdevice\b", expression))
     return frozenset(f"{domain}/{name}" for domain, name in reads) if is_plain else None
 
 
-@lru_cache(maxsize=1024)
-def _compiled(expression: str) -> tuple[Callable[[Properties], bool | str], str]:
+def _compile(expression: str) -> Selector:
     if not has_library():
-        return _failing(NO_LIBRARY), NO_LIBRARY
+        return _failing(NO_LIBRARY, NO_LIBRARY)
     if len(expression.encode(errors="replace")) > _MAX_BYTES:
-        return _failing(f"the expression is longer than {_MAX_BYTES} bytes"), ""
-    from berth_server.kinds.pod.devices import cel  # noqa: PLC0415 -- optional, and large
+        return _failing(f"the expression is longer than {_MAX_BYTES} bytes")
+    from berth_server.kinds.pod.devices import cel, cel_cost  # noqa: PLC0415 -- optional, and large
 
     try:
-        return cel.compile_selector(expression), ""
+        program = cel.Program(expression)
     except cel.UnsupportedError as error:
-        return _failing(str(error)), UNKNOWN_FUNCTION
+        return _failing(str(error), UNKNOWN_FUNCTION)
+    except cel_cost.TooExpensiveError:
+        return Selector(lambda _: "the expression is too expensive", lambda _: inf)
     except ValueError as error:
-        return _failing(f"it does not compile: {error}"), ""
+        return _failing(f"it does not compile: {error}")
+    return Selector(program.evaluate, program.steps, _names_read(expression))
 
 
-def _failing(message: str) -> Callable[[Properties], str]:
-    return lambda _: message
+_short_selectors: Final = lru_cache(maxsize=1024)(_compile)
+_long_selectors: Final = lru_cache(maxsize=64)(_compile)
+
+
+def _failing(message: str, limitation: str = "") -> Selector:
+    return Selector(lambda _: message, lambda _: 0, limitation=limitation)

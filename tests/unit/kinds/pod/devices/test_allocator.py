@@ -98,15 +98,12 @@ def test_a_selector_gives_the_recorded_verdict(case):
         assert isinstance(found, str)
 
 
-MANY = str(list(range(100)))
-
-
 @pytest.mark.parametrize(
     ("expression", "message"),
     [
-        pytest.param(f"{MANY}.all(a, {MANY}.all(b, {MANY}.all(c, true)))", "too expensive", id="cost"),
         pytest.param("true" + " " * 11_000, "longer than", id="length"),
         pytest.param("device.driver ==", "does not compile", id="syntax"),
+        pytest.param("device.attributes['x'] == )", "does not compile: 1:27: Syntax", id="position"),
         pytest.param("devise.driver == 'x'", "undeclared reference to 'devise.driver'", id="variable"),
         pytest.param("devise.driver.startsWith('x')", "undeclared reference to 'devise.driver'", id="receiver"),
         pytest.param("device.driver == gpu", "undeclared reference to 'gpu'", id="no quotes"),

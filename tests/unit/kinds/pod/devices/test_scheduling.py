@@ -393,7 +393,7 @@ async def test_what_berth_cannot_evaluate_gets_a_caveat_and_no_device(stage, req
 
 async def test_without_the_cel_library_a_pod_with_selectors_has_a_caveat(stage, monkeypatch):
     monkeypatch.setattr(cel_selectors, "has_library", lambda: False)
-    monkeypatch.setattr(cel_selectors, "_compiled", cel_selectors._compiled.__wrapped__)
+    monkeypatch.setattr(cel_selectors, "_short_selectors", cel_selectors._compile)
     harness = await stage(device_slice("n1"), *user("a"))
     await settle(harness)
     assert "berth-scheduler[devices]" in condition_of(harness, "a")["message"]

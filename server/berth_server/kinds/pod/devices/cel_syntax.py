@@ -1,0 +1,94 @@
+"""Reads the syntax tree of a parsed CEL expression.
+
+The library offers the tree only as a serialized `cel.expr.ParsedExpr`, and has no Python class for that message. The
+field numbers below are those of `cel/expr/syntax.proto`.
+"""
+
+from collections import defaultdict
+from typing import Any, NamedTuple
+
+from google.protobuf.empty_pb2 import Empty
+from google.protobuf.unknown_fields import UnknownFieldSet
+
+
+class Constant(NamedTuple):
+    """A literal. The value is None unless it is a string, bytes, or an integer, which is read as unsigned."""
+
+    value: bytes | int | None
+
+
+class Name(NamedTuple):
+    """A variable, a type, or the namespace of a function."""
+
+    name: str
+
+
+class Call(NamedTuple):
+    """A function, operator or field selection. The receiver of a method is its first argument."""
+
+    function: str
+    arguments: tuple["Node", ...]
+
+
+class Collection(NamedTuple):
+    """A list, or a map if it has keys. The keys of a protobuf message are None."""
+
+    keys: tuple["Node | None", ...]
+    items: tuple["Node", ...]
+
+
+class Loop(NamedTuple):
+    """A comprehension, to which every macro expands. `cel.bind` loops over an empty list."""
+
+    variable: str
+    second_variable: str
+    accumulator: str
+    over: "Node"
+    start: "Node"
+    condition: "Node"
+    step: "Node"
+    result: "Node"
+
+
+Node = Constant | Name | Call | Collection | Loop
+
+
+def tree_of(serialized: bytes) -> Node:
+    """Decode a ParsedExpr that is wrapped in an Any."""
+    parsed = _fields(serialized)[2][0]
+    return _node(_fields(parsed)[2][0])
+
+
+def _node(data: bytes) -> Node:
+    expression = _fields(data)
+    kind = max(expression)  # the only other field is the ID, which has a lower number
+    fields = _fields(expression[kind][0])
+    match kind:
+        case 3:
+            return Constant(next(iter(fields[3] + fields[4] + fields[6] + fields[7]), None))
+        case 4:
+            return Name(_text(fields[1]))
+        case 5:
+            return Call("_._", (_node(fields[1][0]), Constant(fields[2][0])))
+        case 6:
+            return Call(_text(fields[2]).lstrip("."), tuple(map(_node, fields[1] + fields[3])))
+        case 7:
+            return Collection((), tuple(map(_node, fields[1])))
+        case 8:
+            entries = [_fields(entry) for entry in fields[2]]
+            keys = tuple(_node(entry[3][0]) if entry[3] else None for entry in entries)
+            return Collection(keys, tuple(_node(entry[4][0]) for entry in entries))
+    over, start, condition, step, result = (_node(fields[number][0]) for number in (2, 4, 5, 6, 7))
+    return Loop(_text(fields[1]), _text(fields[8]), _text(fields[3]), over, start, condition, step, result)
+
+
+def _fields(data: bytes) -> defaultdict[int, list[Any]]:
+    fields = defaultdict(list)
+    unknown: Any = UnknownFieldSet(Empty.FromString(data))  # its type stub lacks iteration
+    for field in unknown:
+        fields[field.field_number].append(field.data)
+    return fields
+
+
+def _text(values: list[bytes]) -> str:
+    return b"".join(values).decode()

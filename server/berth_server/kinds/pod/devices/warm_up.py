@@ -1,0 +1,82 @@
+"""Evaluates a Pod's selectors ahead of its cycle, one device at a time, so that the caller can yield in between.
+
+A cycle cannot yield, and on a large cluster a new selector takes seconds. This only fills caches: the cycle reaches the
+same result without it.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from math import inf
+from typing import Final
+
+import numpy as np
+
+from berth_server.kinds.pod.devices import extended
+from berth_server.kinds.pod.devices.allocator import Search, Site
+from berth_server.kinds.pod.devices.budget import is_oversized, selectors_of
+from berth_server.kinds.pod.devices.claims import Claim, Option
+from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.layout import ALL_DEVICES, COLD, FIRST_FREE
+from berth_server.kinds.pod.devices.pod_claims import pod_claims
+from berth_server.kinds.pod.devices.reasons import Refusal
+from berth_server.kinds.pod.devices.selectors import compiled
+from berth_server.kinds.pod.spec import needs_of
+from berth_server.objects.item import Item
+from berth_server.state.view import View
+
+_FEW_DEVICES: Final = 64
+"""A Site with more is evaluated whole, which is cheaper than finding its first free devices after each allocation."""
+
+
+def warm_up(item: Item, current_view: Callable[[], View]) -> Iterator[None]:
+    """Yield before each piece of work. The cluster may change at each yield."""
+    view = current_view()
+    own = pod_claims(item, view) if needs_of(item).resource_claims else []
+    if isinstance(own, Refusal):
+        return
+    claims = [each.claim for each in own if each.claim.allocation is None]
+    backed = extended.delegated(item, view)
+    extras = [extra for _, extra, _ in extended.variants(item, view, backed)] if backed else [None]
+    for extra in extras:
+        if pending := claims if extra is None else [*claims, extra]:
+            yield from _of_claims(pending, current_view)
+
+
+def _of_claims(claims: Sequence[Claim], current_view: Callable[[], View]) -> Iterator[None]:
+    view = current_view()
+    index, shape = view.index(DeviceIndex), tuple(claim.requests for claim in claims)
+    layout, classes = index.layout(view), dict(index.classes)
+    sites, cold = layout.sites, np.flatnonzero(layout.results(shape).warmth == COLD).tolist()
+    if not cold:
+        return
+    options = [option for requests in shape for options in requests.options for option in options]
+    chains = selectors_of(claims, classes)
+    if is_oversized(chains) or any(option.device_class not in classes for option in options):
+        return
+    budget, warmth = layout.budget, layout.results(shape).warmth
+    if any(chains):
+        compiled("true")  # loads the library, which must not count as this Pod's work
+    for expression in frozenset().union(*chains):
+        yield
+        compiled(expression)
+    if budget.excess(claims, classes):
+        return
+
+    # Without constraints, the search stops on a Node once each request has found this many free devices.
+    is_greedy = all(option.count for option in options) and not any(each.spec.constraints for each in shape)
+    enough = sum(options[0].count for each in shape for options in each.options) if is_greedy else inf
+    for number in cold:
+        site = sites[number]
+        search = Search(shape, classes, site, index.usage.uses, steps=0)
+        wanted = enough if len(site.devices) <= _FEW_DEVICES else inf
+        for option in options:
+            yield from _of_option(search, site, option, wanted)
+        warmth[number] = ALL_DEVICES if wanted == inf else FIRST_FREE
+
+
+def _of_option(search: Search, site: Site, option: Option, enough: float) -> Iterator[None]:
+    for device in site.devices:
+        yield
+        if search.selects(option, device) is True and not device.counters and not search.obstacle(option, device):
+            enough -= 1
+            if not enough:
+                return

@@ -1,0 +1,95 @@
+"""A plugin that fails for one item on one Node fails only the answers about that item, and the Node is named."""
+
+import json
+
+import numpy as np
+import pytest
+
+from berth import whatif
+from berth.plugins import ArrayFilter, ArrayScore, Filter, Reads, Score
+from berth_server.api.errors import Reason
+from berth_server.api.explanation import ExplainPendingRequest
+from berth_server.api.requests import ExistingItem, PlanRequest
+from berth_server.api.results import Fits
+from berth_server.auth.redaction import cause as redacted
+from berth_server.framework.contracts import CustomPluginError
+from testkit.group_objects import member_pod, pod_group
+from testkit.pods import node_json, pod_json
+from testkit.simulating import simulate
+from tests.unit.cli.asking import Cluster
+from tests.unit.kinds.pod.devices.test_answers import manifest
+from tests.unit.plugins.staging import config_of, installed, stage
+from tests.unit.plugins.test_calls import decide, plugin
+
+READS = Reads(item_labels=["bad"], candidate_labels=["odd"])
+BAD = {"bad": "yes"}
+# The first Node is too small, so the plugin's candidates are not the pool's rows.
+NODES = [node_json("n0", cpu="0"), node_json("n1"), node_json("n2", labels={"odd": "yes"}), node_json("n3")]
+PODS = [pod_json("bad", labels=BAD), pod_json("good"), pod_json("large", cpu="99")]
+WANT = "plugin P: ValueError: odd (on n2)"
+ANSWERS = {
+    Filter: lambda _: None,
+    Score: lambda _: 1,
+    ArrayFilter: lambda _: {},
+    ArrayScore: lambda nodes: np.ones(len(nodes)),
+}
+
+
+def failing(base):
+    def answer(item, nodes):
+        if "bad" in item.labels and np.any(nodes.labels.get("odd") == "yes"):
+            raise ValueError("odd")
+        return ANSWERS[base](nodes)
+
+    return plugin(base, answer, READS)
+
+
+@pytest.fixture(params=ANSWERS, ids=lambda base: base.__name__)
+async def harness(request):
+    return await stage([failing(request.param)], *NODES, *PODS)
+
+
+async def test_explain_pending_has_a_cause_for_the_failure(harness):
+    answer = await harness.inspector.explain_pending(ExplainPendingRequest())
+    causes = {cause.items[0].name: cause for cause in answer.causes}
+    assert {name: cause.reasons for name, cause in causes.items()} == {
+        "bad": ("SchedulerError",),
+        "good": ("PendingEvaluation",),
+        "large": ("InsufficientCPU",),
+    }
+    assert (causes["bad"].summary, causes["bad"].example.reason) == (WANT, "SchedulerError")
+    assert "n2" not in repr(redacted(causes["bad"]))
+
+
+@pytest.mark.parametrize("dry_run", [True, False], ids=["dry run", "reserving"])
+async def test_plan_batch_has_one_failure(harness, dry_run):
+    batch = [PlanRequest(ExistingItem("Pod", "ns", name), "me", dry_run=dry_run) for name in ("bad", "good")]
+    bad, good = await harness.service.plan_batch(batch)
+    assert (bad.reason, bad.message) == (Reason.INTERNAL, WANT)
+    assert isinstance(good.result, Fits) if dry_run else good.reservation_id
+
+
+async def test_simulate_fails_one_step(harness):
+    bad, good = manifest(pod_json("x")), manifest(pod_json("y"))
+    bad["metadata"]["labels"] = BAD
+    failed, placed = await simulate(harness, whatif.step(bad), whatif.step(good))
+    assert (failed.placed, failed.reason, failed.message) == (0, "SchedulerError", WANT)
+    assert placed.placed == 1
+
+
+async def test_a_failure_on_several_nodes_together_names_none():
+    harness = await stage([plugin(ArrayScore, lambda *_: np.ones(1), READS)], *NODES, pod_json())
+    with pytest.raises(CustomPluginError, match=r"an array of 2 numbers$"):
+        decide(harness)
+
+
+@pytest.mark.parametrize("base", [Filter, Score])
+def test_why_lists_the_other_causes_too(tmp_path, base):
+    broken = failing(base)
+    gang = [pod_group(), member_pod("m1"), member_pod("m2", labels=BAD)]
+    (tmp_path / "config.json").write_text(json.dumps(config_of(broken)))
+    with installed(broken):
+        result = Cluster(tmp_path, *NODES, *PODS, *gang).ask("why", "-A", "--config", str(tmp_path / "config.json"))
+    assert result.exit_code == 0
+    assert WANT in result.stdout
+    assert "insufficient cpu" in result.stdout
