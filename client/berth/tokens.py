@@ -7,6 +7,8 @@ from typing import Final
 
 import grpc
 
+from berth.manifests.limits import TooLargeError, read_bytes
+
 READ_AGAIN_SECONDS: Final = 60.0
 """How often the token file is reread. The kubelet renews a token at least two minutes before it expires."""
 
@@ -27,14 +29,15 @@ class _Token(grpc.AuthMetadataPlugin):
     ) -> None:
         """Add the token to the call, or fail the call if the file cannot be read."""
         try:
-            callback((("authorization", f"Bearer {self._fresh()}"),), None)
+            callback((("authorization", f"Bearer {self.fresh()}"),), None)
         except OSError as error:
             callback((), error)
 
-    def _fresh(self) -> str:
+    def fresh(self) -> str:
+        """Return the token. Raises OSError."""
         if self._now() - self._read_at >= READ_AGAIN_SECONDS:
             # Update the time only after a successful read, so that the next call retries a failed read.
-            self._token = self._path.read_text(encoding="utf-8").strip()
+            self._token = read_bytes(self._path).decode(errors="replace").strip()
             self._read_at = self._now()
         return self._token
 
@@ -45,9 +48,16 @@ def with_token_file(
     """Return TLS credentials that also send a bearer token with each call. The token file is reread every minute.
 
     Pass the result to `Client(credentials=...)`. The token is never sent without TLS. If the file cannot be read, the
-    call fails with UNAVAILABLE.
+    call fails with UNAVAILABLE. Raises OSError at once if it is too large.
     """
-    return grpc.composite_channel_credentials(credentials, grpc.metadata_call_credentials(_Token(Path(path), now)))
+    token = _Token(Path(path), now)
+    try:
+        token.fresh()
+    except TooLargeError:
+        raise
+    except OSError:
+        pass  # the file may appear before the first call
+    return grpc.composite_channel_credentials(credentials, grpc.metadata_call_credentials(token))
 
 
 def tls_credentials(
@@ -60,6 +70,6 @@ def tls_credentials(
     """
     if bool(cert_file) != bool(key_file):
         raise ValueError("a client certificate needs both cert_file and key_file")
-    contents = (Path(path).read_bytes() if path else None for path in (ca_file, key_file, cert_file))
+    contents = (read_bytes(path) if path else None for path in (ca_file, key_file, cert_file))
     credentials = grpc.ssl_channel_credentials(*contents)
     return with_token_file(credentials, token_file) if token_file else credentials

@@ -71,11 +71,11 @@ def drive(**flags: Any) -> None:
     _end_at_once_on_signals()
     try:
         settings = drive_settings.resolve(flags, os.environ)
+        from berth_server.app.drive import drive as run_driver  # noqa: PLC0415
+
+        run_driver(settings)
     except ConfigError as error:
         _fail(error)
-    from berth_server.app.drive import drive as run_driver  # noqa: PLC0415
-
-    run_driver(settings)
 
 
 _FILE: dict[str, Any] = {"metavar": "FILE", "default": ""}

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from berth.application.model import InputError
-from berth.manifests import files
+from berth.manifests import files, limits
 from berth.manifests.faults import Fault, shown
 
 
@@ -93,7 +93,7 @@ def _built_in() -> Rules:
 
 def _read(filename: str) -> Rules:
     found: Rules = {}
-    for document in files.read(filename, None, limit=files.MANIFEST_LIMIT):
+    for document in files.read(filename, None, limit=limits.MANIFEST_LIMIT):
         if isinstance(document, Fault):
             raise InputError(str(document))
         try:

@@ -15,7 +15,7 @@ from berth.application.model import Application, Entry, InputError, Origin
 from berth.application.pod_fields import unknown_fields
 from berth.application.pod_sets import PodSet, Scope
 from berth.application.values import GROUPS, JSON, TEMPLATES, api_group, get, mapping, put, text
-from berth.manifests import files
+from berth.manifests import files, limits
 from berth.manifests.documents import Document
 from berth.manifests.faults import Fault
 from berth.manifests.models import Model, as_json
@@ -43,7 +43,7 @@ def read(*sources: str, namespace: str = "default", kinds: str = "", stdin: Bina
     """
     found: list[Object] = []
     for source in sources:
-        for document in files.read(source, stdin, limit=files.MANIFEST_LIMIT):
+        for document in files.read(source, stdin, limit=limits.MANIFEST_LIMIT):
             if isinstance(document, Fault):
                 raise InputError(str(document))
             found += objects(document)

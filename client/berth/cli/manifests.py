@@ -105,7 +105,8 @@ def items_of(session: Session, filename: str) -> "list[pb.Item]":
     """
     from berth.items import manifest  # noqa: PLC0415 - imports protobuf
     from berth.manifests.faults import Fault  # noqa: PLC0415 - imports yaml
-    from berth.manifests.files import MANIFEST_LIMIT, read  # noqa: PLC0415 - imports yaml
+    from berth.manifests.files import read  # noqa: PLC0415 - imports yaml
+    from berth.manifests.limits import MANIFEST_LIMIT  # noqa: PLC0415 - only needed here
     from berth.manifests.objects import objects  # noqa: PLC0415 - imports yaml
 
     found = []

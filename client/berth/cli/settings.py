@@ -110,12 +110,15 @@ def _of_file(path: Path, context: str | None, *, required: bool) -> Settings:
 def _read(path: Path) -> dict[str, Any]:
     import yaml  # noqa: PLC0415 - takes 15 ms, and most users have no such file
 
+    from berth.manifests.limits import read_bytes  # noqa: PLC0415 - as above
+    from berth.manifests.settings_yaml import load_yaml  # noqa: PLC0415 - imports yaml
+
     try:
-        content = yaml.safe_load(path.read_bytes())
+        content = load_yaml(read_bytes(path))
     except OSError as error:
         raise CliError(f"{path}: {error.strerror}") from None
-    except (yaml.YAMLError, UnicodeDecodeError) as error:
-        raise CliError(f"{path}: invalid YAML: {' '.join(str(error).split())}") from None
+    except yaml.YAMLError as error:
+        raise CliError(f"{path}: invalid YAML: {error}") from None
     if content is None:
         return {}
     if not isinstance(content, dict):

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from berth.manifests.faults import UnreadableError
 from berth.manifests.scalars import resolve
-from berth.manifests.yaml_values import yaml_value
+from berth.manifests.yaml_values import Aliases, yaml_value
 
 _WORD: Final = r"[\w/.](?:[\w/.@=+,()-]|:(?=[\w/{])|(?<=:)\{[!-~]*\}(?=:))*"
 _LINE: Final = re.compile(
@@ -57,15 +57,15 @@ def _parsed(line: str) -> _Line:
     return len(spaces) + 2 * bool(dash), bool(dash), key, value
 
 
-def block_value(text: str) -> Any:
+def block_value(text: str, aliases: Aliases | None = None) -> Any:
     """Return the mapping or sequence in `text`, which starts in the first column. Raises UnusualError."""
     try:
-        return _read(text.removesuffix("\n").split("\n"), ends_line=text.endswith("\n"))
+        return _read(text.removesuffix("\n").split("\n"), aliases, ends_line=text.endswith("\n"))
     except UnreadableError:
         raise UnusualError from None
 
 
-def _read(lines: list[str], *, ends_line: bool) -> Any:
+def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
     """Build the value in one loop, because a call for each line would double the time."""
     root: dict[Any, Any] = {}
     stack: list[tuple[int, Any]] = []
@@ -100,7 +100,8 @@ def _read(lines: list[str], *, ends_line: bool) -> Any:
             while number < count and (lines[number].startswith(deeper) or not lines[number]):
                 value, number = _COMPLEX, number + 1
             if value is _COMPLEX:
-                value = _complex(lines[start:number], ends_line=ends_line or number < count, is_keyed=key is not None)
+                is_ended = ends_line or number < count
+                value = _complex(lines[start:number], aliases, ends_line=is_ended, is_keyed=key is not None)
         if key is None:
             into.append(value)  # type: ignore[attr-defined]
         elif key in into:
@@ -110,9 +111,9 @@ def _read(lines: list[str], *, ends_line: bool) -> Any:
     return root[None]
 
 
-def _complex(lines: list[str], *, ends_line: bool, is_keyed: bool) -> Any:
+def _complex(lines: list[str], aliases: Aliases | None, *, ends_line: bool, is_keyed: bool) -> Any:
     """Return the value of one entry with the full parser."""
-    found = yaml_value("\n".join(lines) + "\n" * ends_line)
+    found = yaml_value("\n".join(lines) + "\n" * ends_line, aliases)
     if isinstance(found, list) and len(found) == 1:
         if not is_keyed:
             return found[0]

@@ -12,8 +12,9 @@ from typing import Any, Final
 from berth.manifests.exact import half_of_a_pair
 from berth.manifests.faults import Fault, UnreadableError, shown
 from berth.manifests.json_values import DuplicateKeyError, NotJsonError, json_values
+from berth.manifests.limits import OUT_OF_MEMORY, TOO_DENSE, is_dense
 from berth.manifests.places import Path, line_at, lines_of
-from berth.manifests.yaml_values import yaml_value
+from berth.manifests.yaml_values import Aliases, yaml_value
 
 _SEPARATOR: Final = re.compile(r"^\ufeff?---(.*)$", re.MULTILINE)
 _MARKS: Final = (
@@ -46,14 +47,30 @@ class Document:
         return self.line + line_at(self._lines, path)
 
 
-def documents(source: str, data: bytes | str, *, json_only: bool = False) -> Iterator[Document | Fault]:
+def documents(
+    source: str, data: bytes | str, *, json_only: bool = False, aliases: Aliases | None = None
+) -> Iterator[Document | Fault]:
     """Yield the non-empty documents of a source, which is YAML or a sequence of JSON values.
 
     Args:
         source: The source's name, for messages.
         data: The content. Bytes are UTF-8, or UTF-16 with a byte order mark.
         json_only: Report anything but JSON as a Fault, as for a *.json file.
+        aliases: The allowance that this file shares with others.
     """
+    if isinstance(data, bytes) and is_dense(data):
+        yield Fault(shown(source), 0, TOO_DENSE)
+        return
+    try:
+        yield from _documents(source, data, aliases or Aliases(), json_only=json_only)
+    except MemoryError:
+        pass  # report it below: the traceback still holds what was parsed
+    else:
+        return
+    yield Fault(shown(source), 0, OUT_OF_MEMORY)
+
+
+def _documents(source: str, data: bytes | str, aliases: Aliases, *, json_only: bool) -> Iterator[Document | Fault]:
     try:
         text = data if isinstance(data, str) else _decoded(data)
     except UnicodeDecodeError as error:
@@ -68,7 +85,7 @@ def documents(source: str, data: bytes | str, *, json_only: bool = False) -> Ite
             yield Fault(shown(source), line, chunk.problem)
             continue
         try:
-            for start, value, own in _values(chunk, json_only=json_only):
+            for start, value, own in _values(chunk, aliases, json_only=json_only):
                 if value is not None:
                     number += 1
                     yield Document(shown(source), number, line + start, value, own)
@@ -99,7 +116,7 @@ def _chunks(text: str) -> Iterator[tuple[int, str | UnreadableError]]:
     yield line, text[position:].removeprefix("\ufeff")
 
 
-def _values(chunk: str, *, json_only: bool) -> Iterator[tuple[int, Any, str]]:
+def _values(chunk: str, aliases: Aliases, *, json_only: bool) -> Iterator[tuple[int, Any, str]]:
     """Yield each value of a chunk as (line within the chunk starting at 0, value, source text)."""
     bare = chunk.strip()
     if not bare:
@@ -121,7 +138,7 @@ def _values(chunk: str, *, json_only: bool) -> Iterator[tuple[int, Any, str]]:
                 last = start
                 yield line, value, chunk[start:end]
             return
-    value = yaml_value(chunk)
+    value = yaml_value(chunk, aliases)
     if "\\u" in chunk or "\\U" in chunk:  # only needed without libyaml, which rejects lone surrogates
         half = half_of_a_pair(value)
         if half is not None:

@@ -40,7 +40,7 @@ def json_values(text: str) -> list[tuple[int, Any]]:
             raise _too_deep() from None
         if _is_deeper(value, MAX_DEPTH):
             raise _too_deep()
-        if "\\u" in text:
+        if text.find("\\u", position, end) >= 0:
             _check_halves(value, text, position)
         values.append((position, value))
         position = _after_space(text, end)

@@ -1,37 +1,130 @@
 """The one place that opens a user's file, and the limits on what is read from it. It needs only the standard library.
 
-A path may name a pipe or a device, whose size is unknown, so the limits apply to the bytes as they arrive.
+A path may name a pipe or a device, and the headers of an archive may lie, so the limits apply to the bytes that arrive.
 """
 
 import errno
 import os
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
+CLUSTER_LIMIT: Final = 2 * 2**30
+"""The most bytes in one source of a cluster, after decompression. 150,000 Pods take about half of it as JSON."""
+MANIFEST_LIMIT: Final = 64 * 2**20
+"""The most bytes in one source of manifests to place."""
 SETTINGS_LIMIT: Final = 16 * 2**20
 """The most bytes in a configuration file, kubeconfig, token, key or certificate. 1,000 clusters take a third of it."""
+PIECE: Final = 2**20
+
+_RATIO: Final = 400
+"""The most that compression may shrink content. Dumps shrink less than 100 times."""
+_ANY_RATIO: Final = 8 * 2**20
+"""Content up to this size is cheap to parse, so its ratio does not matter."""
+_READ_AHEAD: Final = 2**17
+"""A decompressor may have taken this much of a member of an archive along with the member before it."""
+_MOST_VALUES: Final = 1_000_000
+"""The most values between two objects. etcd limits an object to 1.5 MiB."""
+_METADATA: Final = (b"metadata", "metadata".encode("utf-16-le"))
+_PUNCTUATION: Final = b",:-?[{"
+"""Each value of YAML or JSON needs one of these."""
+
+OUT_OF_MEMORY: Final = "is too large for the available memory; leave out some objects, or allow Berth more memory"
+TOO_DENSE: Final = f"has no Kubernetes object in more than {_MOST_VALUES:,} values; check that it is the right file"
 
 
 class TooLargeError(OSError):
     """An input is past a limit. `strerror` has the limit and the fix, so it prints as any other failed read does."""
 
-    def __init__(self, problem: str) -> None:
-        super().__init__(errno.EFBIG, problem)
+    def __init__(self, problem: str, filename: str | None = None) -> None:
+        super().__init__(errno.EFBIG, problem, filename)
 
     def __str__(self) -> str:
-        return str(self.strerror)
+        return f"{self.filename}: {self.strerror}" if self.filename else str(self.strerror)
+
+
+class Budget:
+    """Counts the content of one source against its size limit, and against the bytes in which it is stored."""
+
+    def __init__(self, limit: int, fix: str = "leave out the objects that Berth does not need") -> None:
+        self._limit = limit
+        self._fix = fix
+        self._used = 0
+        self._stored_before = 0
+        self._stored = 0
+        self._file: IO[bytes] | None = None
+
+    def begin(self, file: IO[bytes]) -> None:
+        """Note the seekable file that stores the content which is read next."""
+        self._file = file
+        self._stored_before = self._stored
+
+    def pieces(self, stream: IO[bytes], packed: IO[bytes] | None = None) -> Iterator[bytes]:
+        """Yield a stream in pieces, until it is past a limit. `packed` is the file that it is unpacked from, if any."""
+        size = 0
+        start = packed.tell() if packed else 0
+        while piece := stream.read(PIECE):
+            size += len(piece)
+            self.check_size(size)
+            if packed:
+                # The first check finds one bomb among ordinary files, and the second many small or nested ones.
+                _check_ratio(size, packed.tell() - start + _READ_AHEAD)
+                self.check_expansion(size)
+            yield piece
+
+    def spend(self, size: int) -> None:
+        """Count content that was accepted."""
+        self._used += size
+
+    def check_size(self, size: int, *, alone: bool = False) -> None:
+        """Raise TooLargeError if `size` more bytes are too many. `alone` disregards the content read so far."""
+        if size > self._limit - (0 if alone else self._used):
+            limit = f"{self._limit >> 30} GiB" if self._limit >> 30 else f"{self._limit >> 20} MiB"
+            others = "" if size > self._limit else ", with the files before it"
+            raise TooLargeError(f"is larger than the limit of {limit}{others}; {self._fix}")
+
+    def check_expansion(self, size: int) -> None:
+        """Raise TooLargeError if `size` more bytes are too many for the stored bytes that were read so far."""
+        assert self._file is not None
+        self._stored = max(self._stored, self._stored_before + self._file.tell())
+        _check_ratio(self._used + size, self._stored)
+
+
+def open_file(path: str | os.PathLike[str]) -> IO[bytes]:
+    """Open a file that is to be read through a Budget. Raises OSError."""
+    return Path(path).open("rb")
 
 
 def read_bytes(path: str | os.PathLike[str]) -> bytes:
     """Return the content of a file of settings or credentials. Raises OSError, such as TooLargeError."""
-    with Path(path).open("rb") as file:
-        data = file.read(SETTINGS_LIMIT + 1)
-    if len(data) > SETTINGS_LIMIT:
-        raise TooLargeError(f"is larger than the limit of {SETTINGS_LIMIT >> 20} MiB; check that it is the right file")
-    return data
+    with open_file(path) as file:
+        try:
+            return b"".join(Budget(SETTINGS_LIMIT, "check that it is the right file").pieces(file))
+        except OSError as error:
+            error.filename = os.fspath(path)
+            raise
+
+
+def is_dense(data: bytes) -> bool:
+    """Return whether YAML or JSON has more values in a row than any object. Parsing takes 100 bytes for each."""
+    values = 0
+    for start in range(0, len(data), PIECE):
+        if any(data.find(word, start, start + PIECE) >= 0 for word in _METADATA):
+            values = 0
+            continue
+        piece = data[start : start + PIECE]
+        values += len(piece) - len(piece.translate(None, _PUNCTUATION))
+        if values > _MOST_VALUES:
+            return True
+    return False
 
 
 def problem_of(error: OSError) -> str:
     """Return why a file cannot be read, as a phrase to follow its name."""
     problem = error.strerror or str(error)
     return problem[:1].lower() + problem[1:]
+
+
+def _check_ratio(size: int, stored: int) -> None:
+    if size > max(_ANY_RATIO, _RATIO * stored):
+        raise TooLargeError(f"expands more than {_RATIO} times, which no dump does; if you trust it, unpack it first")

@@ -6,30 +6,51 @@ import yaml
 from yaml.events import AliasEvent, CollectionEndEvent, CollectionStartEvent, Event, ScalarEvent
 
 from berth.manifests.parser import Parser
+from berth.manifests.yaml_values import CHARACTERS_PER_VALUE
 
 _MOST_VALUES: Final = 200_000
 """A kubeconfig has about 40 keys and values for each cluster."""
 _MOST_LEVELS: Final = 100
-_CHARACTERS_PER_VALUE: Final = 128
-"""A long string counts as several values, because each alias of it may be copied or printed."""
 
 
-def load_yaml(data: bytes | str, loader: Any = Parser) -> Any:
-    """Return what `yaml.safe_load` does. Raises yaml.YAMLError. `loader` is a safe loader."""
-    _check_size(data)
+class Loader(Parser):
+    """The safe loader, with a line for each error."""
+
+    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:  # noqa: FBT001, FBT002 - as in PyYAML
+        """Construct one value. If PyYAML crashes on it, as it does on `!!int a`, raise a YAML error with the line."""
+        try:
+            return super().construct_object(node, deep)
+        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
+            problem = f"is not a valid {node.tag.rpartition(':')[2]}"
+            raise yaml.constructor.ConstructorError(problem=problem, problem_mark=node.start_mark) from None
+
+
+def load_yaml(data: bytes | str, loader: type[Loader] = Loader) -> Any:
+    """Return what `yaml.safe_load` does. Raises yaml.YAMLError, which names the line and never quotes it."""
     try:
+        try:
+            _check_size(data, Parser)
+        except yaml.MarkedYAMLError:
+            _check_size(data, yaml.SafeLoader)  # much slower than libyaml, but its syntax errors say what it found
+            raise
         return yaml.load(data, loader)  # noqa: S506 - the loader is safe
-    except ValueError as error:  # PyYAML lets it through for a date such as 2026-13-01
-        raise yaml.YAMLError(str(error)) from None
+    except yaml.MarkedYAMLError as error:
+        where = f"line {error.problem_mark.line + 1}: " if error.problem_mark else ""
+        raise yaml.YAMLError(f"{where}{error.problem or error.context}") from None
+    except yaml.reader.ReaderError as error:
+        line = (data.encode() if isinstance(data, str) else data).count(b"\n", 0, error.position) + 1
+        raise yaml.YAMLError(
+            f"line {line}: has the character {error.character:#x}, which YAML does not allow"
+        ) from None
 
 
-def _check_size(data: bytes | str) -> None:
+def _check_size(data: bytes | str, parser: Any) -> None:
     values = 0
     anchored: dict[str | None, int] = {}
     open_collections: list[tuple[str | None, int]] = []
-    for event in yaml.parse(data, Parser):
+    for event in yaml.parse(data, parser):
         if isinstance(event, ScalarEvent):
-            anchored[event.anchor] = 1 + len(event.value) // _CHARACTERS_PER_VALUE
+            anchored[event.anchor] = 1 + len(event.value) // CHARACTERS_PER_VALUE
             values += anchored[event.anchor]
         elif isinstance(event, CollectionStartEvent):
             open_collections.append((event.anchor, values))
@@ -43,7 +64,7 @@ def _check_size(data: bytes | str) -> None:
         if values > _MOST_VALUES:
             raise _refusal(event, f"has more than {_MOST_VALUES:,} values, with its aliases expanded; remove some")
         if len(open_collections) > _MOST_LEVELS:
-            raise _refusal(event, f"nests deeper than {_MOST_LEVELS} levels; check its brackets and indentation")
+            raise _refusal(event, f"is nested too deeply, more than {_MOST_LEVELS} levels; check its brackets")
 
 
 def _refusal(event: Event, problem: str) -> yaml.YAMLError:

@@ -1,10 +1,11 @@
 """Reads the bytes of the sources named on a command line: files, folders, archives and standard input.
 
-The size of a file is measured before it is held in memory, so refusing endless input or a gzip bomb takes no memory.
+The size of a file is measured before it is held in memory, so refusing endless input or a zip bomb takes no memory.
 An unreadable file yields a Fault, and the other files are still read.
 """
 
 import gzip
+import lzma
 import os
 import tarfile
 import zipfile
@@ -12,26 +13,32 @@ import zlib
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path, PurePosixPath
 from tempfile import SpooledTemporaryFile
-from typing import IO, Final, cast
+from typing import IO, Final
 
+from berth.manifests.archives import Member, gunzipped, tar_members, zip_members
 from berth.manifests.faults import Fault, shown
+from berth.manifests.limits import CLUSTER_LIMIT, OUT_OF_MEMORY, PIECE, Budget, TooLargeError, open_file
 
 STDIN: Final = "-"
-LIMIT: Final = 2 * 2**30
-"""The most bytes in one source, after decompression. 150,000 Pods take about half of it as JSON."""
 _GAP: Final = 64 * 2**20
 """The longest text without the word `name`, which every object contains. etcd limits an object to 1.5 MiB."""
-_RATIO: Final = 400
-"""The most that gzip shrinks a large file. Dumps shrink less than 100 times."""
 _NAME: Final = (b"name", "name".encode("utf-16-le"))
-_PIECE: Final = 2**20
 _HEAD: Final = 512
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
 _UNSUPPORTED: Final = {b"BZh9": "bzip2", b"\xfd7zXZ": "xz", b"\x28\xb5\x2f\xfd": "zstd"}
-_ERRORS: Final = (OSError, ValueError, EOFError, MemoryError, zlib.error, tarfile.TarError, zipfile.BadZipFile)
+_DAMAGE: Final = (
+    EOFError,
+    NotImplementedError,  # a zip entry that asks for an unknown version
+    RecursionError,  # tar headers that extend each other without end
+    gzip.BadGzipFile,
+    lzma.LZMAError,
+    tarfile.TarError,
+    zipfile.BadZipFile,
+    zlib.error,
+)
+_ERRORS: Final = (OSError, ValueError, MemoryError, *_DAMAGE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,9 +67,9 @@ def files(
 
     Members are the files named *.yaml, *.yml and *.json, in any case and optionally with .gz; `skip` is called with
     the names of the others. Hidden files and folders are ignored. `stdin` may be closed or None. The content of a
-    source may have `limit` bytes in all; the default is LIMIT.
+    source may have `limit` bytes in all; the default is CLUSTER_LIMIT.
     """
-    reader = _Reader(limit or LIMIT, skip)
+    reader = _Reader(Budget(limit or CLUSTER_LIMIT), skip)
     if source == STDIN:
         yield from reader.guarded("stdin", reader.stream("stdin", stdin))
     elif os.path.isdir(source):  # noqa: PTH112 - Path.is_dir raises for a name that is too long
@@ -72,15 +79,15 @@ def files(
 
 
 class _Reader:
-    def __init__(self, limit: int, skip: Callable[[str], None]) -> None:
-        self._limit = self._left = limit
+    def __init__(self, budget: Budget, skip: Callable[[str], None]) -> None:
+        self._budget = budget
         self._skip = skip
 
     def guarded(self, name: str, found: Iterator[File | Fault]) -> Iterator[File | Fault]:
         try:
             yield from found
         except _ERRORS as error:
-            yield Fault(shown(name), 0, shown(_problem(error)))
+            yield _fault(name, error)
 
     def folder(self, folder: str, *, recursive: bool) -> Iterator[File | Fault]:
         errors: list[OSError] = []
@@ -90,69 +97,82 @@ class _Reader:
             folders[:] = [name for name in folders if not name.startswith(".")] if recursive else []
             paths += [Path(parent, name) for name in names]
         paths = [each for each in sorted(paths) if self._wanted(str(each), each.name)]
-        yield from (Fault(shown(str(each.filename)), 0, _problem(each)) for each in errors)
+        yield from (_fault(str(each.filename), each) for each in errors)
         if not paths and not errors:
             yield Fault(shown(folder), 0, "no *.yaml, *.yml or *.json file in this folder")
         for path in paths:
             yield from self.guarded(str(path), self.path(str(path), is_member=True))
 
     def path(self, name: str, *, is_member: bool = False) -> Iterator[File | Fault]:
-        with Path(name).open("rb") as file:
+        with open_file(name) as file:
             if not Path(name).is_file():
                 yield from self.stream(name, file)
                 return
-            self._check(os.fstat(file.fileno()).st_size)
-            yield from self._member(name, file) if is_member else self._unpacked(name, file)
+            self._budget.check_size(os.fstat(file.fileno()).st_size)
+            self._budget.begin(file)
+            yield from self._member(name, file, file) if is_member else self._unpacked(name, file)
 
     def stream(self, name: str, stream: IO[bytes] | None) -> Iterator[File | Fault]:
         if stream is None:
             raise ValueError("is closed")
         with self._copied(stream) as file:
+            self._budget.begin(file)
             yield from self._unpacked(name, file)
 
-    def _unpacked(self, name: str, file: IO[bytes]) -> Iterator[File | Fault]:
+    def _unpacked(self, name: str, stored: IO[bytes]) -> Iterator[File | Fault]:
         with ExitStack() as stack:
-            file = _decompressed(file, stack)
+            file = stack.enter_context(gunzipped(stored)) if _packing(_head(stored)) == "gzip" else stored
             packing = _packing(_head(file))
             if packing in _UNSUPPORTED.values():
                 raise ValueError(f"is compressed with {packing}; decompress it first")
-            if packing not in ("tar", "zip"):
-                yield File(name, self._content(file))
-                return
-            is_empty = True
-            for inner, opened in self._tar(file) if packing == "tar" else _zip(file):
-                if self._wanted(whole := f"{name}/{inner.removeprefix('./')}", inner):
-                    is_empty = False
-                    with opened() as member:
-                        yield from self.guarded(whole, self._member(whole, member))
-            if is_empty:
-                raise ValueError("no *.yaml, *.yml or *.json file in this archive")
+            if packing == "tar":
+                yield from self._archive(name, tar_members(file, self._budget), stored, can_rewind=False)
+            elif packing == "zip":
+                # zipfile seeks back and forth, and each step back in a gzip file would decompress it again.
+                file = file if file is stored else stack.enter_context(self._copied(file, stored))
+                yield from self._archive(name, zip_members(file), file, can_rewind=True)
+            else:
+                yield File(name, self._content(file, stored))
 
-    def _tar(self, file: IO[bytes]) -> Iterator[tuple[str, Callable[[], IO[bytes]]]]:
-        with tarfile.open(fileobj=file, mode="r:") as archive:
-            for each in archive:
-                if each.offset_data + each.size > self._limit:
-                    raise self._too_large()
-                if each.isfile():
-                    # Rewinding a member of a compressed archive would decompress the archive again from its start.
-                    yield each.name, partial(self._copied, cast("IO[bytes]", archive.extractfile(each)))
-            # tarfile takes a missing or damaged header for the end of the archive.
-            if file.tell() < archive.offset + _HEAD or file.read(_HEAD).strip(b"\0"):
-                raise EOFError
+    def _archive(
+        self, name: str, members: Iterator[Member], packed: IO[bytes], *, can_rewind: bool
+    ) -> Iterator[File | Fault]:
+        """Yield the wanted members. `can_rewind` is false if that would decompress the archive from its start."""
+        is_empty = True
+        for inner, opened in members:
+            whole = f"{name}/{inner.removeprefix('./')}"
+            if not self._wanted(whole, inner):
+                continue
+            is_empty = False
+            with opened() if can_rewind else self._copied(opened(), packed) as member:
+                try:
+                    yield from self._member(whole, member, packed if can_rewind else member)
+                except _ERRORS as error:
+                    yield _fault(whole, error)
+                    if isinstance(error, TooLargeError):
+                        return  # each further member could take as long to refuse
+        if is_empty:
+            raise ValueError("no *.yaml, *.yml or *.json file in this archive")
 
-    def _copied(self, stream: IO[bytes]) -> IO[bytes]:
+    def _member(self, name: str, file: IO[bytes], packed: IO[bytes]) -> Iterator[File]:
+        """Yield a file of a folder or an archive. `packed` is the zip archive that has it, or else the file itself."""
+        if _packing(_head(file)) != "gzip":
+            yield File(name, self._content(file, packed), is_member=True)
+            return
+        with ExitStack() as stack:
+            # The copy measures the outer of two layers of compression.
+            compressed = file if file is packed else stack.enter_context(self._copied(file, packed))
+            yield File(name, self._content(stack.enter_context(gunzipped(compressed)), compressed), is_member=True)
+
+    def _copied(self, stream: IO[bytes], packed: IO[bytes] | None = None) -> IO[bytes]:
         """Return a seekable copy of a stream that can be read only once. Large input waits on disk."""
         with ExitStack() as stack:
-            spool = stack.enter_context(SpooledTemporaryFile(8 * _PIECE))
-            for piece in self._pieces(stream):
+            spool = stack.enter_context(SpooledTemporaryFile(8 * PIECE))
+            for piece in self._pieces(stream, packed):
                 spool.write(piece)
             spool.seek(0)
             stack.pop_all()
             return spool
-
-    def _member(self, name: str, file: IO[bytes]) -> Iterator[File]:
-        with ExitStack() as stack:
-            yield File(name, self._content(_decompressed(file, stack)), is_member=True)
 
     def _wanted(self, name: str, inner: str) -> bool:
         if any(each.startswith(".") and each != ".." for each in PurePosixPath(inner).parts):
@@ -162,53 +182,25 @@ class _Reader:
         self._skip(name)
         return False
 
-    def _content(self, file: IO[bytes]) -> bytes:
-        size = sum(map(len, self._pieces(file)))
-        self._left -= size
+    def _content(self, file: IO[bytes], packed: IO[bytes]) -> bytes:
+        size = sum(map(len, self._pieces(file, packed)))
+        self._budget.spend(size)
         file.seek(0)
         return file.read(size)
 
-    def _pieces(self, stream: IO[bytes]) -> Iterator[bytes]:
-        """Yield a stream in pieces. Raises ValueError as soon as it is too large."""
-        size = gap = 0
+    def _pieces(self, stream: IO[bytes], packed: IO[bytes] | None) -> Iterator[bytes]:
+        """Like `Budget.pieces`. It also refuses text without objects, long before that reaches the size limit."""
+        gap = 0
         is_text = True
-        while piece := stream.read(_PIECE):
-            is_text = is_text if size else not _packing(piece)
-            size += len(piece)
-            self._check(size)
-            gap = gap + len(piece) if is_text and not any(each in piece for each in _NAME) else 0
+        for number, piece in enumerate(self._budget.pieces(stream, packed)):
+            if number == 0:
+                is_text = not _packing(piece)
+            gap = gap + len(piece) if is_text and not any(word in piece for word in _NAME) else 0
             if gap > _GAP:
-                raise ValueError(f"has no Kubernetes object in more than {_GAP >> 20} MiB")
-            if isinstance(stream, gzip.GzipFile) and size > max(
-                _GAP, _RATIO * cast("IO[bytes]", stream.fileobj).tell()
-            ):
-                raise ValueError(f"expands more than {_RATIO} times, which no dump does; decompress it first")
+                raise TooLargeError(
+                    f"has no Kubernetes object in more than {_GAP >> 20} MiB; check that it is the right file"
+                )
             yield piece
-
-    def _check(self, size: int) -> None:
-        if size > self._left:
-            raise self._too_large(alone=size > self._limit)
-
-    def _too_large(self, *, alone: bool = True) -> ValueError:
-        limit = f"{self._limit >> 30} GiB" if self._limit >> 30 else f"{self._limit >> 20} MiB"
-        return ValueError(f"is larger than the limit of {limit}{'' if alone else ', with the files before it'}")
-
-
-def _zip(file: IO[bytes]) -> Iterator[tuple[str, Callable[[], IO[bytes]]]]:
-    def opened(entry: zipfile.ZipInfo) -> IO[bytes]:
-        try:
-            return archive.open(entry)
-        except RuntimeError:
-            raise ValueError(f"{entry.filename} is encrypted or in an unknown format; unpack the archive") from None
-
-    with zipfile.ZipFile(file) as archive:
-        yield from ((each.filename, partial(opened, each)) for each in archive.infolist() if not each.is_dir())
-
-
-def _decompressed(file: IO[bytes], stack: ExitStack) -> IO[bytes]:
-    if _packing(_head(file)) != "gzip":
-        return file
-    return cast("IO[bytes]", stack.enter_context(gzip.GzipFile(fileobj=file, mode="rb")))
 
 
 def _head(file: IO[bytes]) -> bytes:
@@ -225,9 +217,11 @@ def _packing(head: bytes) -> str:
     return "tar" if head[257:263] in (b"ustar\0", b"ustar ") and b"\0" in head[:257] else ""
 
 
-def _problem(error: BaseException) -> str:
+def _fault(name: str, error: BaseException) -> Fault:
     if isinstance(error, MemoryError):
-        return "is too large for the available memory"
-    if isinstance(error, EOFError | zlib.error | gzip.BadGzipFile | tarfile.TarError | zipfile.BadZipFile):
-        return "is truncated or damaged"
-    return str(getattr(error, "strerror", None) or error)
+        problem = OUT_OF_MEMORY
+    elif isinstance(error, _DAMAGE):
+        problem = "is truncated or damaged"
+    else:
+        problem = str(getattr(error, "strerror", None) or error)
+    return Fault(shown(name), 0, shown(problem))

@@ -23,10 +23,23 @@ from berth.manifests.scalars import resolve, shortened, tagged
 MAX_DEPTH: Final = 500
 """The maximum nesting of mappings and lists. Code that walks the result may recurse this deep."""
 
+CHARACTERS_PER_VALUE: Final = 128
+"""A long string counts as several values, because each alias of it may be copied or printed."""
+
 _MOST_BY_ALIASES: Final = 400_000
 _NO_KEY: Final = object()
 _MERGE: Final = object()
 _UNFINISHED: Final = object()
+
+
+class Aliases:
+    """The number of values that aliases may still add to a source. It grows with the text that is read.
+
+    A limit for each document alone would let many small documents expand without bound.
+    """
+
+    def __init__(self) -> None:
+        self.left = _MOST_BY_ALIASES
 
 
 class _Open:
@@ -42,10 +55,10 @@ class _Open:
         self.lines: dict[str, Any] = {}
 
 
-def yaml_value(text: str) -> Any:
+def yaml_value(text: str, aliases: Aliases | None = None) -> Any:
     """Return the document in `text`, or None if there is none. Raises UnreadableError with the line."""
     try:
-        return _Reading(text).document()
+        return _Reading(text, aliases or Aliases()).document()
     except yaml.MarkedYAMLError as error:
         mark: Any = error.problem_mark or error.context_mark
         raise UnreadableError(mark.line + 1 if mark else 0, f"broken YAML: {error.problem}") from None
@@ -55,9 +68,11 @@ def yaml_value(text: str) -> Any:
 
 
 class _Reading:
-    __slots__ = ("anchors", "by_aliases", "parser", "read", "sizes")
+    __slots__ = ("aliases", "anchors", "by_aliases", "parser", "read", "sizes")
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, aliases: Aliases) -> None:
+        aliases.left += len(text) // 4  # as many values as the text itself could have
+        self.aliases = aliases
         self.parser = Parser(text)
         self.anchors: dict[str, Any] = {}
         self.sizes: dict[str, int] = {}
@@ -82,8 +97,9 @@ class _Reading:
             event: Any = next_event()
             kind = type(event)
             if kind is ScalarEvent:
-                self.read += 1
                 value = event.value
+                size = 1 + len(value) // CHARACTERS_PER_VALUE
+                self.read += size
                 if event.implicit[0]:
                     top = stack[-1] if stack else None
                     if value == "<<" and top and top.key is _NO_KEY and type(top.value) is dict:
@@ -93,7 +109,7 @@ class _Reading:
                 elif not event.implicit[1] and event.tag is not None:
                     value = _placed(tagged, event, event.tag, value)
                 if event.anchor:
-                    self._keep(event.anchor, value, 1)
+                    self._keep(event.anchor, value, size)
             elif kind is MappingStartEvent or kind is SequenceStartEvent:
                 self.read += 1
                 if len(stack) >= MAX_DEPTH:
@@ -128,8 +144,9 @@ class _Reading:
             raise UnreadableError(line, f"broken YAML: the anchor {event.anchor!r} contains itself")
         self.read += size
         self.by_aliases += size
-        if self.by_aliases > _MOST_BY_ALIASES:
-            raise UnreadableError(line, f"broken YAML: aliases add up to more than {_MOST_BY_ALIASES:,} values")
+        if self.by_aliases > _MOST_BY_ALIASES or size > self.aliases.left:
+            raise UnreadableError(line, f"aliases add up to more than {_MOST_BY_ALIASES:,} values; use fewer of them")
+        self.aliases.left -= size
         return value
 
 

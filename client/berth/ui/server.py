@@ -92,7 +92,10 @@ async def start(source: Source, listener: socket.socket) -> tuple[web.AppRunner,
     app.router.add_post("/what-if", partial(_submit, source))
     for path, section, show in routes:
         app.router.add_get(path, partial(_respond, source, section, show))
-    runner = web.AppRunner(app, access_log=None, shutdown_timeout=1.0, max_line_size=2 * what_if.MAX_LINK_BYTES)
+    # Browsers do not compress forms, and older releases of aiohttp inflate a body before they measure it.
+    runner = web.AppRunner(
+        app, access_log=None, shutdown_timeout=1.0, max_line_size=2 * what_if.MAX_LINK_BYTES, auto_decompress=False
+    )
     await runner.setup()
     await web.SockSite(runner, listener).start()
     return runner, f"http://{_LOOPBACK}:{port}/?token={guard.token}"
@@ -108,7 +111,11 @@ async def _not_found(_source: Source, _query: Query) -> Page:
 
 async def _submit(source: Source, request: web.Request) -> web.Response:
     """Redirect the form to a link that can be shared. A manifest that is too long for a link is answered directly."""
-    form = {name: value for name, value in (await request.post()).items() if isinstance(value, str)}
+    try:
+        form = {name: value for name, value in (await request.post()).items() if isinstance(value, str)}
+    except web.HTTPRequestEntityTooLarge as error:
+        error.text = what_if.TOO_LARGE
+        raise
     if link := what_if.link(form):
         raise web.HTTPSeeOther(link)
     return await _respond(source, "what-if", lambda source, _: what_if.show(source, form), request)

@@ -14,6 +14,7 @@ from typing import Final
 from cryptography import x509
 
 from berth.cli.findings import Finding, State, print_findings
+from berth.manifests.limits import problem_of, read_bytes
 from berth_server.api.ports import KubeError
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import DEFAULT_NAMESPACE, USER_AGENT, StartError, groups_of, kinds_of
@@ -185,9 +186,10 @@ def _certificates(settings: Settings) -> Iterator[Finding]:
 
 def _certificate(path: Path) -> Finding:
     try:
-        chain = x509.load_pem_x509_certificates(path.read_bytes())
+        chain = x509.load_pem_x509_certificates(read_bytes(path))
     except (OSError, ValueError) as error:
-        return Finding("certificate", State.FAILED, f"{path}: {error}", "Pass a PEM certificate file.")
+        problem = problem_of(error) if isinstance(error, OSError) else error
+        return Finding("certificate", State.FAILED, f"{path}: {problem}", "Pass a PEM certificate file.")
     ends = min(each.not_valid_after_utc for each in chain)
     days = (ends - datetime.now(UTC)).days
     if days < 0:

@@ -11,9 +11,11 @@ import structlog
 import uvloop
 
 import berth
+from berth.manifests.limits import problem_of
 from berth_server.api.errors import PlacementError
 from berth_server.app.stopping import listen_for_signals
 from berth_server.config.drive import DriveSettings
+from berth_server.config.faults import ConfigError
 from berth_server.driver.loop import Driver
 from berth_server.objects.clock import SystemClock
 from berth_server.observability.logging import Log, configure_logging
@@ -24,7 +26,10 @@ SETTLE_SECONDS: Final = 25.0
 
 
 def drive(settings: DriveSettings) -> None:
-    """Run until SIGINT or SIGTERM, then finish the pending binds. Exits with 1 if the server refuses the driver."""
+    """Run until SIGINT or SIGTERM, then finish the pending binds. Exits with 1 if the server refuses the driver.
+
+    Raises ConfigError if a file of credentials cannot be read.
+    """
     configure_logging(settings.log_format)
     if not uvloop.run(_drive(settings, structlog.get_logger())):
         sys.exit(1)
@@ -58,7 +63,12 @@ async def _drive(settings: DriveSettings, log: Log) -> bool:
 def _credentials(settings: DriveSettings) -> grpc.ChannelCredentials | None:
     if settings.tls_ca_file is None:
         return None
-    own = (settings.tls_key_file, settings.tls_cert_file)
-    key, certificate = (None if path is None else path.read_bytes() for path in own)
-    channel = grpc.ssl_channel_credentials(settings.tls_ca_file.read_bytes(), key, certificate)
-    return channel if settings.token_file is None else berth.with_token_file(channel, settings.token_file)
+    try:
+        return berth.tls_credentials(
+            settings.tls_ca_file,
+            cert_file=settings.tls_cert_file or "",
+            key_file=settings.tls_key_file or "",
+            token_file=settings.token_file or "",
+        )
+    except OSError as error:
+        raise ConfigError([f"{error.filename}: {problem_of(error)}"]) from None

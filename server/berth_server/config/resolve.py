@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from berth.manifests.limits import problem_of, read_bytes
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import Config, parse_config
 from berth_server.config.options import Given, flag_of, given_values, parse_values
@@ -30,13 +31,13 @@ def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Setti
 
 def _load(path: Path, faults: list[str]) -> Config:
     try:
-        return parse_config(path.read_text(encoding="utf-8"))
+        return parse_config(read_bytes(path).decode())
     except ConfigError as error:
         faults.extend(f"{path}: {fault}" for fault in error.faults)
     except UnicodeDecodeError:
         faults.append(f"{path}: is not UTF-8 text")
     except OSError as error:
-        faults.append(f"{path}: {(error.strerror or str(error)).lower()}")
+        faults.append(f"{path}: {problem_of(error)}")
     return Config()
 
 

@@ -8,11 +8,13 @@ from typing import Any, Final
 
 import yaml
 
+from berth.manifests import settings_yaml
+
 _TIMESTAMP: Final = "tag:yaml.org,2002:timestamp"
 _BOOL: Final = "tag:yaml.org,2002:bool"
 
 
-class _Loader(yaml.SafeLoader):
+class _Loader(settings_yaml.Loader):
     """The safe loader with the booleans of YAML 1.2 and without timestamps."""
 
     yaml_implicit_resolvers = {  # noqa: RUF012 - as the base class has it
@@ -20,38 +22,19 @@ class _Loader(yaml.SafeLoader):
         for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
     }
 
-    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:  # noqa: FBT001, FBT002 - as in PyYAML
-        """Construct one value. If PyYAML crashes on it, as it does on `!!int a`, raise a YAML error with the line."""
-        try:
-            return super().construct_object(node, deep)
-        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
-            problem = f"is not a valid {node.tag.rpartition(':')[2]}"
-            raise yaml.constructor.ConstructorError(problem=problem, problem_mark=node.start_mark) from None
+    def construct_document(self, node: yaml.Node) -> Any:
+        """Construct the document, unless it has a key twice."""
+        for path, line in _duplicates(node, "", set()):
+            raise yaml.YAMLError(f"{path}: is given twice, again in line {line}")
+        return super().construct_document(node)
 
 
 def load_yaml(text: str) -> Any:
     """Return the one document in `text`, or None if it is empty. Raises ValueError that names the line or the path."""
     try:
-        loader = _Loader(text)
-    except yaml.reader.ReaderError as error:
-        line = text.count("\n", 0, error.position) + 1
-        raise ValueError(f"line {line}: has the character {error.character:#x}, which YAML does not allow") from error
-    try:
-        node = loader.get_single_node()
-        if node is None:
-            return None
-        for path, line in _duplicates(node, "", set()):
-            raise ValueError(f"{path}: is given twice, again in line {line}")
-        return loader.construct_document(node)
-    except yaml.MarkedYAMLError as error:
-        where = f"line {error.problem_mark.line + 1}: " if error.problem_mark else ""
-        raise ValueError(f"{where}{error.problem or error.context}") from error
+        return settings_yaml.load_yaml(text, _Loader)
     except yaml.YAMLError as error:
         raise ValueError(str(error)) from error
-    except RecursionError:
-        raise ValueError("is nested too deeply") from None
-    finally:
-        loader.dispose()
 
 
 def _duplicates(node: yaml.Node, path: str, seen: set[int]) -> Iterator[tuple[str, int]]:

@@ -18,6 +18,8 @@ from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 
 from prometheus_client import CollectorRegistry, make_wsgi_app
 
+from berth.manifests.limits import problem_of, read_bytes
+
 App = Callable[[dict[str, Any], Callable[..., Any]], Iterable[bytes]]
 MAX_CONNECTIONS: Final = 64
 _REFUSED: Final = b"the metrics require a token: send Authorization: Bearer TOKEN\n"
@@ -40,9 +42,13 @@ class Pair:
         """Read the files into a server's TLS context. Raises OSError."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
+        # OpenSSL takes these two only as paths, and would read them without a limit.
+        read_bytes(self.certificate)
+        read_bytes(self.key)
         context.load_cert_chain(self.certificate, self.key)
         if self.client_ca is not None:
-            context.load_verify_locations(self.client_ca)
+            # PEM is ASCII outside of its comments. The line end makes an empty file an SSLError like any other.
+            context.load_verify_locations(cadata=read_bytes(self.client_ca).decode("ascii", errors="ignore") + "\n")
             context.verify_mode = ssl.CERT_REQUIRED
         return context
 
@@ -98,11 +104,9 @@ def serve_metrics(
 def _token_in(file: Path) -> bytes:
     """Return the token in the file. Raises ExpositionError if the file is unreadable or empty."""
     try:
-        token = file.read_bytes().strip()
+        token = read_bytes(file).strip()
     except OSError as error:
-        raise ExpositionError(
-            f"cannot read the metrics token {file}: {(error.strerror or str(error)).lower()}"
-        ) from None
+        raise ExpositionError(f"cannot read the metrics token {file}: {problem_of(error)}") from None
     if not token:
         raise ExpositionError(f"the metrics token {file} is empty: write a token into it")
     return token

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import grpc
 
+from berth.manifests.limits import problem_of, read_bytes
 from berth_server.config.settings import TlsFiles
 from berth_server.observability.logging import Log
 
@@ -107,9 +108,9 @@ def _configuration(content: _Content) -> grpc.ServerCertificateConfiguration:
 
 def _bytes(path: Path) -> bytes:
     try:
-        return path.read_bytes()
+        return read_bytes(path)
     except OSError as error:
-        raise TlsError(f"{path} can't be read: {(error.strerror or str(error)).lower()}") from None
+        raise TlsError(f"{path} can't be read: {problem_of(error)}") from None
 
 
 def _stamp(path: Path) -> tuple[int, int, int]:
@@ -117,5 +118,5 @@ def _stamp(path: Path) -> tuple[int, int, int]:
     try:
         found = path.stat()
     except OSError as error:
-        raise TlsError(f"{path} can't be read: {(error.strerror or str(error)).lower()}") from None
+        raise TlsError(f"{path} can't be read: {problem_of(error)}") from None
     return found.st_mtime_ns, found.st_ino, found.st_size

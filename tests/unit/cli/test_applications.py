@@ -9,7 +9,7 @@ import yaml
 from berth import Client, application
 from berth.application.values import pod_count
 from berth.embedded import serving
-from berth.manifests import files
+from berth.manifests import limits
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
 
@@ -298,7 +298,7 @@ def test_directories_and_the_size_limit(tmp_path, monkeypatch):
         1,
         {"Ingress": 1},
     )
-    monkeypatch.setattr(files, "MANIFEST_LIMIT", 10)
+    monkeypatch.setattr(limits, "MANIFEST_LIMIT", 10)
     with pytest.raises(application.InputError, match=r"b\.yaml: is larger than the limit"):
         application.read(str(tmp_path))
 

@@ -93,8 +93,8 @@ def test_no_object_is_lost(data):
 @pytest.mark.parametrize("data", [b"#" * 999, gzip.compress(b"#" * 999, mtime=0)], ids=["plain", "gzip"])
 @pytest.mark.parametrize("command", ["get nodes --cluster -", "simulate -f -", "replay -", "workload lint -"])
 def test_the_size_is_limited(data, command, monkeypatch):
-    monkeypatch.setattr("berth.manifests.sources.LIMIT", 100)
-    monkeypatch.setattr("berth.manifests.files.MANIFEST_LIMIT", 100)
+    monkeypatch.setattr("berth.manifests.sources.CLUSTER_LIMIT", 100)
+    monkeypatch.setattr("berth.manifests.limits.MANIFEST_LIMIT", 100)
     assert "is larger than the limit" in berth(*command.split(), text=data).output
 
 

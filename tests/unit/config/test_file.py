@@ -15,6 +15,8 @@ KNOWN_KEYS = (
     "metricsTokenFile, metricsTls, auth, extenderListen, extenderClientCaFile, extenderProfile"
 )
 
+TOO_DEEP = "line 1: is nested too deeply, more than 100 levels; check its brackets"
+
 
 @pytest.mark.parametrize(
     ("text", "want"),
@@ -249,8 +251,8 @@ def _plugin(text: str) -> str:
         ),
         pytest.param(f"a: {'9' * 5000}", "line 1: is not a valid int", id="more-digits-than-there-are"),
         pytest.param('a: 1\nb: "x\x01"', "line 2: has the character 0x1, which YAML does not allow", id="control"),
-        pytest.param("listen: " + "[" * 2000, "is nested too deeply", id="deep-and-open"),
-        pytest.param("listen: " + "[" * 2000 + "]" * 2000, "is nested too deeply", id="deep"),
+        pytest.param("listen: " + "[" * 2000, TOO_DEEP, id="deep-and-open"),
+        pytest.param("listen: " + "[" * 2000 + "]" * 2000, TOO_DEEP, id="deep"),
     ],
 )
 def test_names_the_path_of_a_fault(text: str, want: str) -> None:

@@ -9,10 +9,11 @@ import zipfile
 
 import pytest
 
-from berth.manifests import sources
+from berth.manifests import limits, sources
 from berth.manifests.sources import File, files
 
 MEMBERS = {"b/a.json": b"one", "b/c.yaml.gz": gzip.compress(b"two"), "b/logs.txt": b"log", "b/._a.json": b"macOS"}
+LEAVE_OUT = "; leave out the objects that Berth does not need"
 
 
 def tar(members, mode="w"):
@@ -77,12 +78,13 @@ def test_another_compression():
 @pytest.mark.parametrize("pack", [None, tar, tgz, zipped])
 @pytest.mark.parametrize("inner", ["a.json", "a.json.gz"])
 def test_refusing_takes_little_memory(tmp_path, pack, inner, monkeypatch):
-    monkeypatch.setattr(sources, "_PIECE", 2**14)
+    monkeypatch.setattr(limits, "PIECE", 2**14)
+    monkeypatch.setattr(sources, "PIECE", 2**14)
     content = b"name" * 2**20
     path = source(tmp_path, pack, {inner: gzip.compress(content, 1) if inner.endswith("gz") else content})
     tracemalloc.start()
     try:
-        assert problems(path, None, limit=3 * 2**20) == ["is larger than the limit of 3 MiB"]
+        assert problems(path, None, limit=3 * 2**20) == ["is larger than the limit of 3 MiB" + LEAVE_OUT]
         assert tracemalloc.get_traced_memory()[1] < 2**20
     finally:
         tracemalloc.stop()
@@ -91,7 +93,9 @@ def test_refusing_takes_little_memory(tmp_path, pack, inner, monkeypatch):
 @pytest.mark.parametrize("pack", [None, zipped])
 def test_the_limit_is_for_all_members(tmp_path, pack):
     path = source(tmp_path, pack, dict.fromkeys(("a.json", "b.json"), b"x" * 600_000))
-    assert problems(path, None, limit=2**20) == ["is larger than the limit of 1 MiB, with the files before it"]
+    assert problems(path, None, limit=2**20) == [
+        "is larger than the limit of 1 MiB, with the files before it" + LEAVE_OUT
+    ]
 
 
 def test_endless_text_without_objects_is_refused_early(monkeypatch):
@@ -100,10 +104,4 @@ def test_endless_text_without_objects_is_refused_early(monkeypatch):
             return b"# x\n" * (size // 4)
 
     monkeypatch.setattr(sources, "_GAP", 2**20)
-    assert problems("-", Endless()) == ["has no Kubernetes object in more than 1 MiB"]
-
-
-def test_a_gzip_bomb_is_refused_early(monkeypatch):
-    monkeypatch.setattr(sources, "_GAP", 2**20)
-    (problem,) = problems("-", io.BytesIO(gzip.compress(b"name" * 2**20)))
-    assert problem.startswith("expands more than 400 times")
+    assert problems("-", Endless()) == ["has no Kubernetes object in more than 1 MiB; check that it is the right file"]

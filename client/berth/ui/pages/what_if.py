@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from berth.v1.simulation_pb2 import SimulationResult
 
 MAX_MANIFEST_BYTES: Final = 2**20
+TOO_LARGE: Final = "The manifest is larger than 1 MiB. Use `berth simulate -f` for it."
 MAX_LINK_BYTES: Final = 32 * 2**10
 _FIELDS: Final = ("namespace", "add", "like", "drain")
 _EXAMPLE: Final = """\
@@ -104,7 +105,7 @@ def _application(manifest: str, namespace: str) -> application.Application:
     """Parse the text. It is only ever passed as a stream, so it cannot name a file."""
     data = manifest.encode(errors="replace")
     if len(data) > MAX_MANIFEST_BYTES:
-        raise CliError("The manifest is larger than 1 MiB. Use `berth simulate -f` for it.")
+        raise CliError(TOO_LARGE)
     if not manifest.strip():
         return application.Application()
     try:

@@ -4,13 +4,13 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import msgspec
 from prometheus_client import CollectorRegistry
 
 from berth.manifests.faults import Fault
+from berth.manifests.limits import OUT_OF_MEMORY, read_bytes
 from berth.manifests.sources import File, files
 from berth_server.api.decisions import Result
 from berth_server.api.errors import PlacementError
@@ -103,7 +103,7 @@ def _plugin_notes(dump: Dump, service: PlacementService) -> Iterator[str]:
 def read_config(path: str, warn: Callable[[str], None]) -> Config:
     """Return the defaults with the profiles and preemption settings of a configuration file. Raises StartError."""
     with _reading(path):
-        config = parse_config(Path(path).read_text(encoding="utf-8", errors="replace"))
+        config = parse_config(read_bytes(path).decode(errors="replace"))
     for warning in config.warnings:
         warn(f"{path}: {warning}")
     return Config(config.profiles, preemption=config.preemption)
@@ -125,6 +125,8 @@ def _reading(source: str) -> Iterator[None]:
         yield
     except OSError as error:
         raise StartError(f"{name}: {error.strerror}") from None
+    except MemoryError:
+        raise StartError(f"{name}: {OUT_OF_MEMORY}") from None
     except (DumpError, ConfigError, PlacementError, CustomPluginError) as error:
         raise StartError(f"{name}: {error}") from None
     except (AttributeError, LookupError, TypeError, ValueError, PluginError) as error:

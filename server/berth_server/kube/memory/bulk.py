@@ -16,8 +16,9 @@ import msgspec
 from berth.manifests.block_yaml import UnusualError, block_value
 from berth.manifests.documents import documents
 from berth.manifests.faults import Fault, UnreadableError, shown
+from berth.manifests.limits import is_dense
 from berth.manifests.sources import File
-from berth.manifests.yaml_values import yaml_value
+from berth.manifests.yaml_values import Aliases, yaml_value
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.unpack import JSON, Found, Unpacker
 from berth_server.kube.memory.verbatim import Verbatim
@@ -51,7 +52,7 @@ def bulk_objects(
     file: File, unpacker: Unpacker, implied: JSON, progress: Callable[[str], None]
 ) -> Iterator[Found] | None:
     """Return the objects of a file, or None if it is small or is not a sequence of objects and lists."""
-    if len(file.data) < LARGE or not _is_utf8(file.data):
+    if len(file.data) < LARGE or is_dense(file.data) or not _is_utf8(file.data):
         return None
     values = _json_values(file.data)
     if values is None and not file.is_json:
@@ -95,10 +96,11 @@ def _yaml_values(file: File, progress: Callable[[str], None]) -> list[tuple[_Hea
     data = file.data.replace(b"\r\n", b"\n") if b"\r" in file.data else file.data
     if any(each in data for each in _OTHER_BREAKS):
         return None
+    aliases = Aliases()
 
     def encoded(start: int, end: int, *, is_item: bool = False) -> msgspec.Raw:
         progress(f"parsing {PurePath(file.name).name}: {100 * start // len(data)}%")
-        value = _yaml(data[start:end].decode())
+        value = _yaml(data[start:end].decode(), aliases)
         return msgspec.Raw(msgspec.json.encode(value[0] if is_item else value))
 
     values = []
@@ -117,7 +119,7 @@ def _yaml_values(file: File, progress: Callable[[str], None]) -> list[tuple[_Hea
                     break
             else:
                 starts.append(end)
-            rest = _yaml((data[start : items.start()] + b"items: []\n" + data[starts[-1] : end]).decode())
+            rest = _yaml((data[start : items.start()] + b"items: []\n" + data[starts[-1] : end]).decode(), aliases)
             head = _heads.decode(msgspec.json.encode(rest))
             if not (head.kind or "").endswith("List") or head.items != []:
                 return None
@@ -128,11 +130,11 @@ def _yaml_values(file: File, progress: Callable[[str], None]) -> list[tuple[_Hea
     return values
 
 
-def _yaml(text: str) -> Any:
+def _yaml(text: str, aliases: Aliases) -> Any:
     try:
-        return block_value(text)
+        return block_value(text, aliases)
     except UnusualError:
-        return yaml_value(text)
+        return yaml_value(text, aliases)
 
 
 class _Reader:

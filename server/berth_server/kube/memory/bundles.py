@@ -7,12 +7,15 @@ skipped. A broken file is never skipped if it is a list or mentions a kind that 
 import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
+from functools import cache
 from pathlib import PurePath
 from typing import Any, BinaryIO, Final
 
 from berth.manifests.documents import documents
 from berth.manifests.faults import Fault, shown
+from berth.manifests.limits import OUT_OF_MEMORY
 from berth.manifests.sources import File, files
+from berth.manifests.yaml_values import Aliases
 from berth_server.kube.memory.bulk import bulk_objects
 from berth_server.kube.memory.errors import IsDumpError, ManifestError
 from berth_server.kube.memory.unpack import JSON, Found, Unpacker
@@ -20,7 +23,11 @@ from berth_server.kube.scheme import Scheme
 
 _DUMP: Final = re.compile(rb'\s*\{\s*"berthDump"')
 _LOG_START: Final = b"\n==== START logs for "
-_LOGS: Final = re.compile(rb"^==== START logs for (.*) ====\r?$(?s:.*?)==== END logs for \1 ====\r?$", re.MULTILINE)
+_LOGS: Final = re.compile(
+    # Logs without an end match the rest of the file. Otherwise each further start would search it again.
+    rb"^==== START logs for (.*) ====\r?$(?:(?s:.*?)(?P<end>==== END logs for \1 ====\r?$)|(?s:.*))",
+    re.MULTILINE,
+)
 _BUNDLE_FOLDER: Final = "cluster-resources"
 _SHORT_NAMES: Final = {"pvs": "persistentvolumes", "pvcs": "persistentvolumeclaims"}
 _SHOWN: Final = 3
@@ -44,6 +51,7 @@ class BundleReader:
     listed: set[str] = field(default_factory=set)
     """The kinds of which a typed list was read. If such a list is empty, the cluster has no such objects."""
     _count: int = 0
+    _aliases: Aliases = field(default_factory=Aliases)
 
     def read(self, source: str, stdin: BinaryIO | None, *, alone: bool) -> Iterator[list[Found]]:
         """Yield the objects of each file of a source. `alone`: there is no other source. Raises ManifestError."""
@@ -59,7 +67,7 @@ class BundleReader:
             try:
                 yield list(self._counted(file, self._objects(_without_logs(file), skipped)))
             except MemoryError:
-                raise ManifestError(f"{shown(file.name)}: is too large for the available memory") from None
+                raise ManifestError(f"{shown(file.name)}: {OUT_OF_MEMORY}") from None
         if skipped:
             self.reporter.note(_skipped_note(list(dict.fromkeys(skipped))))
         if _is_partial_cluster_info(names):
@@ -82,10 +90,11 @@ class BundleReader:
             yield from found
             return
         is_empty = True
-        for each in documents(file.name, file.data, json_only=file.is_json):
+        must_parse = cache(lambda: not file.is_member or bool(implied) or self._mentions_a_kind(file.data))
+        for each in documents(file.name, file.data, json_only=file.is_json, aliases=self._aliases):
             is_empty = False
             if isinstance(each, Fault):
-                if not file.is_member or implied or self._mentions_a_kind(file.data):
+                if must_parse():
                     raise ManifestError(str(each))
                 skipped.append(file.name)
             elif file.is_member and not self._has_objects(each.value, implied):
@@ -124,7 +133,9 @@ def _without_logs(file: File) -> File:
     """Blank out the container logs that `kubectl cluster-info dump` prints between its lists."""
     if file.is_member or _LOG_START not in file.data:
         return file
-    return replace(file, data=_LOGS.sub(lambda logs: b"\n" * logs[0].count(b"\n"), file.data))
+    return replace(
+        file, data=_LOGS.sub(lambda logs: b"\n" * logs[0].count(b"\n") if logs["end"] else logs[0], file.data)
+    )
 
 
 def _is_partial_cluster_info(paths: list[PurePath]) -> bool:
