@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from berth.manifests.exact import half_of_a_pair
+from berth.manifests.exact import half_of_a_pair, is_deeper
 from berth.manifests.models import Model, as_json, is_snake_case
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
@@ -94,8 +94,11 @@ def manifest(content: Mapping[str, Any] | Model) -> pb.Item:
 
     It may be a model of the `kubernetes` client or the result of its `to_dict()`, and may contain dates and times.
     Numbers are sent as doubles, so write integers of 2^53 or more as strings. Raises ValueError for a value that JSON
-    cannot represent.
+    cannot represent, and for more than 30 levels of nesting.
     """
+    most_levels = 30  # protobuf decodes messages 100 deep, and each mapping of a Struct takes three
+    if is_deeper(content, most_levels):
+        raise ValueError(f"nests deeper than the limit of {most_levels} levels; remove the deepest fields")
     if isinstance(content, Mapping) and not is_snake_case(content):
         with suppress(ValueError):  # most manifests need no conversion
             return _manifest(content)

@@ -11,6 +11,7 @@ from typing import Any, Final
 from berth.manifests.scalars import EXACT
 
 _SCALARS: Final = frozenset({str, int, bool, type(None)})
+_CONTAINERS: Final = frozenset({dict, list})
 _HALF: Final = re.compile(r"[\ud800-\udfff]")
 
 
@@ -43,6 +44,21 @@ def half_of_a_pair(value: Any) -> str | None:
             case list() | tuple():
                 pending += ((f"{path}[{index}]", member) for index, member in enumerate(each))
     return None
+
+
+def is_deeper(value: Any, levels: int) -> bool:
+    """Return whether containers nest more than `levels` deep. It iterates, because recursion could overflow."""
+    level = [value] if type(value) in _CONTAINERS else []
+    for _ in range(levels):
+        level = [
+            child
+            for each in level
+            for child in (each.values() if type(each) is dict else each)
+            if type(child) in _CONTAINERS
+        ]
+        if not level:
+            return False
+    return bool(level)
 
 
 def _is_plain(value: Any) -> bool:

@@ -4,14 +4,13 @@ import json
 import re
 from typing import Any, Final
 
-from berth.manifests.exact import half_of_a_pair
+from berth.manifests.exact import half_of_a_pair, is_deeper
 from berth.manifests.faults import UnreadableError
 from berth.manifests.scalars import shortened, whole
-from berth.manifests.yaml_values import MAX_DEPTH
+from berth.manifests.yaml_values import MAX_DEPTH, too_deep
 
 _MOST_DIGITS: Final = 308
 _SPACE: Final = re.compile(r"[ \t\r\n]*")
-_CONTAINERS: Final = frozenset({dict, list})
 
 
 class NotJsonError(UnreadableError):
@@ -37,9 +36,9 @@ def json_values(text: str) -> list[tuple[int, Any]]:
         except _ConstantError as error:
             raise NotJsonError(_line(text, position), str(error)) from None
         except RecursionError:
-            raise _too_deep() from None
-        if _is_deeper(value, MAX_DEPTH):
-            raise _too_deep()
+            raise too_deep(0) from None
+        if is_deeper(value, MAX_DEPTH):
+            raise too_deep(0)
         if text.find("\\u", position, end) >= 0:
             _check_halves(value, text, position)
         values.append((position, value))
@@ -103,25 +102,6 @@ def _check_halves(value: Any, text: str, position: int) -> None:
     path = half_of_a_pair(value)
     if path is not None:
         raise UnreadableError(_line(text, position), f"{path}: a lone surrogate is not a valid character")
-
-
-def _is_deeper(value: Any, levels: int) -> bool:
-    """Return whether containers nest more than `levels` deep. It iterates, because recursion could overflow."""
-    level = [value] if type(value) in _CONTAINERS else []
-    for _ in range(levels):
-        level = [
-            child
-            for each in level
-            for child in (each.values() if type(each) is dict else each)
-            if type(child) in _CONTAINERS
-        ]
-        if not level:
-            return False
-    return bool(level)
-
-
-def _too_deep() -> UnreadableError:
-    return UnreadableError(0, f"nests deeper than {MAX_DEPTH} levels")
 
 
 def _line(text: str, position: int) -> int:

@@ -46,24 +46,30 @@ def load_yaml(data: bytes | str, loader: type[Loader] = Loader) -> Any:
 
 def _check_size(data: bytes | str, parser: Any) -> None:
     values = 0
-    anchored: dict[str | None, int] = {}
-    open_collections: list[tuple[str | None, int]] = []
+    deepest = 0  # the deepest level reached inside of the innermost open collection
+    anchored: dict[str | None, tuple[int, int]] = {}  # the values and the levels of each anchor
+    open_collections: list[tuple[str | None, int, int]] = []
     for event in yaml.parse(data, parser):
         if isinstance(event, ScalarEvent):
-            anchored[event.anchor] = 1 + len(event.value) // CHARACTERS_PER_VALUE
-            values += anchored[event.anchor]
+            size = 1 + len(event.value) // CHARACTERS_PER_VALUE
+            anchored[event.anchor] = size, 0
+            values += size
         elif isinstance(event, CollectionStartEvent):
-            open_collections.append((event.anchor, values))
-            anchored[event.anchor] = _MOST_VALUES  # an alias inside of its own anchor expands without end
+            open_collections.append((event.anchor, values, deepest))
+            anchored[event.anchor] = _MOST_VALUES, 0  # an alias inside of its own anchor expands without end
             values += 1
+            deepest = len(open_collections)
         elif isinstance(event, CollectionEndEvent):
-            anchor, values_before = open_collections.pop()
-            anchored[anchor] = values - values_before
+            anchor, values_before, deepest_before = open_collections.pop()
+            anchored[anchor] = values - values_before, deepest - len(open_collections)
+            deepest = max(deepest, deepest_before)
         elif isinstance(event, AliasEvent):
-            values += anchored.get(event.anchor, 0)
+            size, levels = anchored.get(event.anchor, (0, 0))
+            values += size
+            deepest = max(deepest, len(open_collections) + levels)
         if values > _MOST_VALUES:
             raise _refusal(event, f"has more than {_MOST_VALUES:,} values, with its aliases expanded; remove some")
-        if len(open_collections) > _MOST_LEVELS:
+        if deepest > _MOST_LEVELS:
             raise _refusal(event, f"is nested too deeply, more than {_MOST_LEVELS} levels; check its brackets")
 
 

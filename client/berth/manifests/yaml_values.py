@@ -43,14 +43,15 @@ class Aliases:
 
 
 class _Open:
-    """A mapping or list that is being read. `size` is the number of values read before its contents."""
+    """A mapping or list that is being read. `size` and `deepest` are those of the reading before its contents."""
 
-    __slots__ = ("anchor", "key", "lines", "size", "value")
+    __slots__ = ("anchor", "deepest", "key", "lines", "size", "value")
 
-    def __init__(self, value: dict[str, Any] | list[Any], anchor: str | None, size: int) -> None:
+    def __init__(self, value: dict[str, Any] | list[Any], anchor: str | None, size: int, deepest: int) -> None:
         self.value: Any = value
         self.anchor = anchor
         self.size = size
+        self.deepest = deepest
         self.key: Any = _NO_KEY
         self.lines: dict[str, Any] = {}
 
@@ -67,15 +68,22 @@ def yaml_value(text: str, aliases: Aliases | None = None) -> Any:
         raise UnreadableError(line, f"broken YAML: {error.reason}") from None
 
 
+def too_deep(line: int) -> UnreadableError:
+    """Return the error for a value that nests deeper than MAX_DEPTH."""
+    return UnreadableError(line, f"nests deeper than {MAX_DEPTH} levels")
+
+
 class _Reading:
-    __slots__ = ("aliases", "anchors", "by_aliases", "parser", "read", "sizes")
+    __slots__ = ("aliases", "anchors", "by_aliases", "deepest", "parser", "read")
 
     def __init__(self, text: str, aliases: Aliases) -> None:
         aliases.left += len(text) // 4  # as many values as the text itself could have
         self.aliases = aliases
         self.parser = Parser(text)
-        self.anchors: dict[str, Any] = {}
-        self.sizes: dict[str, int] = {}
+        self.anchors: dict[str, tuple[Any, int, int]] = {}
+        """The value of each anchor, with its size and its levels of nesting."""
+        self.deepest = 0
+        """The deepest level reached inside of the innermost open mapping or list."""
         self.read = 0
         self.by_aliases = 0
 
@@ -109,39 +117,40 @@ class _Reading:
                 elif not event.implicit[1] and event.tag is not None:
                     value = _placed(tagged, event, event.tag, value)
                 if event.anchor:
-                    self._keep(event.anchor, value, size)
+                    self.anchors[event.anchor] = value, size, 0
             elif kind is MappingStartEvent or kind is SequenceStartEvent:
                 self.read += 1
                 if len(stack) >= MAX_DEPTH:
-                    raise UnreadableError(event.start_mark.line + 1, f"nests deeper than {MAX_DEPTH} levels")
+                    raise too_deep(event.start_mark.line + 1)
                 if event.anchor:
-                    self._keep(event.anchor, _UNFINISHED, 0)
-                stack.append(_Open({} if kind is MappingStartEvent else [], event.anchor, self.read))
+                    self.anchors[event.anchor] = _UNFINISHED, 0, 0
+                stack.append(_Open({} if kind is MappingStartEvent else [], event.anchor, self.read, self.deepest))
+                self.deepest = len(stack)
                 continue
             elif kind is MappingEndEvent or kind is SequenceEndEvent:
                 done = stack.pop()
                 value = done.value
                 if done.anchor:
-                    self._keep(done.anchor, value, self.read - done.size + 1)
+                    self.anchors[done.anchor] = value, self.read - done.size + 1, self.deepest - len(stack)
+                self.deepest = max(self.deepest, done.deepest)
             elif kind is AliasEvent:
-                value = self._aliased(event)
+                value = self._aliased(event, len(stack))
             else:  # pragma: no cover - the parser gives no other event inside of a document
                 raise AssertionError(kind)
             if not stack:
                 return value
             _put(stack[-1], value, event)
 
-    def _keep(self, anchor: str, value: Any, size: int) -> None:
-        self.anchors[anchor] = value
-        self.sizes[anchor] = size
-
-    def _aliased(self, event: Any) -> Any:
+    def _aliased(self, event: Any, level: int) -> Any:
         line = event.start_mark.line + 1
         if event.anchor not in self.anchors:
             raise UnreadableError(line, f"broken YAML: found undefined alias {event.anchor!r}")
-        value, size = self.anchors[event.anchor], self.sizes[event.anchor]
+        value, size, levels = self.anchors[event.anchor]
         if value is _UNFINISHED:
             raise UnreadableError(line, f"broken YAML: the anchor {event.anchor!r} contains itself")
+        if level + levels > MAX_DEPTH:
+            raise too_deep(line)
+        self.deepest = max(self.deepest, level + levels)
         self.read += size
         self.by_aliases += size
         if self.by_aliases > _MOST_BY_ALIASES or size > self.aliases.left:

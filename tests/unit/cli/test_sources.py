@@ -98,6 +98,15 @@ def test_the_size_is_limited(data, command, monkeypatch):
     assert "is larger than the limit" in berth(*command.split(), text=data).output
 
 
+@pytest.mark.parametrize("levels", [30, 31, 499])
+@pytest.mark.parametrize("verb", ["simulate", "why", "explain"])
+def test_a_manifest_too_deep_to_send_is_an_error(verb, levels):
+    text = "kind: Pod\nmetadata: {name: p}\nspec: {containers: [{name: a}]}\nx: "
+    text += "{a: " * (levels - 1) + "1" + "}" * (levels - 1)
+    result = berth(verb, "-f", "-", "--cluster", str(QUICKSTART), text=text)
+    assert (result.exit_code, "deeper than the limit of 30 levels" in result.stderr) == (levels > 30, levels > 30)
+
+
 @pytest.mark.parametrize("on_stdin", [False, True], ids=["file", "stdin"])
 def test_a_compressed_dump(tmp_path, on_stdin):
     path = tmp_path / "dump.json"

@@ -186,6 +186,13 @@ async def test_a_bad_what_if_keeps_the_form_and_names_the_problem(serve):
     assert "larger than 1 MiB" in await site.text("/what-if", form=form)
 
 
+@pytest.mark.parametrize("is_upload", [False, True], ids=["pasted", "uploaded"])
+async def test_a_form_too_large_to_receive_names_the_limit(serve, is_upload):
+    body = BytesIO(b"manifest=" + b"x" * 4 * 2**20)
+    form = {"manifest": body} if is_upload else BytesIOPayload(body, content_type="application/x-www-form-urlencoded")
+    assert "larger than 1 MiB. Use `berth simulate -f`" in await (await serve()).text("/what-if", 413, form)
+
+
 @pytest.mark.parametrize("method", ["PUT", "DELETE", "POST"])
 async def test_other_methods_are_refused(serve, method):
     site = await serve()
