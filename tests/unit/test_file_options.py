@@ -156,6 +156,8 @@ ALLOWED = {
     # These read the package's own files.
     "client/berth/ui/rendering.py": ["read_text"],
     "client/berth/ui/server.py": ["read_text"],
+    # One call locks a folder, and the other only writes.
+    "server/berth_server/kube/client/kubeconfig_writer.py": ["open", "open"],
     # OpenSSL takes only paths. Each of these files has passed `read_bytes` first.
     "server/berth_server/kube/client/tls.py": ["load_cert_chain"],
     "server/berth_server/observability/exposition.py": ["load_cert_chain"],

@@ -118,7 +118,7 @@ def _read(path: Path) -> dict[str, Any]:
     except OSError as error:
         raise CliError(f"{path}: {error.strerror}") from None
     except yaml.YAMLError as error:
-        raise CliError(f"{path}: invalid YAML: {error}") from None
+        raise CliError(f"{path}: invalid YAML: {' '.join(str(error).split())}") from None
     if content is None:
         return {}
     if not isinstance(content, dict):

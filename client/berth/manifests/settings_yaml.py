@@ -26,25 +26,13 @@ class Loader(Parser):
 
 
 def load_yaml(data: bytes | str, loader: type[Loader] = Loader) -> Any:
-    """Return what `yaml.safe_load` does. Raises yaml.YAMLError, which names the line and never quotes it."""
-    try:
-        try:
-            _check_size(data, Parser)
-        except yaml.MarkedYAMLError:
-            _check_size(data, yaml.SafeLoader)  # much slower than libyaml, but its syntax errors say what it found
-            raise
-        return yaml.load(data, loader)  # noqa: S506 - the loader is safe
-    except yaml.MarkedYAMLError as error:
-        where = f"line {error.problem_mark.line + 1}: " if error.problem_mark else ""
-        raise yaml.YAMLError(f"{where}{error.problem or error.context}") from None
-    except yaml.reader.ReaderError as error:
-        line = (data.encode() if isinstance(data, str) else data).count(b"\n", 0, error.position) + 1
-        raise yaml.YAMLError(
-            f"line {line}: has the character {error.character:#x}, which YAML does not allow"
-        ) from None
+    """Return what `yaml.safe_load` does. Raises yaml.YAMLError."""
+    check_size(data)
+    return yaml.load(data, loader)  # noqa: S506 - the loader is safe
 
 
-def _check_size(data: bytes | str, parser: Any) -> None:
+def check_size(data: bytes | str, parser: Any = Parser) -> None:
+    """Raise yaml.YAMLError if the text is past a limit or has a syntax error."""
     values = 0
     deepest = 0  # the deepest level reached inside of the innermost open collection
     anchored: dict[str | None, tuple[int, int]] = {}  # the values and the levels of each anchor

@@ -32,7 +32,18 @@ class _Loader(settings_yaml.Loader):
 def load_yaml(text: str) -> Any:
     """Return the one document in `text`, or None if it is empty. Raises ValueError that names the line or the path."""
     try:
-        return settings_yaml.load_yaml(text, _Loader)
+        try:
+            return settings_yaml.load_yaml(text, _Loader)
+        except (yaml.scanner.ScannerError, yaml.parser.ParserError):
+            # PyYAML's own parser is much slower than libyaml, but its errors say what it found.
+            settings_yaml.check_size(text, yaml.SafeLoader)
+            raise
+    except yaml.MarkedYAMLError as error:
+        where = f"line {error.problem_mark.line + 1}: " if error.problem_mark else ""
+        raise ValueError(f"{where}{error.problem or error.context}") from error
+    except yaml.reader.ReaderError as error:
+        line = text.encode().count(b"\n", 0, error.position) + 1
+        raise ValueError(f"line {line}: has the character {error.character:#x}, which YAML does not allow") from error
     except yaml.YAMLError as error:
         raise ValueError(str(error)) from error
 

@@ -215,7 +215,7 @@ def test_a_lack_of_memory_is_an_error_of_the_file(monkeypatch):
         pytest.param("&a [*a]", "line 1: has more than 200,000 values", id="contains-itself"),
         pytest.param("- " * 101, "line 1: is nested too deeply", id="deep"),
         pytest.param(deep_by_aliases(2), "line 3: is nested too deeply", id="deep-by-aliases"),
-        pytest.param("a: 2026-13-01", "line 1: is not a valid timestamp", id="no-date"),
+        pytest.param("a: 2026-13-01", "is not a valid timestamp", id="no-date"),
     ],
 )
 def test_settings_that_expand_are_refused(text, want):
