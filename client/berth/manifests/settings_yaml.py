@@ -6,44 +6,59 @@ import yaml
 from yaml.events import AliasEvent, CollectionEndEvent, CollectionStartEvent, Event, ScalarEvent
 
 from berth.manifests.parser import Parser
+from berth.manifests.yaml_values import CHARACTERS_PER_VALUE
 
 _MOST_VALUES: Final = 200_000
 """A kubeconfig has about 40 keys and values for each cluster."""
 _MOST_LEVELS: Final = 100
-_CHARACTERS_PER_VALUE: Final = 128
-"""A long string counts as several values, because each alias of it may be copied or printed."""
 
 
-def load_yaml(data: bytes | str, loader: Any = Parser) -> Any:
-    """Return what `yaml.safe_load` does. Raises yaml.YAMLError. `loader` is a safe loader."""
-    _check_size(data)
-    try:
-        return yaml.load(data, loader)  # noqa: S506 - the loader is safe
-    except ValueError as error:  # PyYAML lets it through for a date such as 2026-13-01
-        raise yaml.YAMLError(str(error)) from None
+class Loader(Parser):
+    """The safe loader, with a line for each error."""
+
+    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:  # noqa: FBT001, FBT002 - as in PyYAML
+        """Construct one value. If PyYAML crashes on it, as it does on `!!int a`, raise a YAML error with the line."""
+        try:
+            return super().construct_object(node, deep)
+        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
+            problem = f"is not a valid {node.tag.rpartition(':')[2]}"
+            raise yaml.constructor.ConstructorError(problem=problem, problem_mark=node.start_mark) from None
 
 
-def _check_size(data: bytes | str) -> None:
+def load_yaml(data: bytes | str, loader: type[Loader] = Loader) -> Any:
+    """Return what `yaml.safe_load` does. Raises yaml.YAMLError."""
+    check_size(data)
+    return yaml.load(data, loader)  # noqa: S506 - the loader is safe
+
+
+def check_size(data: bytes | str, parser: Any = Parser) -> None:
+    """Raise yaml.YAMLError if the text is past a limit or has a syntax error."""
     values = 0
-    anchored: dict[str | None, int] = {}
-    open_collections: list[tuple[str | None, int]] = []
-    for event in yaml.parse(data, Parser):
+    deepest = 0  # the deepest level reached inside of the innermost open collection
+    anchored: dict[str | None, tuple[int, int]] = {}  # the values and the levels of each anchor
+    open_collections: list[tuple[str | None, int, int]] = []
+    for event in yaml.parse(data, parser):
         if isinstance(event, ScalarEvent):
-            anchored[event.anchor] = 1 + len(event.value) // _CHARACTERS_PER_VALUE
-            values += anchored[event.anchor]
+            size = 1 + len(event.value) // CHARACTERS_PER_VALUE
+            anchored[event.anchor] = size, 0
+            values += size
         elif isinstance(event, CollectionStartEvent):
-            open_collections.append((event.anchor, values))
-            anchored[event.anchor] = _MOST_VALUES  # an alias inside of its own anchor expands without end
+            open_collections.append((event.anchor, values, deepest))
+            anchored[event.anchor] = _MOST_VALUES, 0  # an alias inside of its own anchor expands without end
             values += 1
+            deepest = len(open_collections)
         elif isinstance(event, CollectionEndEvent):
-            anchor, values_before = open_collections.pop()
-            anchored[anchor] = values - values_before
+            anchor, values_before, deepest_before = open_collections.pop()
+            anchored[anchor] = values - values_before, deepest - len(open_collections)
+            deepest = max(deepest, deepest_before)
         elif isinstance(event, AliasEvent):
-            values += anchored.get(event.anchor, 0)
+            size, levels = anchored.get(event.anchor, (0, 0))
+            values += size
+            deepest = max(deepest, len(open_collections) + levels)
         if values > _MOST_VALUES:
             raise _refusal(event, f"has more than {_MOST_VALUES:,} values, with its aliases expanded; remove some")
-        if len(open_collections) > _MOST_LEVELS:
-            raise _refusal(event, f"nests deeper than {_MOST_LEVELS} levels; check its brackets and indentation")
+        if deepest > _MOST_LEVELS:
+            raise _refusal(event, f"is nested too deeply, more than {_MOST_LEVELS} levels; check its brackets")
 
 
 def _refusal(event: Event, problem: str) -> yaml.YAMLError:

@@ -23,29 +23,43 @@ from berth.manifests.scalars import resolve, shortened, tagged
 MAX_DEPTH: Final = 500
 """The maximum nesting of mappings and lists. Code that walks the result may recurse this deep."""
 
+CHARACTERS_PER_VALUE: Final = 128
+"""A long string counts as several values, because each alias of it may be copied or printed."""
+
 _MOST_BY_ALIASES: Final = 400_000
 _NO_KEY: Final = object()
 _MERGE: Final = object()
 _UNFINISHED: Final = object()
 
 
+class Aliases:
+    """The number of values that aliases may still add to a source. It grows with the text that is read.
+
+    A limit for each document alone would let many small documents expand without bound.
+    """
+
+    def __init__(self) -> None:
+        self.left = _MOST_BY_ALIASES
+
+
 class _Open:
-    """A mapping or list that is being read. `size` is the number of values read before its contents."""
+    """A mapping or list that is being read. `size` and `deepest` are those of the reading before its contents."""
 
-    __slots__ = ("anchor", "key", "lines", "size", "value")
+    __slots__ = ("anchor", "deepest", "key", "lines", "size", "value")
 
-    def __init__(self, value: dict[str, Any] | list[Any], anchor: str | None, size: int) -> None:
+    def __init__(self, value: dict[str, Any] | list[Any], anchor: str | None, size: int, deepest: int) -> None:
         self.value: Any = value
         self.anchor = anchor
         self.size = size
+        self.deepest = deepest
         self.key: Any = _NO_KEY
         self.lines: dict[str, Any] = {}
 
 
-def yaml_value(text: str) -> Any:
+def yaml_value(text: str, aliases: Aliases | None = None) -> Any:
     """Return the document in `text`, or None if there is none. Raises UnreadableError with the line."""
     try:
-        return _Reading(text).document()
+        return _Reading(text, aliases or Aliases()).document()
     except yaml.MarkedYAMLError as error:
         mark: Any = error.problem_mark or error.context_mark
         raise UnreadableError(mark.line + 1 if mark else 0, f"broken YAML: {error.problem}") from None
@@ -54,13 +68,22 @@ def yaml_value(text: str) -> Any:
         raise UnreadableError(line, f"broken YAML: {error.reason}") from None
 
 
-class _Reading:
-    __slots__ = ("anchors", "by_aliases", "parser", "read", "sizes")
+def too_deep(line: int) -> UnreadableError:
+    """Return the error for a value that nests deeper than MAX_DEPTH."""
+    return UnreadableError(line, f"nests deeper than {MAX_DEPTH} levels")
 
-    def __init__(self, text: str) -> None:
+
+class _Reading:
+    __slots__ = ("aliases", "anchors", "by_aliases", "deepest", "parser", "read")
+
+    def __init__(self, text: str, aliases: Aliases) -> None:
+        aliases.left += len(text) // 4  # as many values as the text itself could have
+        self.aliases = aliases
         self.parser = Parser(text)
-        self.anchors: dict[str, Any] = {}
-        self.sizes: dict[str, int] = {}
+        self.anchors: dict[str, tuple[Any, int, int]] = {}
+        """The value of each anchor, with its size and its levels of nesting."""
+        self.deepest = 0
+        """The deepest level reached inside of the innermost open mapping or list."""
         self.read = 0
         self.by_aliases = 0
 
@@ -82,8 +105,9 @@ class _Reading:
             event: Any = next_event()
             kind = type(event)
             if kind is ScalarEvent:
-                self.read += 1
                 value = event.value
+                size = 1 + len(value) // CHARACTERS_PER_VALUE
+                self.read += size
                 if event.implicit[0]:
                     top = stack[-1] if stack else None
                     if value == "<<" and top and top.key is _NO_KEY and type(top.value) is dict:
@@ -93,43 +117,45 @@ class _Reading:
                 elif not event.implicit[1] and event.tag is not None:
                     value = _placed(tagged, event, event.tag, value)
                 if event.anchor:
-                    self._keep(event.anchor, value, 1)
+                    self.anchors[event.anchor] = value, size, 0
             elif kind is MappingStartEvent or kind is SequenceStartEvent:
                 self.read += 1
                 if len(stack) >= MAX_DEPTH:
-                    raise UnreadableError(event.start_mark.line + 1, f"nests deeper than {MAX_DEPTH} levels")
+                    raise too_deep(event.start_mark.line + 1)
                 if event.anchor:
-                    self._keep(event.anchor, _UNFINISHED, 0)
-                stack.append(_Open({} if kind is MappingStartEvent else [], event.anchor, self.read))
+                    self.anchors[event.anchor] = _UNFINISHED, 0, 0
+                stack.append(_Open({} if kind is MappingStartEvent else [], event.anchor, self.read, self.deepest))
+                self.deepest = len(stack)
                 continue
             elif kind is MappingEndEvent or kind is SequenceEndEvent:
                 done = stack.pop()
                 value = done.value
                 if done.anchor:
-                    self._keep(done.anchor, value, self.read - done.size + 1)
+                    self.anchors[done.anchor] = value, self.read - done.size + 1, self.deepest - len(stack)
+                self.deepest = max(self.deepest, done.deepest)
             elif kind is AliasEvent:
-                value = self._aliased(event)
+                value = self._aliased(event, len(stack))
             else:  # pragma: no cover - the parser gives no other event inside of a document
                 raise AssertionError(kind)
             if not stack:
                 return value
             _put(stack[-1], value, event)
 
-    def _keep(self, anchor: str, value: Any, size: int) -> None:
-        self.anchors[anchor] = value
-        self.sizes[anchor] = size
-
-    def _aliased(self, event: Any) -> Any:
+    def _aliased(self, event: Any, level: int) -> Any:
         line = event.start_mark.line + 1
         if event.anchor not in self.anchors:
             raise UnreadableError(line, f"broken YAML: found undefined alias {event.anchor!r}")
-        value, size = self.anchors[event.anchor], self.sizes[event.anchor]
+        value, size, levels = self.anchors[event.anchor]
         if value is _UNFINISHED:
             raise UnreadableError(line, f"broken YAML: the anchor {event.anchor!r} contains itself")
+        if level + levels > MAX_DEPTH:
+            raise too_deep(line)
+        self.deepest = max(self.deepest, level + levels)
         self.read += size
         self.by_aliases += size
-        if self.by_aliases > _MOST_BY_ALIASES:
-            raise UnreadableError(line, f"broken YAML: aliases add up to more than {_MOST_BY_ALIASES:,} values")
+        if self.by_aliases > _MOST_BY_ALIASES or size > self.aliases.left:
+            raise UnreadableError(line, f"aliases add up to more than {_MOST_BY_ALIASES:,} values; use fewer of them")
+        self.aliases.left -= size
         return value
 
 

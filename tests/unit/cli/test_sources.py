@@ -93,9 +93,18 @@ def test_no_object_is_lost(data):
 @pytest.mark.parametrize("data", [b"#" * 999, gzip.compress(b"#" * 999, mtime=0)], ids=["plain", "gzip"])
 @pytest.mark.parametrize("command", ["get nodes --cluster -", "simulate -f -", "replay -", "workload lint -"])
 def test_the_size_is_limited(data, command, monkeypatch):
-    monkeypatch.setattr("berth.manifests.sources.LIMIT", 100)
-    monkeypatch.setattr("berth.manifests.files.MANIFEST_LIMIT", 100)
+    monkeypatch.setattr("berth.manifests.sources.CLUSTER_LIMIT", 100)
+    monkeypatch.setattr("berth.manifests.limits.MANIFEST_LIMIT", 100)
     assert "is larger than the limit" in berth(*command.split(), text=data).output
+
+
+@pytest.mark.parametrize("levels", [30, 31, 499])
+@pytest.mark.parametrize("verb", ["simulate", "why", "explain"])
+def test_a_manifest_too_deep_to_send_is_an_error(verb, levels):
+    text = "kind: Pod\nmetadata: {name: p}\nspec: {containers: [{name: a}]}\nx: "
+    text += "{a: " * (levels - 1) + "1" + "}" * (levels - 1)
+    result = berth(verb, "-f", "-", "--cluster", str(QUICKSTART), text=text)
+    assert (result.exit_code, "deeper than the limit of 30 levels" in result.stderr) == (levels > 30, levels > 30)
 
 
 @pytest.mark.parametrize("on_stdin", [False, True], ids=["file", "stdin"])
