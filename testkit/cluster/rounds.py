@@ -16,7 +16,6 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from berth_server.kube.client.connection import CONNECTIONS
 from berth_server.kube.election.election import Timing
 from testkit.cluster.berth import until
 from testkit.cluster.binaries import Binaries
@@ -30,6 +29,8 @@ from testkit.cluster.tenant import SCHEDULER, Tenant, tenant_on
 CANDIDATES: Final = 10
 RATES: Final = {"Run": 50.0, "Pod": 20.0}
 """Items per second. There are slots for two seconds' worth, so the backlog of a failover fills every candidate."""
+IN_FLIGHT: Final = 256
+"""More writes than a leader has in flight under this load."""
 AWAY_SECONDS: Final = 4.0
 WITHIN: Final = {"kill -9": 20.0, "SIGTERM": 3.0, "lease requests hang": 20.0, "lease requests refused": 20.0}
 """The time limit for the next leader's first bind, in seconds."""
@@ -68,7 +69,7 @@ class Scene:
         await asyncio.gather(*map(self.tenant.next_bind, RATES))
         outcome.overcommits = len(self.tenant.ledger.overcommits) - sum(each.overcommits for each in self.outcomes)
         self.outcomes.append(outcome)
-        assert outcome.overcommits <= outcome.late <= (CONNECTIONS if fault.startswith("freeze") else 0), outcome
+        assert outcome.overcommits <= outcome.late <= (IN_FLIGHT if fault.startswith("freeze") else 0), outcome
         if outcome.overcommits:
             want = counted + outcome.overcommits
             await until(lambda: follower.metric("berth_overcommits_total") >= want, "each overcommit is counted")

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from berth_server.kube import cluster as kube_cluster
+from berth_server.kube.write_timeout import SHORT_SECONDS, WriteTimeout
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.state.reservations import State
 from testkit.cluster.api import JSON, Api
@@ -88,8 +89,8 @@ def fence(request: Request) -> bool:
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make Berth time out a write after 0.5 s, long before the API server does."""
-    monkeypatch.setattr(kube_cluster, "CLIENT_TIMEOUT_SECONDS", 0.5)
-    monkeypatch.setattr(kube_cluster, "_WRITE_QUERY", "timeout=30s")
+    monkeypatch.setattr(WriteTimeout, "seconds", lambda _: 30)
+    monkeypatch.setattr(kube_cluster, "CLIENT_MARGIN_SECONDS", 0.5 - 30)
 
 
 both_kinds = pytest.mark.parametrize("kind", ["Run", "Pod"])
@@ -157,7 +158,7 @@ async def test_the_server_kills_a_late_write(shared_cluster: Cluster, kind: str)
         created = await here.create("a")
         async with here.serving() as berth:
             await held.reached()
-            await asyncio.sleep(kube_cluster.SERVER_TIMEOUT_SECONDS + 1)
+            await asyncio.sleep(SHORT_SECONDS + 1)
             assert await held.release() == 504
             assert await here.get("a") == created
             await here.check(berth)

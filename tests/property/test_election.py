@@ -15,7 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from berth_server.api.ports import KubeError
-from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
+from berth_server.kube.election.election import Election, LeaseRecord
 from berth_server.kube.election.elector import Elector
 from berth_server.objects.clock import Timer
 from testkit.fakes.clock import FakeClock
@@ -54,11 +54,15 @@ class Replica:
     way: LeaseWay
     stopped: float = 0.0
     election: Election = field(init=False)
+    extra: float = 0.0
+    """The extra seconds that its writes want."""
     task: asyncio.Task[None] = field(init=False)
 
     def __post_init__(self) -> None:
         self.election = Election(self.name)
-        self.task = asyncio.create_task(Elector(self, self.election, self.clock, NullLog(), sleep=self.sleep).run())
+        elector = Elector(self, self.election, self.clock, NullLog(), sleep=self.sleep)
+        elector.wanted_extra = lambda: self.extra
+        self.task = asyncio.create_task(elector.run())
 
     async def sleep(self, seconds: float) -> None:
         """Sleep, and keep sleeping while the process is paused."""
@@ -85,6 +89,9 @@ class Replica:
             raise
         await self.sleep(0.001)
         return written
+
+    def may_write(self, extra: float) -> bool:
+        return self.election.may_write(self.clock.monotonic(), extra)
 
     @property
     def awake(self) -> bool:
@@ -115,6 +122,7 @@ class World:
         """Inject a random fault into one replica, or repair its network."""
         random = self.random
         victim = random.choice(self.replicas)
+        random.choice(self.replicas).extra = random.choice([0.0, 0.0, 11.0, 29.0])
         match random.randrange(8):
             case 0:
                 victim.way.there = random.choice([0.0, 0.5, 2.9, 8.0, 30.0])
@@ -138,10 +146,12 @@ class World:
         for replica in self.replicas:
             if not replica.awake:
                 continue
-            if replica.election.state is LeaderState.LEADING and replica.election.may_write(replica.clock.monotonic()):
+            # Ask for the extra time even if the Lease does not cover it, as after a pause. The fence must refuse that.
+            allowed = [extra for extra in (0.0, replica.extra) if replica.may_write(extra)]
+            if allowed:
                 by, over = self.last_write
                 assert by == replica.name or over <= now, f"{replica.name} leads while a write of {by} is under way"
-                self.last_write = (replica.name, now + WRITE_SECONDS)
+                self.last_write = (replica.name, max(over, now + WRITE_SECONDS + max(allowed)))
                 if self.terms[-1:] != [replica.name]:
                     self.terms.append(replica.name)
 

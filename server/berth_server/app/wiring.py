@@ -257,8 +257,8 @@ def _kubernetes(
 
     boot = SinceBoot()
 
-    def may_write() -> bool:
-        return election.may_write(boot.monotonic()) if replica.elects else not reads_only
+    def may_write(extra_seconds: float) -> bool:
+        return election.may_write(boot.monotonic(), extra_seconds) if replica.elects else not reads_only
 
     connection = Connection(source, USER_AGENT, dict if tracer is None else tracer.headers, may_write=may_write)
     store = KubernetesStore(connection, scheme, metrics, log, clock.monotonic)
@@ -267,7 +267,9 @@ def _kubernetes(
         lease = LeaseClient(
             connection, settings.lease_namespace or source.namespace or DEFAULT_NAMESPACE, settings.lease_name
         )
-        candidacy = Candidacy(Elector(lease, election, boot, log), replica, store.newest, boot, log)
+        elector, timeout = Elector(lease, election, boot, log), store.write_timeout
+        elector.wanted_extra, timeout.covered, timeout.grown = timeout.wanted, election.covered, elector.renew_now
+        candidacy = Candidacy(elector, replica, store.newest, boot, log)
     origin = f"the cluster of {source}"
     if not settings.events or reads_only:
         return Cluster(store, origin, connection=connection, candidacy=candidacy)

@@ -18,6 +18,7 @@ from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGI
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
 from berth_server.kube.scheme import Scheme
+from berth_server.kube.write_timeout import SHORT_SECONDS, WriteTimeout
 from berth_server.objects import wire
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.resources import Identity, Resource
@@ -25,17 +26,16 @@ from berth_server.objects.writes import CreateObject, DeleteObject, ExactPatch, 
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
-SERVER_TIMEOUT_SECONDS: Final = 5
-"""The API server aborts a write after this time, so a write cannot be applied any later."""
-CLIENT_TIMEOUT_SECONDS: Final = 6.0
+CLIENT_MARGIN_SECONDS: Final = 1.0
+"""How long the client waits beyond the timeout at which the API server aborts a write."""
 BUSY_WRITES: Final = 16
 """With this many writes in flight the store is busy, and the event recorder delays Kubernetes Events."""
-_WRITE_QUERY: Final = f"timeout={SERVER_TIMEOUT_SECONDS}s&fieldManager=berth"
 _OK: Final = 200
 _MINOR: Final = re.compile(r"[0-9]+")
 _CREATED: Final = 201
 _ACCEPTED: Final = 202
 _INVALID: Final = 422
+_SERVER_ERROR: Final = 500
 _PROTOBUF: Final = "application/vnd.kubernetes.protobuf"
 _MAGIC: Final = b"k8s\0"
 """Precedes the protobuf envelope, whose field 2 is the object."""
@@ -67,6 +67,7 @@ class KubernetesStore:
         self._monotonic = monotonic
         self._not_before = 0.0
         self._writing = 0
+        self.write_timeout = WriteTimeout(monotonic)
         self._informers = {
             name: Informer(followed, scheme.decoder, connection, metrics, log, monotonic, silence=silence)
             for name, followed in scheme.followed.items()
@@ -171,22 +172,33 @@ class KubernetesStore:
         if (wait := self._not_before - self._monotonic()) > 0:
             await asyncio.sleep(wait)
         path = self._scheme.api(ref.kind).path(ref.namespace, ref.name) + (f"/{subresource}" if subresource else "")
+        timeout, began = self.write_timeout.seconds(), self._monotonic()
         self._writing += 1
         try:
             answer = await self._connection.request(
                 method,
-                f"{path}?{_WRITE_QUERY}",
+                f"{path}?timeout={timeout}s&fieldManager=berth",
                 body=body if isinstance(body, bytes) else msgspec.json.encode(body),
                 content_type=content_type,
-                seconds=CLIENT_TIMEOUT_SECONDS,
+                seconds=timeout + CLIENT_MARGIN_SECONDS,
+                extra_seconds=timeout - SHORT_SECONDS,
             )
         except UnavailableError as error:
-            raise OutcomeUnknownError(str(error)) from None
+            lost = OutcomeUnknownError(str(error))
+            lost.timeout = timeout
+            raise lost from None
         finally:
             self._writing -= 1
-        if answer.code not in (_OK, _CREATED, _ACCEPTED):
-            failure = write_failure(answer.code, answer.body, answer.retry_after)
-            if isinstance(failure, ThrottledError):
-                self._not_before = max(self._not_before, self._monotonic() + failure.retry_after)
-            raise failure
-        return answer
+        took = self._monotonic() - began
+        gets_more_time = self.write_timeout.answered(timeout, took, failed=answer.code >= _SERVER_ERROR)
+        if answer.code in (_OK, _CREATED, _ACCEPTED):
+            return answer
+        failure = write_failure(answer.code, answer.body, answer.retry_after)
+        if isinstance(failure, ThrottledError):
+            self._not_before = max(self._not_before, self._monotonic() + failure.retry_after)
+        if isinstance(failure, OutcomeUnknownError):
+            # The 5xx may come from a proxy, while the API server still works on the write.
+            failure.timeout = timeout
+            if gets_more_time:
+                failure.status = ""
+        raise failure

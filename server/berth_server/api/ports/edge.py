@@ -61,10 +61,15 @@ class OutcomeUnknownError(KubeError):
     """A 5xx response, a timeout or a lost connection. The write may have been applied, or may be applied later.
 
     `version` is the resourceVersion sent with the write. It can be newer than the version that the caller passed.
+    `status`, such as `500 InternalError`, is set if the API server answered, and more time would not have helped.
     """
 
-    def __init__(self, message: str, *, version: int = 0) -> None:
+    timeout: float = 0.0
+    """The seconds that the API server had for the write. The Store sets it."""
+
+    def __init__(self, message: str, *, version: int = 0, status: str = "") -> None:
         super().__init__(message)
+        self.status = status
         self.version = version
 
 

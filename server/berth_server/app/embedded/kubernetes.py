@@ -64,7 +64,7 @@ async def serving(
 
     progress("")  # an exec plugin may prompt on the terminal
     try:
-        async with Connection(source, _USER_AGENT, may_write=lambda: False) as connection:
+        async with Connection(source, _USER_AGENT, may_write=lambda _: False) as connection:
             progress(f"connecting to {connection.server}")
             _, server_time = await Checkup(connection).version()
             config = replace(given, groups=await _served_groups(connection))

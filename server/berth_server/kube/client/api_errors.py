@@ -93,7 +93,7 @@ def write_failure(code: int, body: bytes, retry_after: str | None = None) -> Kub
         return ThrottledError(text, retry_after=_seconds(retry_after, status) or DEFAULT_RETRY_AFTER)
     if code in REFUSALS:
         return RefusedError(text, code=code, reason=status.reason or str(code))
-    return OutcomeUnknownError(text)
+    return OutcomeUnknownError(text, status=f"{code} {status.reason or ''}".strip())
 
 
 def _seconds(header: str | None, status: Status) -> float:

@@ -25,8 +25,8 @@ from berth_server.kube.client.sockets import Sockets
 from berth_server.kube.client.tls import TlsError
 
 T = TypeVar("T")
-CONNECTIONS: Final = 256
-"""The size of the connection pool: well above what the watches, 64 binds, status patches and Events need."""
+CONNECTIONS: Final = 2048
+"""The size of the connection pool: above what the watches, Events and all write slots need, even if writes stall."""
 RESERVED_CONNECTIONS: Final = 4
 """A separate pool for the Lease, so that a renewal never waits for a connection behind other requests."""
 CONNECT_SECONDS: Final = 5.0
@@ -101,7 +101,7 @@ def _no_check() -> None:
     """Allow a request that needs no leadership."""
 
 
-def _always() -> bool:
+def _always(_extra_seconds: float) -> bool:
     """The default for `may_write`: allow every write."""
     return True
 
@@ -111,7 +111,8 @@ class Connection:
 
     `trace_headers` returns the trace context for each request. `may_write` is the leadership check, or "fence". It is
     called twice for each write: before the write waits for a connection, and again when it is sent on the socket.
-    The process may be suspended in between, and resume long after its Lease has expired.
+    The process may be suspended in between, and resume long after its Lease has expired. Its argument is the write's
+    `extra_seconds`.
     """
 
     def __init__(
@@ -120,7 +121,7 @@ class Connection:
         user_agent: str,
         trace_headers: Callable[[], Mapping[str, str]] = dict,
         *,
-        may_write: Callable[[], bool] = _always,
+        may_write: Callable[[float], bool] = _always,
     ) -> None:
         self._source = source
         self._user_agent = user_agent
@@ -162,10 +163,12 @@ class Connection:
         seconds: float = READ_TIMEOUT_SECONDS,
         fenced: bool = True,
         reserved: bool = False,
+        extra_seconds: float = 0.0,
     ) -> Response:
         """Send a request and return the response, whatever its code. After a 401, retry once with new credentials.
 
         Pass `fenced=False` for a write that any replica may send, and `reserved=True` to use the pool for the Lease.
+        `extra_seconds` is how much longer than usual the API server may take to apply the write.
 
         Raises:
             RefusedError: With code 0 if no connection was made, so nothing was sent. With code 401 if the credentials
@@ -176,7 +179,7 @@ class Connection:
         target, headers = _target(path, params), {"Content-Type": content_type, "Accept": accept}
         is_fenced = fenced and method != "GET"
         limits = _limits(seconds, WRITE_CONNECT_SECONDS if is_fenced else None)
-        check = self._check_fence if is_fenced else _no_check
+        check = partial(self._check_fence, extra_seconds) if is_fenced else _no_check
 
         async def read() -> Response:
             async with self._get(target, headers, limits, reserved=reserved) as response:
@@ -261,8 +264,8 @@ class Connection:
             headers["Authorization"] = credentials.authorization
         return [*headers.items(), *credentials.impersonation]
 
-    def _check_fence(self) -> None:
-        if not self._may_write():
+    def _check_fence(self, extra_seconds: float) -> None:
+        if not self._may_write(extra_seconds):
             raise FencedError("this process is not the leader, or its lease is about to expire: nothing was written")
 
     def _outage(self, error: Exception) -> KubeError:

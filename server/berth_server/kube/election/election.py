@@ -3,12 +3,15 @@
 All times come from this machine's monotonic clock. The timestamps in a Lease come from other clocks, so they are only
 compared for equality. The leader counts the lease duration from when it sent its last renewal. Other replicas count it
 from when they saw that renewal, which is later. So the leader gives up before another replica can take over.
+
+A write may take extra time only if the Lease already states a duration that is longer by as much. Every later renewal
+then states a duration that outlasts this write, because the others count from the last renewal that they saw.
 """
 
 from collections import OrderedDict
 from dataclasses import dataclass, replace
 from enum import Enum
-from math import inf
+from math import ceil, inf
 from typing import Final
 
 _KEPT_RENEWALS: Final = 64
@@ -32,7 +35,7 @@ class Timing:
     again: float = 0.5
     """The delay after a failed request."""
     write: float = 9.0
-    """The longest time between sending a write and the API server applying it."""
+    """The longest time between sending a write without extra time and the API server applying it."""
     margin: float = 1.0
     """The safety margin between the last write and the end of the lease."""
 
@@ -80,13 +83,16 @@ class Election:
         """Whether the last read found no Lease."""
         self._seen_at = 0.0
         self._renewed_at = -inf
-        self._sent: OrderedDict[str, float] = OrderedDict()
+        self._sent: OrderedDict[str, tuple[float, float]] = OrderedDict()
+        """When each renewal was sent, and its duration, by renewTime."""
+        self._writes_end = -inf
+        """When the last write with extra time can no longer be applied."""
 
     # --- events ---------------------------------------------------------------------------------------------------
 
-    def sends(self, renewed: str, now: float) -> None:
-        """Record that a write with this renewTime is about to be sent. It may succeed even if its response is lost."""
-        self._sent[renewed] = now
+    def sends(self, proposal: LeaseRecord, now: float) -> None:
+        """Record that a proposal is about to be sent. It may succeed even if its response is lost."""
+        self._sent[proposal.renewed] = now, proposal.duration
         while len(self._sent) > _KEPT_RENEWALS:
             self._sent.popitem(last=False)
 
@@ -102,7 +108,8 @@ class Election:
                 self.state = LeaderState.LOST
             return
         # The Lease may show a renewal whose response was lost. Every renewal counts from when it was sent.
-        self._renewed_at = max(self._renewed_at, self._sent.get(record.renewed, self._renewed_at))
+        sent_at, _ = self._sent.get(record.renewed, (-inf, 0.0))
+        self._renewed_at = max(self._renewed_at, sent_at)
         if self.state is LeaderState.WAITING and now < self._gives_up_at:
             self.state = LeaderState.LEADING
 
@@ -113,9 +120,13 @@ class Election:
 
     # --- queries --------------------------------------------------------------------------------------------------
 
-    def proposal(self, now: float, stamp: str, address: str) -> LeaseRecord | None:
-        """Return the Lease that this replica should write now, or None if it must not write the Lease."""
-        mine = LeaseRecord(self.identity, self.timing.lease, stamp, stamp, 0, address)
+    def proposal(self, now: float, stamp: str, address: str, extra: float = 0.0) -> LeaseRecord | None:
+        """Return the Lease that this replica should write now, or None if it must not write the Lease.
+
+        `extra` is the extra time that writes should get, in seconds.
+        """
+        duration = ceil(max(self.timing.lease + extra, self._writes_end + self.timing.margin - now))
+        mine = LeaseRecord(self.identity, duration, stamp, stamp, 0, address)
         known = self.record
         if self.state is LeaderState.LOST or not self.candidate:
             return None
@@ -128,11 +139,26 @@ class Election:
         moved = known.holder != self.identity
         return replace(mine, transitions=known.transitions + moved)
 
-    def may_write(self, now: float) -> bool:
-        """Whether a write that is sent now will finish before another replica can become the leader."""
+    def may_write(self, now: float, extra: float = 0.0) -> bool:
+        """Whether a write that is sent now, with `extra` seconds, will finish before another replica can lead.
+
+        If so, all later proposals outlast it.
+        """
         if self.state is not LeaderState.LEADING:
             return False
-        return now + self.timing.write <= self._renewed_at + self.timing.lease - self.timing.margin
+        if now + self.timing.write > self._renewed_at + self.timing.lease - self.timing.margin:
+            return False
+        if extra:
+            if extra > self.covered():
+                return False
+            self._writes_end = max(self._writes_end, now + self.timing.write + extra)
+        return True
+
+    def covered(self) -> float:
+        """Return the extra seconds for a write that the Lease covers, even if an unanswered renewal is applied."""
+        unanswered = [duration for sent_at, duration in self._sent.values() if sent_at >= self._renewed_at]
+        stated = 0.0 if self.record is None else self.record.duration
+        return max(0.0, min([stated, *unanswered]) - self.timing.lease)
 
     def leader(self, now: float) -> LeaseRecord | None:
         """Return the Lease if another replica leads, or None if this replica leads or no leader is known."""

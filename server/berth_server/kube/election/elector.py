@@ -52,6 +52,9 @@ class Elector:
         self.election = election
         self.address = self.extender = ""
         self.changed: Callable[[], None] = _nothing
+        self.wanted_extra: Callable[[], float] = lambda: 0.0
+        """Returns the extra seconds that writes should get."""
+        self._pause: asyncio.Future[None] | None = None
         self._lease = lease
         self._clock = clock
         self._log = log
@@ -72,7 +75,16 @@ class Elector:
             self.changed()
             if election.state is LeaderState.LOST:
                 return
-            await self._sleep(pause)
+            self._pause = asyncio.ensure_future(self._sleep(pause))
+            try:
+                await asyncio.wait([self._pause])
+            finally:
+                self._pause.cancel()
+
+    def renew_now(self) -> None:
+        """End the pause before the next renewal, because writes want more time."""
+        if self._pause is not None:
+            self._pause.cancel()
 
     async def release(self) -> None:
         """Release the Lease so that another replica can lead at once. Call it only when no write is in flight.
@@ -107,10 +119,10 @@ class Elector:
                 self._looked = True
             election.passes(self._clock.monotonic())
             stamp = self._stamp()
-            proposal = election.proposal(self._clock.monotonic(), stamp, self.address)
+            proposal = election.proposal(self._clock.monotonic(), stamp, self.address, self.wanted_extra())
             if proposal is not None:
                 version = "" if election.absent or election.record is None else election.record.version
-                election.sends(stamp, self._clock.monotonic())
+                election.sends(proposal, self._clock.monotonic())
                 election.sees(
                     await self._write(replace(proposal, extender=self.extender), version), self._clock.monotonic()
                 )

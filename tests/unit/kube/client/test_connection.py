@@ -122,7 +122,7 @@ async def test_a_write_is_fenced_while_it_gets_its_connection(tmp_path: Path, me
     verdicts = iter([True, False])
     async with (
         answering(seen, tmp_path) as source,
-        Connection(source, "berth-tests", may_write=lambda: next(verdicts)) as connection,
+        Connection(source, "berth-tests", may_write=lambda _: next(verdicts)) as connection,
     ):
         for _ in range(reads_before):
             await connection.request("GET", "/")
@@ -138,7 +138,7 @@ async def test_writes_are_asked_for_where_they_are_sent(tmp_path: Path) -> None:
     allowed = True
     async with (
         answering(seen, tmp_path) as source,
-        Connection(source, "berth-tests", may_write=lambda: allowed) as connection,
+        Connection(source, "berth-tests", may_write=lambda _: allowed) as connection,
     ):
         await connection.request("PATCH", "/", body=b"{}")
         allowed = False

@@ -20,7 +20,7 @@ def won(election: Election, stamp: str, at: float, *, answered: float = 0.1) -> 
     """Simulate a successful Lease write that is sent at `at` and answered `answered` seconds later."""
     proposal = election.proposal(at, stamp, "me:1")
     assert proposal is not None
-    election.sends(stamp, at)
+    election.sends(proposal, at)
     election.sees(proposal, at + answered)
 
 
@@ -68,6 +68,21 @@ def test_a_renewal_counts_from_when_it_was_sent() -> None:
     assert not election.may_write(102.0 + 5.001)
 
 
+def test_an_unanswered_shorter_renewal_ends_the_extra_time() -> None:
+    """That renewal may have been applied, and the others then wait only 15 s."""
+    election = leading(at=100.0)
+    longer = election.proposal(102.0, "u", "", 29.0)
+    assert longer is not None
+    election.sends(longer, 102.0)
+    assert election.covered() == 0
+    election.sees(longer, 102.1)
+    assert election.covered() == 29
+    shorter = election.proposal(104.0, "v", "")
+    assert shorter is not None
+    election.sends(shorter, 104.0)
+    assert (election.may_write(104.0, 29.0), election.may_write(104.0)) == (False, True)
+
+
 def test_who_can_not_renew_gives_up() -> None:
     """The leader gives up for good after 10 s, before another replica can take over."""
     election = leading(at=100.0)
@@ -97,7 +112,7 @@ def test_an_own_renewal_whose_answer_was_lost_is_recognised() -> None:
     election = leading(at=100.0)
     proposal = election.proposal(104.0, "u", "me:1")
     assert proposal is not None
-    election.sends("u", 104.0)
+    election.sends(proposal, 104.0)
     election.sees(proposal, 108.0)
     election.passes(110.5)
     assert standing_of(election) is LeaderState.LEADING
@@ -111,7 +126,7 @@ def test_an_own_first_proposal_that_lands_too_late_is_renewed_first() -> None:
     election.sees(None, 0.0)
     proposal = election.proposal(0.0, "t", "")
     assert proposal is not None
-    election.sends("t", 0.0)
+    election.sends(proposal, 0.0)
     election.sees(proposal, 10.0)
     assert standing_of(election) is LeaderState.WAITING
     won(election, "u", 10.0)

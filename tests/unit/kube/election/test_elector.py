@@ -54,6 +54,31 @@ async def test_the_next_one_leads_after_a_crash() -> None:
     await second.kill()
 
 
+@pytest.mark.parametrize(
+    ("crash_after", "want_led_after"),
+    [pytest.param(4.5, 39, id="during the write"), pytest.param(40.5, 55, id="after it, as quickly as ever")],
+)
+async def test_the_lease_outlasts_a_long_write(crash_after: float, want_led_after: float) -> None:
+    """The write may take 38 s, and the leader wants no extra time after it. Times count from the write."""
+    lease, clock = FakeLease(), FakeClock()
+    first = Replica("a", lease, clock)
+    await clock.run_for(1)
+    second = Replica("b", lease, clock)
+    first.elector.wanted_extra = lambda: 29
+    assert not first.election.may_write(clock.monotonic(), 29)
+    first.elector.renew_now()
+    await clock.run_for(0)
+    assert first.election.may_write(clock.monotonic(), 29)
+    first.elector.wanted_extra = lambda: 0
+    await clock.run_for(crash_after)
+    await first.kill()
+    await clock.run_for(want_led_after - crash_after - 0.1)
+    assert not second.leads
+    await clock.run_for(1.2)
+    assert second.leads
+    await second.kill()
+
+
 async def test_a_lease_that_is_released_is_taken_at_once() -> None:
     """After a graceful release, the next replica leads within a second."""
     lease, clock = FakeLease(), FakeClock()

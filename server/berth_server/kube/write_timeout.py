@@ -1,0 +1,60 @@
+"""Chooses the timeout of each write: short by default, and longer while admission webhooks are slow.
+
+The Lease must outlast every write, so a long timeout delays the next failover. Writes therefore get extra time only
+after the API server has run out of time, and only as much as the Lease already covers.
+"""
+
+from collections.abc import Callable
+from math import ceil, inf
+from typing import Final
+
+SHORT_SECONDS: Final = 5
+LONGEST_SECONDS: Final = 34
+"""The API server gives no write more time than this, however many webhooks it calls."""
+MEMORY_SECONDS: Final = 120.0
+"""How long a slow write counts. This exceeds the pause before any write that timed out is tried again."""
+_NEARLY: Final = 0.5
+"""A response that comes within this many seconds of the timeout was caused by it."""
+
+
+class WriteTimeout:
+    """Learns from the durations of writes. Without leader election, no Lease limits the result."""
+
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self._monotonic = monotonic
+        self._wanted_until: dict[int, float] = {}
+        """Until when each number of extra seconds is wanted."""
+        self.covered: Callable[[], float] = lambda: inf
+        """Returns the extra seconds that the Lease covers now."""
+        self.grown: Callable[[], None] = lambda: None
+        """Called when more time is wanted than before."""
+
+    def wanted(self) -> int:
+        """Return the seconds beyond SHORT_SECONDS that recent writes have needed."""
+        if not self._wanted_until:
+            return 0
+        now = self._monotonic()
+        self._wanted_until = {extra: until for extra, until in self._wanted_until.items() if until > now}
+        return max(self._wanted_until, default=0)
+
+    def seconds(self) -> int:
+        """Return the timeout for a write that is sent now."""
+        wanted = self.wanted()
+        return SHORT_SECONDS + (int(min(wanted, self.covered())) if wanted else 0)
+
+    def answered(self, timeout: int, took: float, *, failed: bool) -> bool:
+        """Record a response, which is a 5xx if `failed`. Return whether the write ran out of time and can get more."""
+        if failed and took >= timeout - _NEARLY:
+            self._want(LONGEST_SECONDS)
+            return timeout < LONGEST_SECONDS
+        # A slow response within the short timeout does not count: this process may just have been paused.
+        if timeout > SHORT_SECONDS and took >= SHORT_SECONDS - _NEARLY:
+            self._want(min(ceil(took) + SHORT_SECONDS, LONGEST_SECONDS))
+        return False
+
+    def _want(self, timeout: int) -> None:
+        extra = timeout - SHORT_SECONDS
+        is_more = extra > self.wanted()
+        self._wanted_until[extra] = self._monotonic() + MEMORY_SECONDS
+        if is_more:
+            self.grown()
