@@ -161,10 +161,12 @@ class Safety:
     def _held(self, reservation: Reservation) -> None:
         item, name = self._check_room(reservation), reservation.candidate.name
         choice = self._replica.judge(item)
-        want = choice.best if reservation.owner == OWNER and not self._kind.group(item) else choice.feasible
+        is_scored = reservation.owner == OWNER and not self._kind.group(item)
+        avoids = self._replica.service.refused_on.of(reservation.item)
+        want = choice.best if is_scored and not avoids else choice.feasible
         assert name in want, f"FIT: {uid_of(item)} is reserved on {name}, the oracle says {sorted(want)}"
         self._judged_at[reservation.id] = self._replica.service.state.generation
-        if reservation.owner == OWNER and not self._kind.group(item):
+        if is_scored:
             check_priority(self._replica, reservation)
 
     def _held_all(self, held: list[Reservation]) -> None:

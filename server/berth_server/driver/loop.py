@@ -9,11 +9,12 @@ A key is a queue entry: an item (a Pod or Run) or a tree of groups. An attempt i
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import islice
 from typing import Final
 
 from berth_server.api.errors import POSTPONED, PlacementError, Reason
-from berth_server.api.ports import Placing
+from berth_server.api.ports import STALL_SECONDS, Placing
 from berth_server.api.requests import BindGroupRequest, BindRequest, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.api.results import PoppedItem, ReservationState
 from berth_server.driver.order import PlanOrder
@@ -22,6 +23,10 @@ from berth_server.observability.logging import Log
 OWNER: Final = "driver"
 BATCH: Final = 32
 MAX_BINDS: Final = 64
+"""The limit on open attempts, not counting those whose bind has stalled."""
+MAX_STALLED: Final = 512
+MAX_STALLED_PIPELINED: Final = 160
+"""With MAX_BINDS and a BATCH, this fills the 256 calls that a stream may have in progress."""
 WAIT_SECONDS: Final = 20.0
 PIPELINED_TURN: Final = 8
 """How many Plan calls a pipelined driver sends in one message."""
@@ -56,6 +61,8 @@ class Driver:
         self._turn_ends = 0.0
         self._order = PlanOrder()
         self._placing: set[asyncio.Task[None]] = set()
+        self._binding: dict[str, float] = {}
+        """When each bind in progress began, by attempt id."""
         self._ended = asyncio.Event()
 
     async def run(self) -> None:
@@ -63,9 +70,17 @@ class Driver:
         while True:
             await self.step(wait=WAIT_SECONDS)
             # Stop popping at the limit. Further binds would only wait for the writer while keeping their attempts open.
-            while len(self._placing) >= MAX_BINDS:
+            while len(self._placing) >= MAX_BINDS and len(self._placing) - self._stalled() >= MAX_BINDS:
                 self._ended.clear()
-                await self._ended.wait()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(STALL_SECONDS / 4):
+                        await self._ended.wait()
+
+    def _stalled(self) -> int:
+        """Return how many binds do not count. The server stops handing out the keys of a workload that stalls."""
+        since = self._monotonic() - STALL_SECONDS
+        stalled = sum(began <= since for began in self._binding.values())
+        return min(stalled, MAX_STALLED_PIPELINED if self._pipelined else MAX_STALLED)
 
     async def step(self, *, wait: float) -> int:
         """Pop one batch of keys, start placing them, and return their number."""
@@ -93,6 +108,7 @@ class Driver:
         try:
             await (self._place_group(popped) if popped.is_group else self._place_item(popped))
         finally:
+            self._binding.pop(popped.attempt_id, None)
             await self._done(popped)
 
     async def _place_item(self, popped: PoppedItem) -> None:
@@ -114,6 +130,7 @@ class Driver:
                 request = ReserveGroupRequest(group, self._owner, attempt_id=popped.attempt_id)
                 decided = await self._service.reserve_group(request)
             if decided.held:
+                self._binding[popped.attempt_id] = self._monotonic()
                 await self._service.bind_group(BindGroupRequest(group, self._owner, popped.attempt_id))
         except PlacementError as error:
             self._log_error(popped, error)
@@ -138,6 +155,7 @@ class Driver:
             return None
 
     async def _bind(self, popped: PoppedItem, reservation_id: str) -> None:
+        self._binding[popped.attempt_id] = self._monotonic()
         try:
             await self._service.bind(BindRequest(reservation_id, self._owner, popped.attempt_id))
         except PlacementError as error:

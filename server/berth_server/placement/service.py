@@ -1,7 +1,8 @@
 """Builds the parts of the scheduler, and implements `ports.Service` with them."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from berth_server.api import results
 from berth_server.api.group_results import BindGroupResult, PlanGroupResult, ReserveGroupResult
@@ -43,6 +44,7 @@ from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader, Replica
+from berth_server.placement.context.refused_candidates import RefusedCandidates
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timekeeper import Timekeeper
 from berth_server.placement.cycle.descriptions import reservation_info
@@ -116,7 +118,8 @@ class PlacementService:
         self.reservations = held = Reservations(state, self._reservation_ended, wakeup, ingest.flush_events)
         self.queue = queue = PendingQueue(_hints(kinds, given.engines), given.jitter, wakeup, self._signature)
         self.attempts = attempts = Attempts(queue, notifier, clock, wakeup)
-        self.breaker = breaker = CircuitBreaker(held, clock, wakeup)
+        self.breaker = breaker = CircuitBreaker(clock, wakeup, partial(_resume, queue, notifier, clock))
+        self.refused_on = refused_on = RefusedCandidates(clock)
         self.decisions = decisions = DecisionRing(given.replica.instance, state, clock, given.tracer)
 
         self.reporter = reporter = Reporter(reader, held, queue, api, telemetry, wakeup)
@@ -144,9 +147,11 @@ class PlacementService:
         ingest.subscribe(changes.updated)
         ingest.subscribe_rewound(writer.rewound)
         post_filter = ClaimReleaser(reader, writer, given.log, self.preemption)
-        self._planner = Planner(reader, held, attempts, decisions, telemetry, self._reserver, post_filter)
+        self._planner = Planner(reader, held, attempts, decisions, telemetry, self._reserver, refused_on, post_filter)
         self._pre_binder = pre = PreBinder(reader, held, attempts, writer, changes, api, telemetry, self.work.done)
-        self.binder = Binder(reader, held, attempts, api, breaker, telemetry, self._reserver, pre, self.settler.take)
+        self.binder = Binder(
+            reader, held, attempts, api, breaker, refused_on, telemetry, self._reserver, pre, self.settler.take
+        )
 
         trees = Trees(reader)
         self._group_planner = planner = GroupPlanner(reader, trees)
@@ -321,8 +326,16 @@ class PlacementService:
     def _reservation_ended(self, reservation: Reservation, end: End) -> None:
         if end is End.HANDED_OVER and reservation.state is State.UNCONFIRMED:
             self.binder.count_scheduled(reservation)
+        self.breaker.stalls.discard(reservation.item.uid)
         self._pre_binder.ended(reservation, end)
         self.handlers.reservation_ended(reservation, end)
+
+
+def _resume(queue: PendingQueue, notifier: Notifier, clock: Clock, uids: Iterable[str]) -> None:
+    """Return parked keys to the queue, and wake the drivers."""
+    for uid in uids:
+        queue.resume(uid, clock.monotonic())
+    notifier.notify()
 
 
 def _hints(kinds: Kinds, engines: Engines) -> QueueingHints:

@@ -9,7 +9,7 @@ for the next round.
 """
 
 from collections import deque
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
@@ -34,17 +34,14 @@ class _Level:
         if not heap:
             del self.pools[key.pool]
 
-    def has_next(self, paused: Collection[str]) -> bool:
-        return any(pool.kind not in paused for pool in self.pools)
-
-    def pop(self, paused: Collection[str] = ()) -> str:
-        """Remove the next key and return its UID. The level must have a key of a kind that is not paused."""
+    def pop(self) -> str:
+        """Remove the next key and return its UID. The level must have a key."""
         while True:
             if not self.turns:
                 self.turns.extend(sorted(self.pools, key=self._seniority))
             pool = self.turns.popleft()
             heap = self.pools.get(pool)
-            if heap is not None and pool.kind not in paused:
+            if heap is not None:
                 break
         uid = heap.pop()
         assert uid is not None
@@ -94,17 +91,14 @@ class ActiveQueue:
         level.discard(key)
         self._left(number, level)
 
-    def has_next(self, paused: Collection[str]) -> bool:
-        """Whether any key is of a kind that is not `paused`."""
-        return self._highest(paused) is not None
-
-    def pop(self, paused: Collection[str] = ()) -> str | None:
-        """Remove the next key, skipping the `paused` kinds, and return its UID, or None if there is no such key."""
-        number = self._highest(paused)
-        if number is None:
+    def pop(self) -> str | None:
+        """Remove the next key and return its UID, or None if there is none."""
+        head = self._numbers.head()
+        if head is None:
             return None
+        number = head[1]
         level = self._levels[number]
-        uid = level.pop(paused)
+        uid = level.pop()
         self._left(number, level)
         return uid
 
@@ -113,12 +107,6 @@ class ActiveQueue:
         for rest in [self._levels[number].copy() for number in sorted(self._levels, reverse=True)]:
             while rest.pools:
                 yield rest.pop()
-
-    def _highest(self, paused: Collection[str]) -> int | None:
-        if paused:
-            return max((number for number, level in self._levels.items() if level.has_next(paused)), default=None)
-        head = self._numbers.head()
-        return None if head is None else head[1]
 
     def _left(self, number: int, level: _Level) -> None:
         self._size -= 1

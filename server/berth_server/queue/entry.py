@@ -39,6 +39,8 @@ class Entry:
     """Whether the key has ever been unschedulable."""
     is_preempting: bool = False
     """Whether the key waits for victims. Its backoff is then longer, and ends early only before a lower priority."""
+    is_parked: bool = False
+    """Whether the key is in backoff without an attempt, because the binds of its workload are failing."""
     started: float = 0.0
     """When the latest attempt started."""
     is_early: bool = False

@@ -11,7 +11,7 @@ the filters reject a member. A member that cannot be tried now is skipped.
 `now` is always monotonic seconds from the caller, so a jump of the wall clock neither delays nor releases a key.
 """
 
-from collections.abc import Callable, Collection, Container, Iterator
+from collections.abc import Callable, Iterator
 from math import inf
 from typing import Final
 
@@ -28,7 +28,9 @@ from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NO_HINTS, Signature
 
 _PASSED_A_CALL: Final = 500
-"""The most keys that one `pop` adds to their waiting classes. This limits the call to a few milliseconds."""
+"""The most keys that one `pop` parks or adds to their classes. This limits the call to a few milliseconds."""
+_PARK_SECONDS: Final = 60.0
+"""A parked key that is not resumed is looked at again after this long, so that no key is lost."""
 
 
 class PendingQueue:
@@ -131,12 +133,10 @@ class PendingQueue:
         self._places.log.append(event)
         return sum(self._turns.clear(known, now) for known in self._places.waiting.woken_by(event))
 
-    def pop(
-        self, now: float, limit: int = 1, besides: Container[str] = (), paused: Collection[str] = ()
-    ) -> list[Popped]:
+    def pop(self, now: float, limit: int = 1, parks: Callable[[QueueKey], str] | None = None) -> list[Popped]:
         """Start attempts on the next keys, at most `limit`.
 
-        Keys in `besides` are taken only if there are no others, and keys of the `paused` kinds are not taken. If no key
+        A key for which `parks` returns a message is not returned, but backs off until `resume` is called. If no key
         is active, the key whose backoff ends first is taken early, with the exceptions of `SubQueues.take_next`.
 
         If a key's class is waiting for an event, the key joins that class and is not returned. After many such keys the
@@ -146,10 +146,10 @@ class PendingQueue:
         popped: list[Popped] = []
         passed = 0
         while len(popped) < limit and passed < _PASSED_A_CALL:
-            entry = self._places.take_next(now, besides, paused)
+            entry = self._places.take_next(now)
             if entry is None:
                 break
-            if self._turns.joins_its_class(entry, now):
+            if self._turns.joins_its_class(entry, now) or (parks and self._park(entry, parks(entry.key), now)):
                 passed += 1
                 continue
             entry.own_turn, entry.started = False, now
@@ -161,6 +161,14 @@ class PendingQueue:
                 # would let them take the capacity that it needs.
                 break
         return popped
+
+    def resume(self, uid: str, now: float) -> None:
+        """Activate a key if it is parked."""
+        entry = self._places.entries.get(uid)
+        if entry is not None and entry.is_parked:
+            entry.backoff_until = now
+            self._places.leave(entry)
+            self._places.enter(entry, PendingState.ACTIVE)
 
     def planned(self, attempt: int, now: float) -> bool:
         """Record that the attempt takes its snapshot now, so that only later events can activate the key again.
@@ -228,9 +236,9 @@ class PendingQueue:
         entry = self._places.in_flight.get(attempt)
         return entry.key.uid if entry else None
 
-    def ready(self, now: float, paused: Collection[str] = ()) -> bool:
+    def ready(self, now: float) -> bool:
         """Whether `pop` would return something."""
-        return self._places.has_next(now, paused)
+        return self._places.has_next(now)
 
     def pass_time(self, now: float) -> None:
         """End the turns, backoffs and retry delays that are due."""
@@ -269,7 +277,7 @@ class PendingQueue:
     def is_backing_off(self, uid: str) -> bool:
         """Whether the key is woken, and waits only for the backoff after a rejection."""
         entry = self._places.entries.get(uid)
-        return entry is not None and entry.state is PendingState.BACKOFF and not entry.errors
+        return entry is not None and entry.state is PendingState.BACKOFF and not (entry.errors or entry.is_parked)
 
     def waits_for_event(self, uid: str) -> bool:
         """Whether the key is retried only after an event or a change of the item itself."""
@@ -318,6 +326,8 @@ class PendingQueue:
         if reset:
             entry.attempts = entry.errors = 0
             entry.backoff_until = -inf
+        if entry.is_parked:
+            entry.backoff_until = -inf  # the change may have moved the item to another workload
         entry.own_turn = True
         if entry.state is PendingState.ACTIVE:
             return
@@ -326,6 +336,16 @@ class PendingQueue:
         if state is not entry.state or is_hurried:
             self._places.leave(entry)
             self._places.enter(entry, state)
+
+    def _park(self, entry: Entry, message: str, now: float) -> bool:
+        """Move a popped key to BACKOFF if there is a message, and return whether it was moved."""
+        if not message:
+            return False
+        self._turns.step_aside(entry, now)
+        self._places.precedence.discard(entry.key.uid)
+        entry.is_parked, entry.backoff_until = True, now + _PARK_SECONDS
+        self._places.enter(entry, entry.set_reasons(PendingState.BACKOFF, (), message))
+        return True
 
     def _rekey(self, entry: Entry, key: QueueKey, now: float) -> None:
         self._turns.step_aside(entry, now)

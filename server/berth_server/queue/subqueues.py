@@ -5,7 +5,7 @@ equal filter inputs wait together as a class.
 """
 
 from collections import Counter
-from collections.abc import Collection, Container, Iterator
+from collections.abc import Iterator
 from heapq import heapify, heappop
 from math import inf
 from typing import TYPE_CHECKING, Any
@@ -63,7 +63,7 @@ class SubQueues:
         self.entries: dict[str, Entry] = {}
         self._backoff: _Timers = LazyHeap()
         self._full_backoff: _Timers = LazyHeap()
-        """The backoffs that do not end early when the queue is idle: after an error, of groups, and of preemptors."""
+        """The backoffs that do not end early when the queue is idle: see `take_next`."""
         self._retry_delay: _Timers = LazyHeap()
         self._active = ActiveQueue()
         self.waiting = UnschedulablePool()
@@ -73,17 +73,18 @@ class SubQueues:
     def enter(self, entry: Entry, state: PendingState) -> None:
         """Add an entry to the container for `state`. It must not be in any container."""
         entry.state = state
+        entry.is_parked &= state is PendingState.BACKOFF
         key = entry.key
         if state is PendingState.UNSCHEDULABLE:
             entry.has_waited = True
             self.precedence.discard(key.uid)
-        elif entry.has_waited and not entry.errors and state in _WOKEN:
+        elif entry.has_waited and not (entry.errors or entry.is_parked) and state in _WOKEN:
             self.precedence.add(key.last_of_level() if entry.is_preempting else key, self._last_attempt)
         match state:
             case PendingState.ACTIVE:
                 self._active.push(key)
             case PendingState.BACKOFF:
-                is_full = entry.errors or key.is_group or entry.is_preempting
+                is_full = entry.errors or entry.is_parked or key.is_group or entry.is_preempting
                 (self._full_backoff if is_full else self._backoff).push(key.uid, entry.order)
                 self._schedule_wakeup(entry.backoff_until)
             case PendingState.RETRY_DELAY:
@@ -118,30 +119,19 @@ class SubQueues:
                 del self.in_flight[entry.attempt]
                 self.log.end(entry.attempt)
 
-    def take_next(self, now: float, besides: Container[str] = (), paused: Collection[str] = ()) -> Entry | None:
+    def take_next(self, now: float) -> Entry | None:
         """Remove and return the next active entry or, if there is none, the entry whose backoff ends first.
 
-        Groups, preemptors and keys that back off after an error are not taken early just because no key is active. But
-        a woken key is taken in place of a later key of its pool; see `Precedence`.
-
-        A key in `besides` is taken only if there is no other. Keys of the `paused` kinds are skipped, and no backoff
-        ends early while any kind is paused.
+        Groups, preemptors, parked keys and keys that back off after an error are not taken early just because no key is
+        active. But a woken key is taken in place of a later key of its pool; see `Precedence`.
         """
-        passed: list[Entry] = []
-        found = self._take_first(paused)
-        while found is not None and found.key.uid in besides:
-            passed.append(found)
-            found = self._take_first(paused)
-        if found is None and passed:
-            found = passed.pop(0)
-        for entry in passed:
-            self.enter(entry, entry.state)
-        return found if found is None or paused else self._or_earlier(found, besides, now)
+        uid = self._active.pop() if self._active else self._backoff.pop()
+        return None if uid is None else self._or_earlier(self.entries[uid], now)
 
-    def _or_earlier(self, found: Entry, besides: Container[str], now: float) -> Entry:
+    def _or_earlier(self, found: Entry, now: float) -> Entry:
         """Return `found`, or put it back and return the key in backoff that goes before it."""
         uid = self.precedence.ahead_of(found.key, now)
-        first = found if uid is None or uid in besides else self.entries[uid]
+        first = found if uid is None else self.entries[uid]
         found.is_early = False
         if first is found or first.state is not PendingState.BACKOFF:
             return found
@@ -149,10 +139,6 @@ class SubQueues:
         self._unlist(first)
         first.is_early = True
         return first
-
-    def _take_first(self, paused: Collection[str]) -> Entry | None:
-        uid = self._active.pop(paused) if self._active or paused else self._backoff.pop()
-        return None if uid is None else self.entries[uid]
 
     def end_timers(self, now: float) -> None:
         """Activate the keys whose backoff or retry delay has ended."""
@@ -162,10 +148,8 @@ class SubQueues:
                 assert uid is not None
                 self.enter(self.entries[uid], PendingState.ACTIVE)
 
-    def has_next(self, now: float, paused: Collection[str] = ()) -> bool:
+    def has_next(self, now: float) -> bool:
         """Whether `take_next` would find something once the timers due at `now` have ended."""
-        if paused:
-            return self._active.has_next(paused) or self.next_due() <= now
         if self._active or self._backoff:
             return True
         return min(_due(self._full_backoff), _due(self._retry_delay)) <= now

@@ -6,8 +6,9 @@ server requeues the item when its lease expires.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import grpc
@@ -88,10 +89,9 @@ class RemotePlacing:
     async def bind(self, request: BindRequest) -> object:
         """See ports.Placing. Supports only binding by reservation ID, which is all that a driver uses."""
         assert isinstance(request.what, str)
-        try:
-            return await self._client.bind(request.what, attempt_id=request.attempt_id, owner_token=request.owner)
-        except berth.BerthError as error:
-            raise _failure(error) from None
+        return await _patiently(
+            partial(self._client.bind, request.what, attempt_id=request.attempt_id, owner_token=request.owner)
+        )
 
     async def reserve_group(self, request: ReserveGroupRequest) -> GroupDecided:
         """See ports.Placing."""
@@ -103,18 +103,11 @@ class RemotePlacing:
             raise _failure(error) from None
 
     async def bind_group(self, request: BindGroupRequest) -> object:
-        """See ports.Placing. Retries if the deadline expires.
-
-        Giving up would lead the driver to call Done, which releases the members that are not yet bound.
-        """
-        while True:
-            try:
-                return await self._client.bind_group(
-                    _group(request.what), attempt_id=request.attempt_id, owner_token=request.owner
-                )
-            except berth.BerthError as error:
-                if error.code is not grpc.StatusCode.DEADLINE_EXCEEDED:
-                    raise _failure(error) from None
+        """See ports.Placing."""
+        group = _group(request.what)
+        return await _patiently(
+            partial(self._client.bind_group, group, attempt_id=request.attempt_id, owner_token=request.owner)
+        )
 
     async def done(self, attempt_id: str) -> None:
         """See ports.Placing."""
@@ -122,6 +115,19 @@ class RemotePlacing:
             await self._client.done(attempt_id)
         except berth.BerthError as error:
             raise _failure(error) from None
+
+
+async def _patiently(bind: Callable[[], Awaitable[object]]) -> object:
+    """Repeat a bind while its deadline expires. A repeated call waits for the same writes.
+
+    Giving up would lead the driver to call Done, which loses the outcome, and releases the members not yet bound.
+    """
+    while True:
+        try:
+            return await bind()
+        except berth.BerthError as error:
+            if error.code is not grpc.StatusCode.DEADLINE_EXCEEDED:
+                raise _failure(error) from None
 
 
 def _popped(item: queue_pb.PoppedItem, until: float) -> PoppedItem:

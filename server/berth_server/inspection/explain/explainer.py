@@ -61,7 +61,7 @@ class Explainer:
         now = self.now()
         plan = dry_run(self._reader, self._reservations, cycle, now=now)
         ineligibility, brake = (
-            (self._reader.ineligibility(item), self._breaker.reason(item.kind)) if is_known else (None, None)
+            (self._reader.ineligibility(item), self._breaker.reason_for(item)) if is_known else (None, None)
         )
         blocked = bool(kind.blockers(item, cycle.view))
         reason, message = reason_of(kind, item, plan, ineligibility, place, brake, blocked=blocked)

@@ -53,7 +53,7 @@ def reason_of(
         plan: The result of a dry run of Plan for the item.
         ineligibility: Why the item cannot be scheduled now, or None if it can.
         place: The item's queue position, if it is queued.
-        brake: Why the queue is paused. Empty if it is not paused; None for a hypothetical item.
+        brake: Why the item's workload is paused. Empty if it is not paused; None for a hypothetical item.
         blocked: Whether the item has an unsupported constraint that keeps Berth from placing it.
     """
     result = plan.result
@@ -82,7 +82,7 @@ def reason_of(
         unsupported = "has unsupported constraints, so Berth will not place it"
         return IneligibleReason.NOT_JUDGED.value, f"{fits}, but {unsupported}."
     if isinstance(ineligibility, Member):
-        return WaitReason.MEMBER_OF_GROUP.value, as_member
+        return WaitReason.MEMBER_OF_GROUP.value, f"{as_member} Placement is paused: {brake}." if brake else as_member
     if brake:
         return WaitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}."
     return _queue_reason(fits, place)

@@ -11,6 +11,7 @@ driver's work on one queue entry, from Pop to Done.
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from berth_server.api import results
@@ -28,15 +29,18 @@ from berth_server.api.ports import (
 from berth_server.api.requests import BindRequest, ExistingItem, ReadOptions, ReserveRequest
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, Stage
 from berth_server.placement.binding.assign import assign
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.attempts import Attempts
-from berth_server.placement.context.breaker import CircuitBreaker
+from berth_server.placement.context.breaker import Cause, CircuitBreaker
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.refused_candidates import RefusedCandidates
+from berth_server.placement.context.slots import WriteSlots
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.context.workload import workload_of
 from berth_server.placement.cycle.descriptions import check_owner, check_single, conflict, not_eligible
 from berth_server.placement.cycle.reserve import Reserver, blocked, stale_target
 from berth_server.placement.cycle.rows import rejection_at
@@ -44,25 +48,29 @@ from berth_server.state.reservations import EXTENDER, End, Reservation, Reservat
 
 MAX_BINDS_IN_FLIGHT: Final = 64
 DEFAULT_HOLD_SECONDS: Final = 30.0
+_LONGEST_WRITE_SECONDS: Final = 35.0
 
 
 @dataclass(eq=False)
 class Binder:
-    """Turns reservations into assignments, with at most MAX_BINDS_IN_FLIGHT concurrent writes."""
+    """Turns reservations into assignments, with MAX_BINDS_IN_FLIGHT write slots."""
 
     _reader: Reader
     _reservations: Reservations
     _attempts: Attempts
     _api: ApiClient
     _breaker: CircuitBreaker
+    _refused_on: RefusedCandidates
     _telemetry: Telemetry
     _reserver: Reserver
     _pre_binder: PreBinder
     _unsettled: Callable[[Reservation], None]
     """Called with each reservation whose write has an unknown outcome."""
-    _slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_BINDS_IN_FLIGHT))
     _writes: dict[str, asyncio.Task[CycleResult[int]]] = field(default_factory=dict)
     _pre_binds: dict[str, asyncio.Task[CycleResult[int]]] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self._slots = WriteSlots(MAX_BINDS_IN_FLIGHT, self._reader.clock)
 
     async def bind(self, request: BindRequest, *, with_group: bool = False) -> results.BindResult:
         """See ports.Service. BindGroup sets `with_group`, which allows the item to be a group member."""
@@ -210,7 +218,7 @@ class Binder:
         """Write the assignment. On success, the result's answer is the item's new version."""
         clock, tracer = self._reader.clock, self._telemetry.tracer
         began = clock.monotonic()
-        async with self._slots:
+        async with self._slots.take(workload_of(item), partial(self._stalled, reservation)):
             attempt = self._attempts.find(reservation.attempt_id)
             ids = {"run_uid": item.uid, "decision_id": reservation.decision_id}
             # Failures are handled inside the span, so that their log lines belong to it.
@@ -236,11 +244,21 @@ class Binder:
         self._reservations.succeeded(reservation, version)
         return result
 
+    def _stalled(self, reservation: Reservation) -> None:
+        item, is_open = reservation.item, self._reservations.get(reservation.id) is not None
+        if is_open and self._breaker.stalls.add(item.uid, workload_of(item)):
+            self._telemetry.log.warning("binds have stalled", reason=self._breaker.reason_for(item))
+        if reservation.group:
+            # If the lease ended now, the members that wait for their turn would be released, and the gang split.
+            self._attempts.extend(reservation.attempt_id, self._reader.clock.monotonic() + _LONGEST_WRITE_SECONDS)
+
     def count_scheduled(self, reservation: Reservation) -> None:
         """Update the breaker and metrics, and emit the Scheduled Event. Call once, when the bind is confirmed."""
+        self._breaker.stalls.discard(reservation.item.uid)
         if reservation.owner == EXTENDER:
             return  # the item's own scheduler reports it
         self._breaker.bound(reservation.item)
+        self._refused_on.bound(reservation.item, reservation.candidate.uid)
         self._telemetry.metrics.sync["scheduled"].inc()
         waited = (self._reader.clock.wall() - reservation.item.arrival) / SECOND
         self._telemetry.metrics.run_queue_duration.observe(max(waited, 0.0))
@@ -254,7 +272,14 @@ class Binder:
         )
 
     def _unknown(self, reservation: Reservation, error: OutcomeUnknownError) -> CycleResult[int]:
-        result = self._attempts.record(reservation.attempt_id, _unconfirmed(reservation.item))
+        result = _unconfirmed(reservation.item)
+        if error.status:
+            # A webhook that fails closed gives a 500 each time. So from the second one on, back off as after a refusal.
+            if self._breaker.has_failed(reservation.item.uid):
+                result = CycleResult(CycleStatus.REFUSED, result.answer, (error.status,), str(error))
+            self._count_failure(reservation, Cause(error.status, "the admission webhooks and the API server"), error)
+        self._attempts.record(reservation.attempt_id, result)
+        self._stalled(reservation)
         # The writer may have sent a newer resourceVersion than the watch has delivered. Only versions after the sent
         # one can show whether the write was applied.
         self._reservations.unknown(reservation, max(reservation.version, error.version))
@@ -264,17 +289,26 @@ class Binder:
     def _refused(self, reservation: Reservation, error: KubeError) -> CycleResult[int]:
         """Record a write that definitely failed, and return its result."""
         item, answer = reservation.item, _refusal(reservation.item, error)
-        rights = self._reader.kind(item).MESSAGES.rights
-        if self._attempts.find(reservation.attempt_id) and self._breaker.refused(item, error, rights):
-            reason = self._breaker.reason(item.kind)
-            self._telemetry.log.warning("scheduling is paused", reason=reason, error=str(error))
         if isinstance(error, ConflictError):
             self._telemetry.metrics.reservation_conflicts["bind"].inc()
             return CycleResult(CycleStatus.CONFLICT, answer, stale_version=reservation.version)
         if isinstance(error, RefusedError):
-            return CycleResult(CycleStatus.REFUSED, answer, (f"{error.code} {error.reason}",), str(error))
+            status, rights = f"{error.code} {error.reason}", self._reader.kind(item).MESSAGES.rights
+            admission = f"the rights on {rights} and the admission policies and webhooks"
+            remedy = admission if error.code else "the connection to the API server"
+            self._count_failure(reservation, Cause(status, remedy), error)
+            return CycleResult(CycleStatus.REFUSED, answer, (status,), str(error))
         not_before = self._reader.clock.monotonic() + error.retry_after if isinstance(error, ThrottledError) else 0.0
         return CycleResult(CycleStatus.ERROR, answer, (), str(error), not_before)
+
+    def _count_failure(self, reservation: Reservation, cause: Cause, error: KubeError) -> None:
+        """Count a driver's bind that is likely to fail again. Conflicts and throttling are not."""
+        item = self._reader.state.items.get(reservation.item.uid)
+        if not reservation.attempt_id or item is None or item.stage is not Stage.PENDING:
+            return
+        self._refused_on.refused(item, reservation.candidate.uid)
+        if self._breaker.refused(item, cause):
+            self._telemetry.log.warning("scheduling is paused", reason=self._breaker.reason_for(item), error=str(error))
 
 
 def _internal(item: Item, bug: Exception) -> CycleResult[int]:

@@ -26,6 +26,7 @@ from berth_server.observability.logging import Log
 from berth_server.placement.binding.changes import Changes
 from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.slots import WriteSlots
 from berth_server.queue.backoff import Jitter, backoff
 
 MAX_WRITES_IN_FLIGHT: Final = 64
@@ -67,7 +68,7 @@ class ClaimWriter:
         self._changes = changes
         self._log = log
         self._jitter = jitter
-        self._slots = asyncio.Semaphore(MAX_WRITES_IN_FLIGHT)
+        self._slots = WriteSlots(MAX_WRITES_IN_FLIGHT, api.clock)
         self._open: dict[_Target, Batch] = {}
         self._requests: set[asyncio.Future[None]] = set()
         self._rewinds = 0
@@ -169,7 +170,7 @@ class ClaimWriter:
         request = asyncio.get_running_loop().create_future()
         self._requests.add(request)
         try:
-            async with self._slots:
+            async with self._slots.take((write.kind, write.namespace)):
                 if isinstance(write, ItemStatusWrite):
                     return replace(write, version=await self._api.write(write.item, write.patch))
                 self._api.budget.record_write(self._api.clock.monotonic())

@@ -26,6 +26,7 @@ from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.slots import WriteSlots
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
@@ -53,7 +54,9 @@ class PreBinder:
     _done: Callable[[str], Awaitable[None]]
     """Ends an attempt, as Done does."""
     _tasks: set[asyncio.Task[Any]] = field(default_factory=set)
-    _nominating: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_NOMINATIONS_IN_FLIGHT))
+
+    def __post_init__(self) -> None:
+        self._nominating = WriteSlots(_NOMINATIONS_IN_FLIGHT, self._reader.clock)
 
     def is_needed(self, reservation: Reservation) -> bool:
         """Whether a plugin still has a step to take before the item may be bound."""
@@ -143,7 +146,7 @@ class PreBinder:
     async def _nominate(self, held: Sequence[Reservation]) -> None:
         """Write on each item where it will go and what it waits for. A write that fails is not repeated."""
         for each in held:
-            async with self._nominating:
+            async with self._nominating.take(each.item.namespace):
                 if not self._is_open(each):
                     continue
                 item, message = self._item(each), f"waiting for {each.waiting_for or 'the claims of its group'}"

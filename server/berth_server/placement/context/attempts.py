@@ -110,7 +110,7 @@ class Attempts:
         """Renew the lease because the attempt made progress. The id of a child attempt renews its parent."""
         attempt = self._attempts.get(attempt_id.partition("/")[0])
         if attempt is not None and not attempt.is_retained:
-            attempt.lease_until = now + attempt.lease
+            attempt.lease_until = max(attempt.lease_until, now + attempt.lease)
             self._leases.push(attempt.id, attempt.lease_until)
 
     def steps(self, attempt_id: str) -> Pause:

@@ -78,7 +78,7 @@ class DefaultPreemption:
         self._lock = asyncio.Lock()
         """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
         wakeup = timers.schedule_wakeup
-        self.tasks = tasks = WriteTasks(telemetry.log)
+        self.tasks = tasks = WriteTasks(telemetry.log, api.clock)
         self._limits = limits = Limits(config)
         self._departures = departures = Departures(reader, config.termination_timeout, wakeup)
         self._validator = validator = Validator(reader, departures, config.hard_budgets)

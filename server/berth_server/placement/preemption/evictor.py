@@ -139,7 +139,7 @@ class Evictor:
     # --- one write ------------------------------------------------------------------------------------------------
 
     async def _announce(self, eviction: Eviction, uid: str) -> bool:
-        async with self._tasks.slots:
+        async with self._tasks.slots.take(eviction.left[uid].namespace):
             item, patch = self._victim(eviction, uid), eviction.writes.announce
             error = None if item is None or patch is None else await self._send(eviction, item, patch)
         if item is not None and patch is not None and (error is None or isinstance(error, OutcomeUnknownError)):
@@ -150,7 +150,7 @@ class Evictor:
 
     async def _remove(self, eviction: Eviction, uid: str, is_wanted: Callable[[], bool] = lambda: True) -> bool:
         write = eviction.writes.remove
-        async with self._tasks.slots:
+        async with self._tasks.slots.take(eviction.left[uid].namespace):
             item = self._victim(eviction, uid)
             if item is not None and not (is_wanted() and self._reader.kind(item).can_evict(item, unassign=True)):
                 return False
@@ -170,7 +170,7 @@ class Evictor:
         return True
 
     async def _withdraw(self, eviction: Eviction, uid: str) -> bool:
-        async with self._tasks.slots:
+        async with self._tasks.slots.take(eviction.left[uid].namespace):
             item, patch = self._victim(eviction, uid), eviction.writes.withdraw
             is_needed = uid in eviction.touched and self._owners.get(uid) is eviction
             if item is not None and patch is not None and is_needed and await self._send(eviction, item, patch):
@@ -194,7 +194,8 @@ class Evictor:
             self._telemetry.metrics.eviction_errors.inc()
             self._telemetry.log.warning("a write of an eviction failed", item=item.title, reason=str(error))
             if isinstance(error, OutcomeUnknownError):
-                self.uncertain_until = self._reader.clock.monotonic() + _LATE_SECONDS
+                applied_by = self._reader.clock.monotonic() + error.timeout + _LATE_SECONDS
+                self.uncertain_until = max(self.uncertain_until, applied_by)
             elif isinstance(error, RefusedError) and error.code not in (0, _UNAUTHORIZED):
                 eviction.is_refused = True
                 self._protect(item.uid)

@@ -77,7 +77,8 @@ class Nominator:
 
         The write is conditional, so its success proves that the item still exists as the state shows it.
         """
-        async with self._tasks.slots:
+        known = self._reader.state.items.get(uid)
+        async with self._tasks.slots.take(known and known.namespace):
             wanted, item = self._wanted.get(uid), self._reader.state.items.get(uid)
             if wanted is None or item is None or wanted.version:
                 return True

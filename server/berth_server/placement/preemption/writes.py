@@ -5,7 +5,9 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextvars import Context
 from typing import Any, Final, TypeVar
 
+from berth_server.objects.clock import Clock
 from berth_server.observability.logging import Log
+from berth_server.placement.context.slots import WriteSlots
 
 T = TypeVar("T")
 MOST_AT_ONCE: Final = 32
@@ -14,11 +16,11 @@ MOST_AT_ONCE: Final = 32
 class WriteTasks:
     """No task sleeps: a write that must be retried later sets a timer. So `drain` waits only for requests."""
 
-    def __init__(self, log: Log) -> None:
+    def __init__(self, log: Log, clock: Clock) -> None:
         self._log = log
         self._tasks: set[asyncio.Task[None]] = set()
-        self.slots = asyncio.Semaphore(MOST_AT_ONCE)
-        """Must be held during each write."""
+        self.slots = WriteSlots(MOST_AT_ONCE, clock)
+        """A slot of the item's namespace must be held during each write."""
 
     def __len__(self) -> int:
         return len(self._tasks)

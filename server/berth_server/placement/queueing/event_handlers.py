@@ -53,8 +53,6 @@ class EventHandlers:
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Activate the key of an item whose reservation ended without an assignment."""
-        # This may have been one of the unconfirmed writes that paused scheduling, so wake the drivers.
-        self._notifier.notify()
         attempt = self._attempts.find(reservation.attempt_id)
         if attempt is not None and attempt.result.status is CycleStatus.RESERVED and end not in _GIVEN_BACK:
             self._attempts.record(attempt.id, CycleResult(CycleStatus.CONFLICT, None))

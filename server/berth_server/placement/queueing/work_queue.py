@@ -7,7 +7,6 @@ attempt ends when the driver calls Done, or when its lease (its time limit) expi
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
 
 from berth_server.api import results
 from berth_server.api.ports import LEASE_SECONDS
@@ -19,11 +18,9 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.queueing.requeuer import Requeuer
 from berth_server.placement.status.reporter import Reporter
-from berth_server.queue.key import Popped
+from berth_server.queue.key import Popped, QueueKey
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.reservations import Reservations
-
-NO_ALLOWANCE: Final = (0, frozenset[str]())
 
 
 @dataclass(eq=False)
@@ -60,15 +57,21 @@ class WorkQueue:
     def take(self, max_items: int, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
         """Pop up to `max_items` keys without waiting."""
         now = self._reader.clock.monotonic()
-        found = []
-        paused = self._breaker.paused()
-        room, besides = self._breaker.allowance(max_items) if self._queue.ready(now) else NO_ALLOWANCE
-        for popped in self._queue.pop(now, room, besides, paused):
-            self._breaker.taken(popped.key.pool.kind, popped.key.uid)
-            found.append(self._begin(popped, now, lease))
+        parks = None if self._breaker.is_idle else self._parks
+        begun = [self._begin(popped, now, lease) for popped in self._queue.pop(now, max_items, parks)]
         self._reporter.schedule_messages()
-        self.popped += len(found)
-        return found
+        self.popped += len(begun)
+        return begun
+
+    def _parks(self, key: QueueKey) -> str:
+        """Return why a key must not be tried now, or ""."""
+        members = self.groups.waiting(key.uid) if key.is_group else [self._reader.state.items[key.uid]]
+        if not members or not self._breaker.parks(key.uid, members[0]):
+            return ""
+        message = f"scheduling is paused: {self._breaker.reason_for(members[0])}"
+        if self._breaker.is_braked(members[0]):
+            self._reporter.paused(members, message)
+        return message
 
     def _begin(self, popped: Popped, now: float, lease: float) -> results.PoppedItem:
         uid = popped.key.uid
@@ -89,8 +92,7 @@ class WorkQueue:
         This can be true after an empty pop. The queue first groups keys by their scheduling inputs, and does only a
         limited amount of that work in each pop.
         """
-        now = self._reader.clock.monotonic()
-        return self._queue.ready(now, self._breaker.paused()) and self._breaker.allowance(1)[0] > 0
+        return self._queue.ready(self._reader.clock.monotonic())
 
     async def done(self, attempt_id: str) -> None:
         """See ports.Service."""
@@ -118,7 +120,7 @@ class WorkQueue:
             self._attempts.next_end(),
             self._queue.next_due(),
             self.groups.next_due(),
-            self._breaker.next_probe(),
+            self._breaker.next_due(),
             self._reporter.next_due(),
         )
 
@@ -129,6 +131,7 @@ class WorkQueue:
             self._requeuer.lose(self._attempts.end(attempt.id))
         self.groups.pass_time(now)
         self._queue.pass_time(now)
+        self._breaker.pass_time(now)
         self._reporter.pass_time(now)
         self.notifier.notify()
 

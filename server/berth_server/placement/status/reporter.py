@@ -14,30 +14,30 @@ item at a time, as the write budget (a rate limit) allows, so the cost does not 
 
 import asyncio
 from collections import OrderedDict
+from collections.abc import Callable, Iterable
 from contextvars import Context
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.objects.clock import ScheduleWakeup
-from berth_server.objects.conditions import without_counts
+from berth_server.objects.conditions import SCHEDULER_ERROR, without_counts
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.writes import StatusPatch
 from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.slots import WriteSlots
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.status.nominations import awaits_termination, fits_after_termination
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.reservations import Reservations
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
 NOTE_PAUSE_SECONDS: Final = 60.0
 LOOKS: Final = 500
 """The maximum number of items to fetch messages for in one step, which takes a few milliseconds."""
+_WRITES_IN_FLIGHT: Final = 32
 _LOOK_PAUSE: Final = 0.05
 _URGENT_PAUSE_SECONDS: Final = 1.0
 
@@ -77,6 +77,7 @@ class Reporter:
         """The earliest time at which each message in `_wanted` may be written."""
         self._look_at = 0.0
         """The earliest time at which to fetch more shared messages."""
+        self._slots = WriteSlots(_WRITES_IN_FLIGHT, reader.clock)
         self._tasks: set[asyncio.Task[None]] = set()
         self.members: Callable[[str], Iterable[Item]] = lambda _: ()
         """Returns the pending members of a group tree, given the UID of its root."""
@@ -95,6 +96,11 @@ class Reporter:
         members = list(self.members(uid))
         waiting = _Waiting(message, reason, decision_id, awaits_termination(self._reader.state, members))
         self._unreported.update((item.uid, waiting) for item in members)
+
+    def paused(self, items: Iterable[Item], message: str) -> None:
+        """Queue a message for items that are not tried, because the binds of their workload are failing."""
+        waiting = _Waiting(message, SCHEDULER_ERROR)
+        self._unreported.update((item.uid, waiting) for item in items if self._is_news(item, waiting))
 
     def not_queued(self, item: Item) -> None:
         """Queue a message for an item that names this scheduler but is declined, unless the item already shows it."""
@@ -205,7 +211,9 @@ class Reporter:
 
     async def _note(self, item: Item, waiting: _Waiting, patch: StatusPatch) -> None:
         try:
-            await self._api.writer.note(outgoing(item), patch)
+            async with self._slots.take(item.namespace):
+                if item.uid in self._noted_at:  # otherwise it has stopped waiting meanwhile
+                    await self._api.writer.note(outgoing(item), patch)
         except NotFoundError:
             return
         except KubeError as error:

@@ -10,7 +10,7 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.ports import ConflictError, KubeError, ObjectRef, OutcomeUnknownError, RefusedError
 from berth_server.api.results import PoppedItem, Reserved
 from berth_server.objects.resources import Resource
-from berth_server.placement.context import breaker
+from berth_server.placement.context import breaker, stalls
 from testkit.builders import pod, run
 from testkit.harness import Harness
 from testkit.pods import node_json, node_of, pod_json, stage
@@ -215,22 +215,23 @@ async def test_a_probe_that_is_refused_leaves_the_brake_on() -> None:
 
 
 async def test_writes_that_cannot_be_settled_stop_the_taking(monkeypatch: pytest.MonkeyPatch) -> None:
-    """At MAX_UNCONFIRMED unknown outcomes, no key is popped until some of them are settled."""
-    monkeypatch.setattr(breaker, "MAX_UNCONFIRMED", 2)
+    """At the limit of unknown outcomes, no key of their tenant is popped until some of them are settled."""
+    monkeypatch.setattr(stalls, "IN_ALL", 2)
     harness = await Harness(pod(capacity={"runs": 9}), *(run(f"r{number}") for number in range(4))).start()
     harness.store.failures = [OutcomeUnknownError("reset"), OutcomeUnknownError("reset")]
     for name in ("r0", "r1"):
         reserved = await harness.reserve(name)
         with pytest.raises(Exception, match="unknown"):
             await harness.bind(reserved.id)
-    assert "2 writes have an unknown outcome" in harness.service.breaker.reason()
+    assert "2 writes of namespace ns are slow or have an unknown outcome" in harness.service.breaker.reason()
     assert harness.service.work.take(8) == []
     await harness.delete("Run", "r0")
     harness.pump()
+    await harness.rest()
     assert {taken.item.name for taken in harness.service.work.take(8)} >= {"r2", "r3"}
 
 
-async def test_the_brake_names_no_tenant() -> None:
+async def test_the_brake_names_no_item() -> None:
     """Every caller may ask GetServerInfo, so the API server's own message is in the log only."""
     refusal = RefusedError('runs "secret" is forbidden in the namespace "team-b"', code=403, reason="Forbidden")
     harness = await refused_by_turns(*[refusal] * 20)
