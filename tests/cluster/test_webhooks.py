@@ -1,10 +1,11 @@
 """A real API server waits for an admission webhook that never answers."""
 
 import asyncio
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 
+from berth_server.api.ports import KubeError
 from berth_server.kube.write_timeout import SHORT_SECONDS
 from testkit.cluster.berth import serving, until
 from testkit.cluster.tenant import BOTH_KINDS, tenant_on
@@ -34,7 +35,8 @@ async def hanging_webhook(api, namespace):
         # A configuration takes effect some time after it is created.
         path = f"/api/v1/namespaces/{namespace}/configmaps?dryRun=All&timeout=1s"
         while not callers:
-            await api.connection.request("POST", path, body=b'{"metadata": {"name": "probe"}}')
+            with suppress(KubeError):
+                await api.connection.request("POST", path, body=b'{"metadata": {"name": "probe"}}')
         yield
     finally:
         await api.send("DELETE", f"{CONFIGURATIONS}/{namespace}")

@@ -12,7 +12,15 @@ from typing import Any, Final
 
 import msgspec
 
-from berth_server.api.ports import Listing, ObjectRef, OutcomeUnknownError, RefusedError, ThrottledError, WatchEvent
+from berth_server.api.ports import (
+    STALL_SECONDS,
+    Listing,
+    ObjectRef,
+    OutcomeUnknownError,
+    RefusedError,
+    ThrottledError,
+    WatchEvent,
+)
 from berth_server.kube.client.api_errors import UnavailableError, read_failure, write_failure
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Connection
 from berth_server.kube.client.exchange import Response
@@ -67,6 +75,7 @@ class KubernetesStore:
         self._monotonic = monotonic
         self._not_before = 0.0
         self._writing = 0
+        self._sent_at = 0.0
         self.write_timeout = WriteTimeout(monotonic)
         self._informers = {
             name: Informer(followed, scheme.decoder, connection, metrics, log, monotonic, silence=silence)
@@ -86,8 +95,8 @@ class KubernetesStore:
         return self._informers[kind].age()
 
     def busy(self) -> bool:
-        """Whether at least BUSY_WRITES writes are in flight."""
-        return self._writing >= BUSY_WRITES
+        """Whether at least BUSY_WRITES writes are in flight, unless all of them have stalled."""
+        return self._writing >= BUSY_WRITES and self._monotonic() < self._sent_at + STALL_SECONDS
 
     async def newest(self, kind: str) -> int:
         """Return the API server's current resource version for `kind`. Raises a KubeError."""
@@ -174,6 +183,7 @@ class KubernetesStore:
         path = self._scheme.api(ref.kind).path(ref.namespace, ref.name) + (f"/{subresource}" if subresource else "")
         timeout, began = self.write_timeout.seconds(), self._monotonic()
         self._writing += 1
+        self._sent_at = began
         try:
             answer = await self._connection.request(
                 method,
@@ -184,6 +194,11 @@ class KubernetesStore:
                 extra_seconds=timeout - SHORT_SECONDS,
             )
         except UnavailableError as error:
+            # At its timeout, the API server may close the connection instead of answering. The client's own timeout
+            # proves nothing, because this process may have been paused.
+            took = self._monotonic() - began
+            if took < timeout + CLIENT_MARGIN_SECONDS:
+                self.write_timeout.answered(timeout, took, failed=True)
             lost = OutcomeUnknownError(str(error))
             lost.timeout = timeout
             raise lost from None

@@ -43,7 +43,10 @@ class WriteTimeout:
         return SHORT_SECONDS + (int(min(wanted, self.covered())) if wanted else 0)
 
     def answered(self, timeout: int, took: float, *, failed: bool) -> bool:
-        """Record a response, which is a 5xx if `failed`. Return whether the write ran out of time and can get more."""
+        """Record the end of a write, and return whether it ran out of time and can get more.
+
+        `failed` means a 5xx or a closed connection.
+        """
         if failed and took >= timeout - _NEARLY:
             self._want(LONGEST_SECONDS)
             return timeout < LONGEST_SECONDS

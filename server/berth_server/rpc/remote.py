@@ -122,12 +122,16 @@ async def _patiently(bind: Callable[[], Awaitable[object]]) -> object:
 
     Giving up would lead the driver to call Done, which loses the outcome, and releases the members not yet bound.
     """
+    is_repeat = False
     while True:
         try:
             return await bind()
         except berth.BerthError as error:
+            if is_repeat and error.reason == Reason.UNKNOWN_RESERVATION.value:
+                return None  # the writes ended between the two calls, and the server has recorded how
             if error.code is not grpc.StatusCode.DEADLINE_EXCEEDED:
                 raise _failure(error) from None
+        is_repeat = True
 
 
 def _popped(item: queue_pb.PoppedItem, until: float) -> PoppedItem:

@@ -1,9 +1,19 @@
 """The timeout of a write grows only when the API server needs it, and only as far as the Lease covers it."""
 
+from types import SimpleNamespace
+
 import pytest
 
+from berth_server.api.ports import ObjectRef, OutcomeUnknownError
+from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.exchange import Response
+from berth_server.kube.cluster import KubernetesStore
+from berth_server.kube.scheme import Scheme
 from berth_server.kube.write_timeout import MEMORY_SECONDS, WriteTimeout
+from testkit.builders import KINDS
 from testkit.fakes.clock import FakeClock
+from testkit.fakes.log import NullLog
+from testkit.harness import new_metrics
 
 TIMED_OUT = (5, 5.0, True)
 
@@ -37,3 +47,34 @@ def test_the_next_timeout(responses, covered, want_seconds):
 def test_a_timeout_counts_as_a_failure_only_if_no_more_time_can_be_had():
     timeout = WriteTimeout(FakeClock().monotonic)
     assert [timeout.answered(given, given, failed=True) for given in (5, 16, 34)] == [True, True, False]
+
+
+@pytest.mark.parametrize(
+    ("took", "end", "want_status", "want_seconds"),
+    [
+        pytest.param(5.0, Response(504, b""), "", 34, id="504"),
+        pytest.param(5.0, UnavailableError("closed"), "", 34, id="the API server closes the connection"),
+        pytest.param(1.0, UnavailableError("closed"), "", 5, id="the connection is lost early"),
+        pytest.param(8.0, UnavailableError("no answer"), "", 5, id="the client's own timeout"),
+        pytest.param(0.1, Response(500, b'{"reason": "InternalError"}'), "500 InternalError", 5, id="500"),
+    ],
+)
+async def test_the_store_learns_from_a_failed_write(took, end, want_status, want_seconds):
+    """The API server and the fence are both told the timeout of the next write."""
+    clock, requests = FakeClock(), []
+
+    async def request(_method, path, **options):
+        requests.append((path, options["extra_seconds"]))
+        clock.advance(took)
+        if isinstance(end, Exception):
+            raise end
+        return end
+
+    scheme = Scheme(KINDS.followed, KINDS.decoder)
+    store = KubernetesStore(SimpleNamespace(request=request), scheme, new_metrics(), NullLog(), clock.monotonic)
+    for _ in range(2):
+        with pytest.raises(OutcomeUnknownError) as failure:
+            await store.patch_status(ObjectRef("Run", "ns", "a"), {}, version=1)
+        assert len(requests) > 1 or failure.value.status == want_status
+    path, extra = requests[1]
+    assert (f"timeout={want_seconds}s" in path, extra) == (True, want_seconds - 5)

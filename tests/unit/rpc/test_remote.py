@@ -149,6 +149,22 @@ async def test_what_a_driver_left_is_taken_over(after: str) -> None:
         assert nothing_open(harness)
 
 
+async def test_a_bind_that_outlasts_its_deadline_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first call times out before it has an effect, so only a second one can bind the Run."""
+    async with served(run("a"), pod("p1")) as (harness, server), berth.Client(str(server.addresses[0])) as client:
+        binding = client.bind
+        failures = [berth.BerthError(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer")]
+
+        async def slow(reservation_id: str, **arguments: Any) -> object:
+            if failures:
+                raise failures.pop()
+            return await binding(reservation_id, **arguments)
+
+        monkeypatch.setattr(client, "bind", slow)
+        await drive(harness, Driver(RemotePlacing(client, harness.clock, harness.log, lease=LEASE), harness.log))
+        assert harness.placements() == {"ns/a": "ns/p1"}
+
+
 async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """The driver logs one warning, and retries with backoff until the server is available."""
     pauses: list[float] = []

@@ -102,7 +102,8 @@ def _queue_reason(fits: str, place: QueuePlace | None) -> tuple[str, str]:
         return WaitReason.IN_FLIGHT.value, f"{fits}, and is being placed."
     if place is not None and place.item.state is PendingState.BACKOFF:
         left = f"{place.item.backoff_left:.0f} s"
-        return WaitReason.BACKING_OFF.value, f"{fits}, but is in backoff for another {left} after {_attempts(place)}."
+        after = _attempts(place) + (f": {place.item.message}" if place.item.errors and place.item.message else "")
+        return WaitReason.BACKING_OFF.value, f"{fits}, but is in backoff for another {left} after {after}."
     return WaitReason.PENDING_EVALUATION.value, f"{fits}, and is waiting in the queue."
 
 

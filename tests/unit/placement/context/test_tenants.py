@@ -195,6 +195,14 @@ async def test_a_500_is_retried_with_backoff(things):
         assert 3 <= len(admission.tries) <= 6
 
 
+async def test_explain_gives_the_cause_of_a_backoff():
+    async with serving([pod_json("bad")]) as harness:
+        Admission(harness, FAILS_CLOSED)
+        await run_for(harness, 2)
+        explained = await harness.inspector.explain(ExplainRequest(named("bad")))
+        assert explained.message.endswith("the API server refuses the assignment: 500 InternalError.")
+
+
 async def test_writes_that_cannot_be_settled_hold_little_capacity(monkeypatch):
     """The webhook also fails the invalidating writes, so each bind keeps its reservation."""
     monkeypatch.setattr(stalls, "OF_A_WORKLOAD", 4)
