@@ -53,7 +53,7 @@ def reason_of(
         plan: The result of a dry run of Plan for the item.
         ineligibility: Why the item cannot be scheduled now, or None if it can.
         place: The item's queue position, if it is queued.
-        brake: Why the queue is paused. Empty if it is not paused; None for a hypothetical item.
+        brake: Why the item's workload is paused. Empty if it is not paused; None for a hypothetical item.
         blocked: Whether the item has an unsupported constraint that keeps Berth from placing it.
     """
     result = plan.result
@@ -82,7 +82,7 @@ def reason_of(
         unsupported = "has unsupported constraints, so Berth will not place it"
         return IneligibleReason.NOT_JUDGED.value, f"{fits}, but {unsupported}."
     if isinstance(ineligibility, Member):
-        return WaitReason.MEMBER_OF_GROUP.value, as_member
+        return WaitReason.MEMBER_OF_GROUP.value, f"{as_member} Placement is paused: {brake}." if brake else as_member
     if brake:
         return WaitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}."
     return _queue_reason(fits, place)
@@ -102,7 +102,8 @@ def _queue_reason(fits: str, place: QueuePlace | None) -> tuple[str, str]:
         return WaitReason.IN_FLIGHT.value, f"{fits}, and is being placed."
     if place is not None and place.item.state is PendingState.BACKOFF:
         left = f"{place.item.backoff_left:.0f} s"
-        return WaitReason.BACKING_OFF.value, f"{fits}, but is in backoff for another {left} after {_attempts(place)}."
+        after = _attempts(place) + (f": {place.item.message}" if place.item.errors and place.item.message else "")
+        return WaitReason.BACKING_OFF.value, f"{fits}, but is in backoff for another {left} after {after}."
     return WaitReason.PENDING_EVALUATION.value, f"{fits}, and is waiting in the queue."
 
 
