@@ -52,6 +52,8 @@ class Messages:
     """The remedy to suggest for each reason. Remedies for capacity are computed from the missing amounts."""
     selectors: frozenset[str] = frozenset()
     """The reasons that mean that the item does not select the candidate. Such a candidate is the worst in a tie."""
+    scheduled: str = "assigned to {candidate}"
+    """The text of the Event `Scheduled`. It may also contain the item's `{namespace}` and `{name}`."""
 
 
 @dataclass(frozen=True, slots=True)

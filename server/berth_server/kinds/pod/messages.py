@@ -63,6 +63,8 @@ MESSAGES: Final = Messages(
     candidates="nodes",
     none="NoNodes",
     rights="pods/binding",
+    # kube-scheduler's text, by which Kubernetes' e2e suite recognizes a binding.
+    scheduled="Successfully assigned {namespace}/{name} to {candidate}",
     unavailable=("", INVALID_NODE),
     phrases=PHRASES,
     wakeups={

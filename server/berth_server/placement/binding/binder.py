@@ -245,10 +245,11 @@ class Binder:
         waited = (self._reader.clock.wall() - reservation.item.arrival) / SECOND
         self._telemetry.metrics.run_queue_duration.observe(max(waited, 0.0))
         item, candidate = reservation.item, reservation.candidate
+        note = self._reader.kind(item).MESSAGES.scheduled
         self._telemetry.recorder.record(
             outgoing(item).ref,
             "Scheduled",
-            f"assigned to {candidate.name}",
+            note.format(namespace=item.namespace, name=item.name, candidate=candidate.name),
             related=ObjectRef(candidate.kind, candidate.namespace, candidate.name, candidate.uid),
             decision_id=reservation.decision_id,
         )

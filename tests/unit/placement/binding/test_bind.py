@@ -26,6 +26,7 @@ from berth_server.state.reservations import State
 from testkit.builders import avoids, decoded, pod, run, term
 from testkit.harness import Harness
 from testkit.invariants import Bounds, check_nothing_left, check_one, check_same
+from testkit.pods import node_json, pod_json, stage
 
 P1 = pod("p1", capacity={"runs": 1})
 FORBIDDEN = RefusedError("runs.kruntimes.io is forbidden", code=403, reason="Forbidden")
@@ -461,3 +462,18 @@ async def test_the_second_look_uses_the_profile_that_reserved() -> None:
     reserved = await harness.plan("web", read=ReadOptions(profile="lenient"))
     assert isinstance(reserved, Reserved)
     assert (await harness.bind(reserved.reservation.id)).outcome is BindOutcome.BOUND
+
+
+@pytest.mark.parametrize(
+    ("things", "want_note"),
+    [
+        pytest.param([node_json("n1"), pod_json("a")], "Successfully assigned ns/a to n1", id="Pod"),
+        pytest.param([P1, run("a")], "assigned to p1", id="Run"),
+    ],
+)
+async def test_the_scheduled_event_names_the_candidate(monkeypatch, things, want_note):
+    """A Pod's Event has kube-scheduler's text."""
+    harness, events = await stage(*things), []
+    monkeypatch.setattr(harness.service.telemetry.recorder, "record", lambda _, *event, **__: events.append(event))
+    await harness.drive()
+    assert events == [("Scheduled", want_note)]
