@@ -180,6 +180,8 @@ format: venv ## Format the code
 
 # The tests that make test leaves out.
 HEAVY := (slow or cluster or programs)
+# The tests that only a target of their own runs.
+APART := (kubernetes_1_37 or long_wait)
 
 .PHONY: test
 test: venv ## The tests that need nothing but Python; under 5 minutes on two cores
@@ -187,15 +189,20 @@ test: venv ## The tests that need nothing but Python; under 5 minutes on two cor
 
 .PHONY: test-all
 test-all: test-programs ## Also the long random runs and the cluster, chart, image and node tests; prints first what it will build
-	@$(BIN)/pytest -q -n auto -m "not kubernetes_1_37"
+	@$(BIN)/pytest -q -n auto -m "not $(APART)"
 
 .PHONY: test-heavy
 test-heavy: test-programs ## Only the tests that test-all adds to test
-	@$(BIN)/pytest -q -n auto -m "$(HEAVY) and not kubernetes_1_37"
+	@$(BIN)/pytest -q -n auto -m "$(HEAVY) and not $(APART)"
 
 .PHONY: test-1.37
 test-1.37: apiserver apiserver-1.37 ## The tests that need Kubernetes 1.37: its recorded verdicts, and upgrades to 1.38
 	@$(BIN)/pytest -q -m kubernetes_1_37 tests/cluster
+
+# The batches mostly wait, so each gets a worker, however many cores there are.
+.PHONY: test-upstream
+test-upstream: upstream-suite helm ## Kubernetes' own [sig-scheduling] e2e specs, with Berth as the only scheduler (6 minutes)
+	@$(BIN)/pytest -v -n 7 tests/cluster/test_upstream.py
 
 .PHONY: test-programs
 test-programs: venv ## Print which programs of test-all are missing, then build or install them
@@ -212,6 +219,10 @@ apiserver-1.37: venv ## The same for 1.37, or find them in KUBEBUILDER_ASSETS_1_
 .PHONY: apiserver-1.34
 apiserver-1.34: venv ## Install Kubernetes 1.34 from conda-forge with micromamba, or find it in KUBEBUILDER_ASSETS_1_34
 	@$(BIN)/python -m testkit.cluster.binaries 1.34
+
+.PHONY: upstream-suite
+upstream-suite: apiserver ## Build the [sig-scheduling] specs of Kubernetes' e2e suite with Go
+	@$(BIN)/python -m testkit.cluster.upstream
 
 .PHONY: helm
 helm: venv ## Install helm and kubectl from conda-forge with micromamba, or find them on the PATH

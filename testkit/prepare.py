@@ -11,6 +11,7 @@ from typing import NamedTuple
 from testkit import needs
 from testkit.cache import UnavailableError
 from testkit.chart import binaries as chart
+from testkit.cluster import upstream
 from testkit.cluster.binaries import ASSETS, CONDA_PACKAGES, OLDEST, RELEASE, is_complete, version
 from testkit.node import binaries as node
 from testkit.node.launch import missing_on_host
@@ -38,6 +39,8 @@ def steps() -> Iterator[Step]:
     if not is_complete(RELEASE):
         action = f"build etcd and the control plane of {version(RELEASE)} (about 12 minutes)"
         yield Step("apiserver", "go", action)
+    if not upstream.program().is_file():
+        yield Step("upstream-suite", "go", "build the scheduling specs of Kubernetes' e2e suite (about 1 minute)")
     if not missing_on_host() and not all(node.program(name).is_file() for name in node.PACKAGES):
         yield Step("node-tools", "go", "build kubelet and kube-proxy (about 3 minutes)")
 

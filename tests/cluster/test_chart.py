@@ -27,7 +27,7 @@ from berth_server.kube.client.exchange import Response
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import LEASES, LeaseClient
 from testkit.chart.binaries import Binaries
-from testkit.chart.rendering import CHART, Chart, Rendered
+from testkit.chart.rendering import Chart
 from testkit.cluster.api import Api, admin
 from testkit.cluster.berth import until
 from testkit.cluster.kubeconfigs import kubeconfig, unverified
@@ -77,13 +77,6 @@ PODS = "/api/v1/namespaces/default/pods"
 FLOW_CONTROL = "/apis/flowcontrol.apiserver.k8s.io/v1"
 
 
-def install(chart, cluster, *settings):
-    """Install the chart, and return its objects and hooks."""
-    where = ["berth", "--namespace", NAMESPACE, "--kubeconfig", str(cluster.kubeconfig())]
-    chart.run(["install", *where, str(CHART), "--create-namespace", *(f"--set={each}" for each in settings)])
-    return Rendered("\n".join(chart.run(["get", part, *where]) for part in ("manifest", "hooks")))
-
-
 def token_of(cluster, account, *audiences):
     path = f"/api/v1/namespaces/{NAMESPACE}/serviceaccounts/{account}/token"
     return cluster.call("POST", path, {"spec": {"audiences": audiences}})["status"]["token"]
@@ -104,7 +97,7 @@ def add_pod(cluster, name, scheduler, cpu):
 def test_a_default_install_explains_pods_and_binds_none(bare_cluster_of, release, chart, tmp_path):
     """The server has the chart's configuration, certificate and account. The caller is the chart's viewer."""
     cluster = bare_cluster_of(release)
-    rendered = install(chart, cluster)
+    rendered = chart.install(cluster.kubeconfig(), NAMESPACE)
     resources = {"cpu": "4", "memory": "8Gi", "pods": "110"}
     status = {"allocatable": resources, "conditions": [{"type": "Ready", "status": "True"}]}
     node = cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": "node"}, "status": status})
@@ -164,7 +157,7 @@ def record_responses(monkeypatch):
 async def test_renewals_have_another_priority_level_than_binds(bare_cluster, chart, tmp_path, monkeypatch):
     """That holds with the chart's role, and with an older role that grants patch but not update."""
     cluster = bare_cluster
-    install(chart, cluster, "kinds.pod.mode=schedule")
+    chart.install(cluster.kubeconfig(), NAMESPACE, {"kinds": {"pod": {"mode": "schedule"}}})
     add_pod(cluster, "ours", "berth", "1")
     levels = cluster.call("GET", f"{FLOW_CONTROL}/prioritylevelconfigurations")["items"]
     level_of = {each["metadata"]["uid"]: each["metadata"]["name"] for each in levels}
