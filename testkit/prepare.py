@@ -40,7 +40,7 @@ def steps() -> Iterator[Step]:
         action = f"build etcd and the control plane of {version(RELEASE)} (about 12 minutes)"
         yield Step("apiserver", "go", action)
     if not upstream.program().is_file():
-        yield Step("upstream-suite", "go", "build the scheduling specs of Kubernetes' e2e suite (about 1 minute)")
+        yield Step("upstream-suite", "go", "build the scheduling specs of Kubernetes' e2e suite (about 2 minutes)")
     if not missing_on_host() and not all(node.program(name).is_file() for name in node.PACKAGES):
         yield Step("node-tools", "go", "build kubelet and kube-proxy (about 3 minutes)")
 

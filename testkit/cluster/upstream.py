@@ -131,12 +131,16 @@ def _installed(cluster: Cluster, chart: Chart, config: JSON) -> Iterator[None]:
     ports = ("--listen", ANY_PORT, "--health-listen", ANY_PORT, "--metrics-listen", "off")
     with process("--config", str(config_file), "--kubeconfig", credentials, *ports) as server:
         server.until("leading")
-        yield
-        server.signal(signal.SIGTERM)
-        exit_code = server.exit_code()
-        (cluster.folder / "berth.log").write_text("\n".join(server.said))
+        try:
+            yield
+        finally:
+            server.signal(signal.SIGTERM)
+            exit_code = server.exit_code()
+            (cluster.folder / "berth.log").write_text("\n".join([*server.said, server.stderr()]))
         assert exit_code == 0, server.stderr()
-    assert [line for line in server.said if "forbidden" in line] == []
+    # Only a refusal by RBAC names the user. Bindings in a terminating namespace are forbidden too.
+    denials = [line for line in server.said if f"system:serviceaccount:{_NAMESPACE}:{account}" in line]
+    assert not denials, f"the chart's roles lack a right: {denials[0]}"
 
 
 async def _add_nodes(cluster: Cluster, kubelet: Kubelet) -> None:

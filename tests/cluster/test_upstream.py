@@ -52,12 +52,12 @@ def cluster(bare_cluster_of):
 
 @pytest.mark.parametrize("batch", BATCHES)
 async def test_the_specs_pass(cluster, chart, batch):
-    """The logs of the suite and of Berth are in the cluster's folder."""
+    """A spec that skips itself counts as failed."""
     async with upstream.scheduled_by_berth(cluster, chart):
         specs = await upstream.run_specs(cluster, *batch.selection)
-    failures = [f"{spec.name}\n    {spec.failure}" for spec in specs if spec.failure]
-    if failures:
-        pytest.fail("\n".join([*failures, f"The logs are in {cluster.folder}"]), pytrace=False)
+        failures = [f"{spec.name}\n    {spec.failure}" for spec in specs if spec.failure]
+        if failures:
+            pytest.fail("\n".join([*failures, f"The logs are in {cluster.folder}"]), pytrace=False)
     assert len(specs) == batch.size
 
 
@@ -67,12 +67,13 @@ async def test_each_spec_is_in_one_batch(tmp_path):
     for param in BATCHES:
         (batch,) = param.values
         batched += await upstream.list_specs(tmp_path, *batch.selection)
-    assert sorted(batched) == sorted(await upstream.list_specs(tmp_path))
+    # Without a focus, the suite leaves out the specs that need a feature gate.
+    assert sorted(batched) == sorted(await upstream.list_specs(tmp_path, "--ginkgo.focus=."))
 
 
 async def test_a_spec_fails_without_a_filter(cluster, chart):
-    """Without NodeResourcesFit, a Pod that must wait for capacity runs."""
+    """Without NodeResourcesFit, a gang that fits no domain is bound. Most other specs would need minutes to fail."""
     profile = {"name": "default", "plugins": {"NodeResourcesFit": {"enabled": False}}}
     async with upstream.scheduled_by_berth(cluster, chart, {"profiles": [profile]}):
-        (spec,) = await upstream.run_specs(cluster, "--ginkgo.focus=has PreemptNever preemption policy")
-    assert "to be in phase Pending, but got phase: Running" in spec.failure
+        (spec,) = await upstream.run_specs(cluster, "--ginkgo.focus=keep a gang pending rather than split it")
+    assert "PodGroupInitiallyScheduled is True" in spec.failure

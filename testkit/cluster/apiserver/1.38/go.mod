@@ -18,6 +18,7 @@ tool (
 require (
 	github.com/onsi/ginkgo/v2 v2.33.0
 	github.com/onsi/gomega v1.44.0
+	k8s.io/apimachinery v0.38.0-rc.0
 	k8s.io/kubernetes v1.38.0-rc.0
 )
 
@@ -164,7 +165,6 @@ require (
 	k8s.io/api v0.38.0-rc.0 // indirect
 	k8s.io/apiextensions-api v0.38.0-rc.0 // indirect
 	k8s.io/apiextensions-apiserver v0.0.0 // indirect
-	k8s.io/apimachinery v0.38.0-rc.0 // indirect
 	k8s.io/apiserver v0.38.0-rc.0 // indirect
 	k8s.io/cli-runtime v0.38.0-rc.0 // indirect
 	k8s.io/client-go v0.38.0-rc.0 // indirect
