@@ -1,0 +1,255 @@
+"""The checker of the churn test, on made-up histories: each invariant fires, and what is allowed passes."""
+
+import pytest
+
+from testkit.churn.checker.checking import Checker, invariants
+from testkit.churn.checker.liveness import NO_PROVISIONER, SELECTED_NODE, waiting_in_vain
+from testkit.churn.checker.state import Change, key_of
+from testkit.cluster.realistic.plan import manifest
+from testkit.cluster.realistic.storage import csi, pinned
+from testkit.oracle.pods.world import HOST
+
+TAINT = {"key": "dedicated", "effect": "NoSchedule"}
+PORT = {"ports": [{"hostPort": 80}]}
+APART = {"labelSelector": {}, "topologyKey": "rack"}
+ANTI_AFFINITY = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [APART]}}
+VICTIM = {"conditions": [{"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}]}
+
+
+def thing(kind, name, namespace="ns", metadata=None, **fields):
+    return manifest(kind, name, namespace, {"uid": name} | (metadata or {}), **fields)
+
+
+def node(name, **spec):
+    """A Node of 2 cpu. The first letter of its name is its rack."""
+    labels = {"labels": {HOST: name, "rack": name[0]}}
+    return thing("Node", name, "", labels, spec=spec, status={"allocatable": {"cpu": "2", "pods": "9"}})
+
+
+def pod(name, cpu="1", container=None, **spec):
+    main = {"name": "main", "resources": {"requests": {"cpu": cpu}}} | (container or {})
+    return thing("Pod", name, spec={"containers": [main], **spec}, status={"phase": "Pending"})
+
+
+def on(node_name, waiting):
+    return waiting | {"spec": waiting["spec"] | {"nodeName": node_name}}
+
+
+def bound(node_name, waiting):
+    """The creation of a Pod and its bind."""
+    return [waiting, on(node_name, waiting)]
+
+
+def with_status(raw, **status):
+    return raw | {"status": raw["status"] | status}
+
+
+def terminating(raw):
+    return raw | {"metadata": raw["metadata"] | {"deletionTimestamp": "2030-01-01T00:00:00Z"}}
+
+
+def gone(raw):
+    return raw | {"gone": True}
+
+
+def gang(minimum):
+    spec = {"schedulingPolicy": {"gang": {"minCount": minimum}}, "priority": 5}
+    return thing("PodGroup", "g", spec=spec | {"schedulingConstraints": {"topology": [{"key": "rack"}]}})
+
+
+def member(name, cpu="2", **spec):
+    return pod(name, cpu, schedulingGroup={"podGroupName": "g"}, **spec)
+
+
+def volume(name, node_name, claim=""):
+    spec = csi("disk", name) | pinned(HOST, node_name) | {"storageClassName": "local"}
+    taken = {"claimRef": {"name": claim, "uid": claim}} if claim else {}
+    return thing("PersistentVolume", name, "", spec=spec | taken, status={"phase": "Available"})
+
+
+def volume_claim(name, volume_name="", storage_class="local", selected=""):
+    annotations = {"pv.kubernetes.io/bind-completed": "yes"} if volume_name else {}
+    annotations |= {SELECTED_NODE: selected} if selected else {}
+    spec = {"storageClassName": storage_class, "volumeName": volume_name}
+    return thing("PersistentVolumeClaim", name, "ns", {"annotations": annotations}, spec=spec)
+
+
+def with_volume(name):
+    """A Pod whose ephemeral volume has the claim NAME-data."""
+    return pod(name, volumes=[{"name": "data", "ephemeral": {}}])
+
+
+def device_claim(name, pool="", *, reserved=True):
+    """The claim of the Pod with the same name."""
+    results = [{"driver": "gpu", "pool": pool, "device": "0"}]
+    status = {"allocation": {"devices": {"results": results}}, "reservedFor": [{"uid": name}] * reserved}
+    spec = {"devices": {"requests": [{"exactly": {"count": 1}}]}}
+    return thing("ResourceClaim", name, spec=spec, status=status if pool else {})
+
+
+def with_device(name):
+    return pod(name, resourceClaims=[{"name": "gpu", "resourceClaimName": name}])
+
+
+def preempted(victim, preemptor):
+    names = {"involvedObject": {"name": victim, "uid": victim}, "related": {"name": preemptor, "uid": preemptor}}
+    return thing("Event", "e", reason="Preempted", **names)
+
+
+SITE = [
+    *map(node, ("a1", "a2", "b1")),
+    thing("CSINode", "a1", "", spec={"drivers": [{"name": "disk", "allocatable": {"count": 1}}]}),
+    thing("StorageClass", "local", "", provisioner=NO_PROVISIONER),
+    thing("StorageClass", "dynamic", "", provisioner="disk"),
+    thing(
+        "ResourceSlice",
+        "a1",
+        "",
+        spec={"driver": "gpu", "nodeName": "a1", "pool": {"name": "a1"}, "devices": [{"name": "0"}]},
+    ),
+]
+BIG, SMALL = on("a1", pod("big", "2")), pod("small")
+M1, M2 = member("m1"), member("m2")
+LOW, HIGH = on("a1", pod("low", priority=1)), pod("high", priority=5)
+NOMINATED = with_status(HIGH, nominatedNodeName="a1")
+ATTACHED = [volume("v", "a1"), volume_claim("p-data", "v"), *bound("a1", with_volume("p"))]
+FULL = [on(name, pod(f"filler-{name}", "2")) for name in ("a1", "a2", "b1")]
+
+
+def replay(history):
+    """Check a history, in which each entry is the next version of an object."""
+    checker = Checker()
+    for revision, raw in enumerate([*SITE, *history]):
+        before = checker.state.get(raw["kind"], *key_of(raw))
+        checker.check(revision, Change(raw["kind"], before, {} if "gone" in raw else raw))
+    return checker
+
+
+VIOLATIONS = {
+    "over-commit": ([BIG, *bound("a1", SMALL)], "capacity", "over-commits cpu on a1"),
+    "beside a terminating Pod": ([terminating(BIG), *bound("a1", SMALL)], "capacity", "over-commits cpu"),
+    "selector": (bound("a1", pod("p", nodeSelector={"rack": "b"})), "filters", "NodeAffinity"),
+    "taint": ([node("t", taints=[TAINT]), *bound("t", SMALL)], "filters", "UntoleratedTaint"),
+    "port": ([on("a1", pod("p", "1", PORT)), *bound("a1", pod("q", "1", PORT))], "filters", "PortsTaken"),
+    "anti-affinity": ([BIG, *bound("a2", pod("p", affinity=ANTI_AFFINITY))], "filters", "PodAntiAffinity"),
+    "anti-affinity of a running Pod": (
+        [on("a1", pod("p", affinity=ANTI_AFFINITY)), *bound("a2", SMALL)],
+        "filters",
+        "ExistingPodAntiAffinity",
+    ),
+    "volume topology": ([*ATTACHED[:2], *bound("a2", with_volume("p"))], "filters", "VolumeNodeAffinity"),
+    "attach limit": (
+        [*ATTACHED, volume("w", "a1"), volume_claim("q-data", "w"), *bound("a1", with_volume("q"))],
+        "filters",
+        "TooManyVolumes",
+    ),
+    "device in two claims": ([device_claim("p", "a1"), device_claim("q", "a1")], "device once", "ns/q got a1/0"),
+    "volume taken": ([volume("v", "a1", "c"), volume("v", "a1", "d")], "volume once", "from claim c for d"),
+    "volume in two claims": ([volume_claim("c", "v"), volume_claim("d", "v")], "volume once", "both bound"),
+    "missing volume claim": (bound("a1", with_volume("p")), "claims ready", "before its volume claims"),
+    "unbound volume claim": ([volume_claim("p-data"), *bound("a1", with_volume("p"))], "claims ready", "its volume"),
+    "no allocation": ([device_claim("p"), *bound("a1", with_device("p"))], "claims ready", "before its devices"),
+    "not reserved": (
+        [device_claim("p", "a1", reserved=False), *bound("a1", with_device("p"))],
+        "claims ready",
+        "before its devices",
+    ),
+    "device of another Node": ([device_claim("p", "a1"), *bound("a2", with_device("p"))], "claims ready", "elsewhere"),
+    "two racks": ([gang(2), M1, M2, on("a1", M1), on("b1", M2)], "gang domain", "in b, but its gang runs in a"),
+    "too few members": ([gang(2), *bound("a1", M1)], "gang minimum", "1 of 2 members"),
+    "rack too small": ([gang(2), M1, M2, on("b1", M1)], "gang minimum", "never had capacity for 2"),
+    "rack full before the gang was whole": (
+        [gang(2), M1, *bound("a1", pod("p", "2")), M2, on("a2", M1)],
+        "gang minimum",
+        "never had capacity for 2",
+    ),
+    "victim of equal priority": ([HIGH, pod("p", priority=5), preempted("p", "high")], "victim priority", "priority 5"),
+    "victim above a gang": ([gang(2), pod("p", priority=6), preempted("p", "g")], "victim priority", "priority 6"),
+    "no nomination": ([LOW, HIGH, with_status(LOW, **VICTIM)], "victim nomination", "ns/low became a victim"),
+    "nomination of equal priority": (
+        [LOW, with_status(pod("p", priority=1), nominatedNodeName="a1"), with_status(LOW, **VICTIM)],
+        "victim nomination",
+        "ns/low became a victim",
+    ),
+}
+
+
+@pytest.mark.parametrize(("history", "want_invariant", "want_words"), VIOLATIONS.values(), ids=VIOLATIONS)
+def test_the_last_change_violates_one_invariant(history, want_invariant, want_words):
+    checker = replay(history)
+    ((revision, invariant, sentence),) = checker.violations
+    assert (revision, invariant) == (checker.revision, want_invariant)
+    assert want_words in sentence
+
+
+def test_every_invariant_has_a_violation_above():
+    assert {invariant for _, invariant, _ in VIOLATIONS.values()} == set(invariants())
+
+
+ALLOWED = {
+    "place of a deleted Pod": [BIG, gone(BIG), *bound("a1", SMALL)],
+    "place of a succeeded Pod": [BIG, with_status(BIG, phase="Succeeded"), *bound("a1", SMALL)],
+    "tolerated taint": [node("t", taints=[TAINT]), *bound("t", pod("p", tolerations=[{"operator": "Exists"}]))],
+    "ready volume": ATTACHED,
+    "ready device": [device_claim("p", "a1"), *bound("a1", with_device("p"))],
+    "device after its release": [device_claim("p", "a1"), device_claim("p"), device_claim("q", "a1")],
+    "volume after its release": [volume("v", "a1", "c"), volume("v", "a1"), volume("v", "a1", "d")],
+    "whole gang": [gang(2), M1, M2, on("a1", M1), on("a2", M2)],
+    "member deleted during the bind": [gang(2), M1, M2, gone(M2), on("a1", M1)],
+    "group deleted during the bind": [gang(2), M1, M2, gone(gang(2)), on("a1", M1)],
+    "place of a member taken during the bind": [gang(2), M1, M2, *bound("a2", pod("p", "2")), on("a1", M1)],
+    "gang moves while its old member leaves": [gang(1), *bound("a1", M1), terminating(on("a1", M1)), *bound("b1", M2)],
+    "victim of lower priority": [LOW, NOMINATED, with_status(LOW, **VICTIM), preempted("low", "high")],
+    "preemptor gone before the writes": [
+        *(LOW, NOMINATED, gone(HIGH)),
+        *(with_status(LOW, **VICTIM), gone(LOW), preempted("low", "high")),
+    ],
+}
+
+
+@pytest.mark.parametrize("history", ALLOWED.values(), ids=ALLOWED)
+def test_no_false_alarm(history):
+    assert replay(history).violations == []
+
+
+WAITING = {
+    "free Node": ([BIG, pod("p", "2")], "ns/p waits, but fits on a2"),
+    "full cluster": ([*FULL, SMALL], ""),
+    "terminating Pod": ([terminating(SMALL)], ""),
+    "selector": ([pod("p", nodeSelector={"rack": "b"})], "ns/p waits, but fits on b1"),
+    "missing claim": ([with_volume("p")], ""),
+    "static volume": ([volume("v", "b1"), volume_claim("p-data"), with_volume("p")], "ns/p waits, but fits on b1"),
+    "static volume of another claim": ([volume("v", "b1", "c"), volume_claim("p-data"), with_volume("p")], ""),
+    "promised volume on a full Node": (
+        [BIG, volume("v", "a1", "p-data"), volume("w", "b1"), volume_claim("p-data"), with_volume("p")],
+        "",
+    ),
+    "provisioning beyond an attach limit": (
+        [*ATTACHED, volume_claim("q-data", "", "dynamic"), with_volume("q")],
+        "ns/q waits, but fits on a2",
+    ),
+    "selected Node is full": ([BIG, volume_claim("p-data", "", "dynamic", "a1"), with_volume("p")], ""),
+    "free device": ([device_claim("p"), with_device("p")], "ns/p waits, but fits on a1"),
+    "device in use": ([device_claim("q", "a1"), device_claim("p"), with_device("p")], ""),
+    "own device on a full Node": ([BIG, device_claim("p", "a1"), with_device("p")], ""),
+    "gang": ([gang(2), M1, M2], "members of gang ns/g wait, but fit in a"),
+    "gang without a rack": ([BIG, gang(2), M1, M2], ""),
+    "gang lacks a member": ([gang(2), M1], ""),
+    "gang lacks a device": (
+        [gang(2), *map(device_claim, "pq"), *(member(name, "1", **with_device(name)["spec"]) for name in "pq")],
+        "",
+    ),
+    "rest of a gang": ([gang(2), on("a1", M1), M2], "members of gang ns/g wait, but fit in a"),
+    "rest of a gang whose rack is full": ([gang(2), on("b1", M1), M2], ""),
+}
+
+
+@pytest.mark.parametrize(("history", "want"), WAITING.values(), ids=WAITING)
+def test_what_plainly_fits_is_reported(history, want):
+    assert "\n".join(waiting_in_vain(replay(history).state)) == want
+
+
+def test_milestones_count_only_what_happened():
+    victim = with_status(LOW, **VICTIM)
+    history = [LOW, NOMINATED, victim, terminating(victim), gone(victim), *ALLOWED["whole gang"]]
+    assert +replay(history).counts == {"Pods bound": 2, "gangs that reached their minimum": 1, "victims evicted": 1}
