@@ -15,8 +15,13 @@ CONFIGURATIONS: Final = "/apis/admissionregistration.k8s.io/v1/validatingwebhook
 
 
 @asynccontextmanager
-async def reviewing(cluster: Cluster, review: Callable[[JSON], Awaitable[JSON]]) -> AsyncIterator[JSON]:
-    """Serve a webhook, and yield its `clientConfig`. `review` gets an AdmissionRequest and returns the response."""
+async def reviewing(
+    cluster: Cluster, review: Callable[[JSON], Awaitable[JSON]], host: str = "127.0.0.1"
+) -> AsyncIterator[JSON]:
+    """Serve a webhook, and yield its `clientConfig`. `review` gets an AdmissionRequest and returns the response.
+
+    The webhook borrows the API server's certificate, so `host` is the name of the loopback address in that.
+    """
 
     async def admit(call: web.Request) -> web.Response:
         body = await call.json()
@@ -27,14 +32,13 @@ async def reviewing(cluster: Cluster, review: Callable[[JSON], Awaitable[JSON]])
     app.router.add_post("/", admit)
     runner = web.AppRunner(app, handler_cancellation=True)
     await runner.setup()
-    # The API server's own certificate is valid for localhost.
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain(cluster.certificate, cluster.certificate.with_suffix(".key"))
     try:
         await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls).start()
         _, port = runner.addresses[0]
         authority = base64.b64encode(cluster.certificate.read_bytes()).decode()
-        yield {"url": f"https://localhost:{port}/", "caBundle": authority}
+        yield {"url": f"https://{host}:{port}/", "caBundle": authority}
     finally:
         await runner.cleanup()
 

@@ -97,7 +97,7 @@ class Cluster:
         self._alone = alone
         self._data, self._saved = folder / "etcd", folder / "etcd-saved"
         self.tokens = {user: secrets.token_hex(16) for user in USERS}
-        self._etcd_url = f"http://127.0.0.1:{free_port()}"
+        self.etcd_url = f"http://127.0.0.1:{free_port()}"
         self._port = free_port()
         self.url = f"https://127.0.0.1:{self._port}"
         self.etcd = Process(self._etcd_command(binaries), folder / "etcd.log")
@@ -176,7 +176,7 @@ class Cluster:
         # Write an otherwise unused key, whose event marks the end of the history.
         self._etcd_call("kv/put", {"key": base64.b64encode(b"/registry/~").decode(), "value": ""})
         body = json.dumps({"create_request": create}).encode()
-        request = urllib.request.Request(f"{self._etcd_url}/v3/watch", body, method="POST")
+        request = urllib.request.Request(f"{self.etcd_url}/v3/watch", body, method="POST")
         with urllib.request.urlopen(request, timeout=30) as response:
             for line in response:
                 for event in json.loads(line)["result"].get("events", ()):
@@ -236,7 +236,7 @@ class Cluster:
         return True
 
     def _etcd_call(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
-        request = urllib.request.Request(f"{self._etcd_url}/v3/{path}", json.dumps(body).encode(), method="POST")
+        request = urllib.request.Request(f"{self.etcd_url}/v3/{path}", json.dumps(body).encode(), method="POST")
         with urllib.request.urlopen(request, timeout=10) as response:
             answer: dict[str, Any] = json.load(response)
         return answer
@@ -246,8 +246,8 @@ class Cluster:
         return [
             str(binaries.etcd),
             f"--data-dir={self._data}",
-            f"--listen-client-urls={self._etcd_url}",
-            f"--advertise-client-urls={self._etcd_url}",
+            f"--listen-client-urls={self.etcd_url}",
+            f"--advertise-client-urls={self.etcd_url}",
             f"--listen-peer-urls={peers}",
             f"--initial-advertise-peer-urls={peers}",
             f"--initial-cluster=default={peers}",
@@ -260,7 +260,7 @@ class Cluster:
     def _apiserver_command(self, binaries: Binaries) -> list[str]:
         return [
             str(binaries.apiserver),
-            f"--etcd-servers={self._etcd_url}",
+            f"--etcd-servers={self.etcd_url}",
             f"--secure-port={self._port}",
             "--bind-address=127.0.0.1",
             f"--cert-dir={self.folder / 'certificates'}",

@@ -34,7 +34,7 @@ async def interrupting(cluster: Cluster, api: Api, name: str) -> AsyncIterator[N
             await api.patch(_KINDS[resource], request["namespace"], name, change, status=False)
         return response
 
-    async with reviewing(cluster, review) as client_config:
+    async with reviewing(cluster, review, "localhost") as client_config:
         has_name = f"has(request.name) && request.name == '{name}'"
         await api.send("POST", CONFIGURATIONS, configuration(name, client_config, _RESOURCES, has_name))
         try:

@@ -39,10 +39,10 @@ async def changes(etcd_url: str) -> AsyncIterator[tuple[int, Change]]:
 
 
 def _decode(value: str) -> Json:
-    """Return a stored object. It is empty for a deletion, and for the API server's own records that are not JSON."""
+    """Return a stored object. It is empty for a deletion, and for the API server's own records, which have no name."""
     data = b64decode(value)
     if not data.startswith(b"{"):
         return {}
     stored = json.loads(data)
     stored["metadata"].pop("managedFields", None)  # most of an object's size
-    return stored
+    return stored if "name" in stored["metadata"] else {}

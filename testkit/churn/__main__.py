@@ -1,0 +1,32 @@
+"""Runs the churn test for as long as you like, and prints its report: `make soak-churn`."""
+
+import secrets
+import shutil
+import sys
+from pathlib import Path
+from tempfile import mkdtemp
+
+import click
+import uvloop
+
+from testkit.churn.run import churn
+from testkit.cluster.binaries import MISSING, find
+
+
+@click.command()
+@click.argument("seconds", type=click.IntRange(0))
+@click.option("--seed", default=secrets.randbits(32), help="Seed of the workloads and faults; by default a new one.")
+def main(seconds: int, seed: int) -> None:
+    """Churn for at least SECONDS. Exits with 1 after a violation, and then keeps the logs and etcd's data."""
+    binaries = find() or sys.exit(MISSING)
+    folder = Path(mkdtemp(prefix="berth-churn-"))
+    print(f"--seed {seed} repeats this run; the logs are in {folder}", file=sys.stderr)
+    report = uvloop.run(churn(binaries, folder, seconds, seed))
+    print(report)
+    if report.problems:
+        sys.exit(1)
+    shutil.rmtree(folder)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,118 @@
+"""The faults of the churn test. Those of processes and those of the webhook run side by side, so they overlap.
+
+A fault ends on a condition, not after a fixed time, so it takes effect on a machine of any speed.
+"""
+
+import asyncio
+import signal
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
+from random import Random
+from typing import Final
+
+from testkit.churn.checker.checking import Checker
+from testkit.churn.replicas import USER, Replica, Replicas
+from testkit.cluster.api import JSON
+from testkit.cluster.berth import until
+from testkit.cluster.processes import Cluster
+
+PATIENCE: Final = 240.0
+"""The limit of each wait, in seconds. Only a failing run reaches it."""
+REVIEWED: Final = (
+    *("pods", "pods/binding", "pods/status", "podgroups/status"),
+    *("persistentvolumes", "persistentvolumeclaims", "resourceclaims", "resourceclaims/status"),
+)
+OF_BERTH: Final = f"request.userInfo.username == '{USER}'"
+_DELAYS: Final = (0.2, 0.5, 1, 2, 6)
+"""In seconds. All are below the webhook's timeout, so a delayed write can still be applied."""
+_CALM_BINDS: Final = 10
+_WEBHOOK_WRITES: Final = 10
+
+Fault = Callable[[], Awaitable[None]]
+
+
+class Faults:
+    """`counts` has the completed faults by name."""
+
+    def __init__(self, cluster: Cluster, replicas: Replicas, checker: Checker, rng: Random) -> None:
+        self._cluster = cluster
+        self._replicas = replicas
+        self._checker = checker
+        self._rng = rng
+        self._disturb: Callable[[], Awaitable[JSON]] | None = None
+        self._disturbed = 0
+        self._tracks: list[Mapping[str, Fault]] = [
+            {"leader killed": self._kill, "leader frozen": self._freeze, "API server restarted": self._restart},
+            {"webhook slow": lambda: self._webhook(self._delay), "webhook refusing": lambda: self._webhook(self._deny)},
+        ]
+        self.counts = Counter({name: 0 for track in self._tracks for name in track})
+
+    async def play(self, is_over: Callable[[], bool]) -> None:
+        """Play each fault once, and then more until `is_over`. None is in effect when this returns."""
+        async with asyncio.TaskGroup() as tasks:
+            for track in self._tracks:
+                tasks.create_task(self._play(track, Random(self._rng.random()), is_over))
+
+    async def review(self, request: JSON) -> JSON:
+        """Decide on a write of Berth, as the webhook."""
+        if self._disturb is None or self._rng.random() < 0.5:
+            return {"allowed": True}
+        self._disturbed += 1
+        return await self._disturb()
+
+    async def _play(self, track: Mapping[str, Fault], rng: Random, is_over: Callable[[], bool]) -> None:
+        while True:
+            for name in rng.sample(list(track), len(track)):
+                if is_over() and all(self.counts[played] for played in track):
+                    return
+                await self._calm(rng.uniform(5, 10))
+                await track[name]()
+                self.counts[name] += 1
+
+    async def _calm(self, seconds: float) -> None:
+        """Let Berth recover, so that the next fault hits it at work."""
+        counts = self._checker.counts
+        enough = counts["Pods bound"] + _CALM_BINDS
+        await asyncio.sleep(seconds)
+        await until(lambda: counts["Pods bound"] >= enough, "Pods are bound between two faults", patience=PATIENCE)
+
+    async def _kill(self) -> None:
+        leader = await self._leader()
+        leader.kill()
+        await self._succession(leader)
+
+    async def _freeze(self) -> None:
+        leader = await self._leader()
+        leader.process.signal(signal.SIGSTOP)
+        await self._succession(leader)
+        # It wakes up with its old plans while its successor is at work.
+        await asyncio.sleep(1)
+        leader.process.signal(signal.SIGCONT)
+        await until(lambda: leader.has_ended, "the thawed leader exits", patience=PATIENCE)
+
+    async def _restart(self) -> None:
+        self._cluster.apiserver.kill()
+        self._cluster.apiserver.start()
+        await asyncio.to_thread(self._cluster.wait_ready)
+
+    async def _leader(self) -> Replica:
+        await until(lambda: self._replicas.are_ready, "one replica leads and one stands by", patience=PATIENCE)
+        return self._replicas.leaders[0]
+
+    async def _succession(self, old: Replica) -> None:
+        await until(lambda: bool(set(self._replicas.leaders) - {old}), "another replica leads", patience=PATIENCE)
+
+    async def _webhook(self, disturb: Callable[[], Awaitable[JSON]]) -> None:
+        enough = self._disturbed + _WEBHOOK_WRITES
+        self._disturb = disturb
+        await asyncio.sleep(4)
+        await until(lambda: self._disturbed >= enough, "Berth's writes reach the webhook", patience=PATIENCE)
+        self._disturb = None
+
+    async def _delay(self) -> JSON:
+        await asyncio.sleep(self._rng.choice(_DELAYS))
+        return {"allowed": True}
+
+    async def _deny(self) -> JSON:
+        # 403 is a definite refusal. After 500 Berth cannot know whether the write was applied.
+        return {"allowed": False, "status": {"code": self._rng.choice((403, 500)), "message": "refused by the test"}}

@@ -1,0 +1,109 @@
+"""Keeps two replicas of berth-server running, as a Deployment does, and checks their logs.
+
+They talk to the API server directly: on a busy machine a proxy in this process would deliver writes after the fence.
+A busy machine can also cost a leader its Lease at any time, so nothing here assumes which replica leads.
+"""
+
+import asyncio
+import json
+import queue
+import signal
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from testkit.cluster.processes import Cluster
+from testkit.e2e.process import ANY_PORT, Process
+
+USER: Final = "reader"
+"""The replicas' user. It has every right, and nobody else uses it, so a webhook can pick their requests."""
+_CONFIG: Final = {
+    "kinds": {"run": {"mode": "off"}, "pod": {"mode": "schedule", "allocateDevices": True}},
+    "groups": {"podGroup": "v1beta1"},
+    "preemption": {"enabled": True},
+    # The checker cannot see a standing reservation, and would take the kept capacity for free.
+    "queue": {"reserveAfter": "0"},
+}
+
+
+class Replica:
+    """One life of a replica. `messages` are those that it has logged so far."""
+
+    def __init__(self, flags: tuple[str, ...], log: Path) -> None:
+        self.process = Process(*flags)
+        self.log = log
+        self.messages: set[str] = set()
+        self.has_ended = False
+        self.was_killed = False
+
+    def read(self) -> None:
+        """Read the new lines of the log."""
+        with suppress(queue.Empty):
+            while not self.has_ended:
+                line = self.process.line(deadline=0)
+                self.has_ended = line is None
+                if line and line.startswith("{") and line.endswith("\n"):
+                    self.messages.add(json.loads(line)["msg"])
+
+    def kill(self) -> None:
+        self.was_killed = True
+        self.process.signal(signal.SIGKILL)
+
+    def close(self) -> list[str]:
+        """End the process, save its log, and return what is wrong with it."""
+        self.read()
+        expected = not self.has_ended or self.was_killed or "lost leadership: exiting" in self.messages
+        lines = [*self.process.said, *self.process.stderr().splitlines()]
+        self.process.close()
+        self.log.write_text("\n".join(lines))
+        problems = [f"{self.log.name} has a traceback: {line}" for line in lines if "Traceback" in line]
+        if not expected:
+            problems.append(f"the replica of {self.log.name} ended by itself: {lines[-3:]}")
+        return problems
+
+
+class Replicas:
+    """`problems` holds the tracebacks and unexpected exits of the replicas that have ended."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        config = cluster.folder / "berth.json"
+        config.write_text(json.dumps(_CONFIG))
+        self._folder = cluster.folder
+        self._flags = (
+            *("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig(USER)), "--config", str(config)),
+            *("--listen", ANY_PORT, "--metrics-listen", "off", "--log-format", "json"),
+        )
+        self.started = 0
+        self.running: list[Replica] = []
+        self.problems: list[str] = []
+
+    @property
+    def leaders(self) -> list[Replica]:
+        """The replicas that believe that they lead. A frozen one may be wrong."""
+        return [replica for replica in self.running if "leading" in replica.messages and not replica.has_ended]
+
+    @property
+    def are_ready(self) -> bool:
+        """Whether one replica leads, and the other could take over."""
+        serving = [replica for replica in self.running if "serving" in replica.messages and not replica.has_ended]
+        return len(serving) == 2 and len(self.leaders) == 1
+
+    async def supervise(self) -> None:
+        """Replace each replica that ends, until cancelled."""
+        while True:
+            for replica in list(self.running):
+                replica.read()
+                if replica.has_ended:
+                    self._remove(replica)
+            while len(self.running) < 2:
+                self.started += 1
+                self.running.append(Replica(self._flags, self._folder / f"berth-{self.started}.log"))
+            await asyncio.sleep(0.1)
+
+    def close(self) -> None:
+        for replica in list(self.running):
+            self._remove(replica)
+
+    def _remove(self, replica: Replica) -> None:
+        self.running.remove(replica)
+        self.problems += replica.close()

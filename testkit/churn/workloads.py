@@ -1,0 +1,234 @@
+"""Random workloads, and the tenants that create, scale and delete them. A seed fixes what they do, but not when."""
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from itertools import count
+from random import Random
+from typing import Final
+
+from testkit.churn.client import Client
+from testkit.churn.site import NAMESPACES, PRIORITIES, RACK, TAINT
+from testkit.cluster.api import JSON
+from testkit.cluster.kubelet import Exit
+from testkit.cluster.realistic.plan import manifest
+from testkit.cluster.realistic.worlds import WORKLOAD
+from testkit.oracle.pods.random_terms import ZONE
+from testkit.oracle.pods.world import HOST
+
+LIVE_WORKLOADS: Final = 14
+"""Together they ask for somewhat more cpu than the cluster has."""
+_STEP_SECONDS: Final = 1.0
+_RUN_SECONDS: Final = "example.com/run-seconds"
+_STOP_SECONDS: Final = "example.com/stop-seconds"
+
+
+@dataclass
+class Workload:
+    """`pod` is the spec of its Pods. `objects` are created in order; the last one is the controller's."""
+
+    name: str
+    namespace: str
+    size: int
+    pod: JSON
+    annotations: dict[str, str]
+    objects: list[JSON] = field(default_factory=list)
+
+    @property
+    def selector(self) -> JSON:
+        return {"matchLabels": {WORKLOAD: self.name}}
+
+    @property
+    def template(self) -> JSON:
+        return {"metadata": {"labels": {WORKLOAD: self.name}, "annotations": self.annotations}, "spec": self.pod}
+
+    def add(self, kind: str, **spec: object) -> None:
+        self.objects.append(manifest(kind, self.name, self.namespace, spec=spec))
+
+
+def stop_seconds(pod: JSON) -> float:
+    return float(pod["metadata"]["annotations"][_STOP_SECONDS])
+
+
+def exit_of(pod: JSON) -> Exit | None:
+    seconds = pod["metadata"]["annotations"].get(_RUN_SECONDS)
+    return Exit(float(seconds)) if seconds else None
+
+
+def _selector(rng: Random, workload: Workload) -> None:
+    workload.pod["nodeSelector"] = {ZONE: rng.choice("12")}
+
+
+def _toleration(rng: Random, workload: Workload) -> None:
+    workload.pod["tolerations"] = [{"key": TAINT["key"], "operator": "Exists"}]
+
+
+def _host_port(rng: Random, workload: Workload) -> None:
+    workload.pod["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": 8080}]
+
+
+def _anti_affinity(rng: Random, workload: Workload) -> None:
+    term = {"labelSelector": workload.selector, "topologyKey": rng.choice((HOST, RACK))}
+    workload.pod["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+
+
+def _budget(rng: Random, workload: Workload) -> None:
+    workload.add("PodDisruptionBudget", selector=workload.selector, maxUnavailable=rng.choice((0, 1)))
+
+
+def _urgent(rng: Random, workload: Workload) -> None:
+    """Ask for so much, at the highest priority, that it will probably preempt."""
+    workload.pod["priorityClassName"] = "high"
+    workload.pod["containers"][0]["resources"]["requests"]["cpu"] = "2"
+
+
+def _devices(rng: Random, workload: Workload) -> None:
+    request = {"name": "gpu", "exactly": {"deviceClassName": "gpu", "count": rng.choice((1, 1, 2))}}
+    workload.add("ResourceClaimTemplate", spec={"devices": {"requests": [request]}})
+    workload.pod["resourceClaims"] = [{"name": "gpu", "resourceClaimTemplateName": workload.name}]
+
+
+def _static_volume(rng: Random, workload: Workload) -> None:
+    workload.pod["volumes"] = [{"name": "data", "ephemeral": {"volumeClaimTemplate": _claim("local")}}]
+
+
+def _provisioned_volume(rng: Random, workload: Workload) -> None:
+    workload.pod["volumes"] = [{"name": "data", "ephemeral": {"volumeClaimTemplate": _claim("dynamic")}}]
+
+
+def _claim(storage_class: str) -> JSON:
+    resources = {"requests": {"storage": "1Gi"}}
+    return {"spec": {"accessModes": ["ReadWriteOnce"], "resources": resources, "storageClassName": storage_class}}
+
+
+def _deployment(rng: Random, workload: Workload) -> None:
+    workload.add("Deployment", replicas=workload.size, selector=workload.selector, template=workload.template)
+
+
+def _stateful_set(rng: Random, workload: Workload) -> None:
+    workload.add(
+        "StatefulSet",
+        replicas=workload.size,
+        selector=workload.selector,
+        template=workload.template,
+        podManagementPolicy="Parallel",
+        volumeClaimTemplates=[{"metadata": {"name": "data"}} | _claim("dynamic")],
+    )
+
+
+def _job(rng: Random, workload: Workload) -> None:
+    workload.pod["restartPolicy"] = "Never"
+    workload.annotations[_RUN_SECONDS] = str(rng.randint(3, 12))
+    completions = workload.size * rng.randint(1, 2)
+    workload.add("Job", parallelism=workload.size, completions=completions, template=workload.template)
+
+
+def _gang(rng: Random, workload: Workload) -> None:
+    # Some gangs have a spare member, and some lack one and must never start.
+    minimum = max(2, workload.size + rng.choice((0, 0, 0, 0, -1, 1)))
+    workload.pod["schedulingGroup"] = {"podGroupName": workload.name}
+    workload.add(
+        "PodGroup",
+        schedulingPolicy={"gang": {"minCount": minimum}},
+        schedulingConstraints={"topology": [{"key": RACK}]},
+        disruptionMode={rng.choice(("all", "single")): {}},
+        priorityClassName=workload.pod["priorityClassName"],
+    )
+    _job(rng, workload)
+
+
+Step = Callable[[Random, Workload], None]
+_RECIPES: Final[tuple[tuple[Step, ...], ...]] = (
+    (_budget, _deployment),
+    (_selector, _budget, _deployment),
+    (_host_port, _toleration, _deployment),
+    (_anti_affinity, _deployment),
+    (_static_volume, _deployment),
+    (_provisioned_volume, _selector, _deployment),
+    (_devices, _deployment),
+    (_toleration, _job),
+    (_host_port, _anti_affinity, _job),
+    (_devices, _static_volume, _job),
+    (_urgent, _selector, _job),
+    (_urgent, _devices, _job),
+    (_gang,),
+    (_urgent, _gang),
+    (_devices, _gang),
+    (_provisioned_volume, _gang),
+)
+
+
+def _make(rng: Random, serial: int, recipe: tuple[Step, ...]) -> Workload:
+    requests = {"cpu": rng.choice(("500m", "1", "1", "2")), "memory": rng.choice(("1Gi", "1Gi", "3Gi"))}
+    pod = {
+        "schedulerName": "berth",
+        "priorityClassName": rng.choices(list(PRIORITIES), weights=(3, 2, 1))[0],
+        "containers": [{"name": "main", "image": "main", "resources": {"requests": requests}}],
+    }
+    name = f"{recipe[-1].__name__.strip('_').replace('_', '-')}-{serial}"
+    annotations = {_STOP_SECONDS: rng.choice(("0.5", "1", "3"))}
+    workload = Workload(name, rng.choice(NAMESPACES), rng.randint(2, 4), pod, annotations)
+    for step in recipe:
+        step(rng, workload)
+    return workload
+
+
+def _arrivals(rng: Random) -> Iterator[Workload]:
+    """Yield workloads for ever. Each round has every recipe once, so that a short run lacks none."""
+    serials = count(1)
+    while True:
+        for recipe in rng.sample(_RECIPES, len(_RECIPES)):
+            yield _make(rng, next(serials), recipe)
+
+
+class Tenants:
+    """The users of the cluster."""
+
+    def __init__(self, client: Client, rng: Random) -> None:
+        self._client = client
+        self._rng = rng
+        self._arrivals = _arrivals(rng)
+        self._live: deque[Workload] = deque()
+        # It stays for the whole run, so that its Pods come back to volumes that are bound already.
+        self._database = _make(rng, 0, (_stateful_set,))
+
+    async def churn(self) -> None:
+        """Change one workload at each step, until cancelled."""
+        await self._create(self._database)
+        while True:
+            began = time.monotonic()
+            await self._step()
+            # On a busy machine, a fixed rate would swamp the API server, and workloads would go before they are bound.
+            backpressure = min(10 * (time.monotonic() - began), 5)
+            await asyncio.sleep(max(_STEP_SECONDS, backpressure))
+
+    async def free_capacity(self) -> set[str]:
+        """Delete the older half of the workloads, and return their names."""
+        leaving = [self._live.popleft() for _ in range(len(self._live) // 2)]
+        for workload in leaving:
+            await self._delete(workload)
+        return {workload.name for workload in leaving}
+
+    async def _step(self) -> None:
+        if len(self._live) == LIVE_WORKLOADS:
+            if self._rng.random() < 0.3:
+                await self._scale()
+                return
+            await self._delete(self._live.popleft())
+        self._live.append(next(self._arrivals))
+        await self._create(self._live[-1])
+
+    async def _create(self, workload: Workload) -> None:
+        for raw in workload.objects:
+            await self._client.create(raw)
+
+    async def _delete(self, workload: Workload) -> None:
+        for raw in reversed(workload.objects):
+            await self._client.delete(raw)
+
+    async def _scale(self) -> None:
+        deployments = [workload for workload in self._live if workload.objects[-1]["kind"] == "Deployment"]
+        workload = self._rng.choice(deployments) if deployments and self._rng.random() < 0.5 else self._database
+        await self._client.patch(workload.objects[-1], {"spec": {"replicas": self._rng.randint(1, 5)}})
