@@ -92,8 +92,8 @@ def with_device(name):
 
 
 def preempted(victim, preemptor):
-    names = {"involvedObject": {"name": victim, "uid": victim}, "related": {"name": preemptor, "uid": preemptor}}
-    return thing("Event", "e", reason="Preempted", **names)
+    message = f"Preempted by pod {preemptor} on node a1"
+    return thing("Event", "e", reason="Preempted", message=message, involvedObject={"name": victim, "uid": victim})
 
 
 SITE = [
@@ -200,6 +200,7 @@ ALLOWED = {
     "place of a member taken during the bind": [gang(2), M1, M2, *bound("a2", pod("p", "2")), on("a1", M1)],
     "gang moves while its old member leaves": [gang(1), *bound("a1", M1), terminating(on("a1", M1)), *bound("b1", M2)],
     "victim of lower priority": [LOW, NOMINATED, with_status(LOW, **VICTIM), preempted("low", "high")],
+    "Event without a preemptor": [LOW, preempted("low", "") | {"message": "Preempted with the other members"}],
     "preemptor gone before the writes": [
         *(LOW, NOMINATED, gone(HIGH)),
         *(with_status(LOW, **VICTIM), gone(LOW), preempted("low", "high")),

@@ -63,7 +63,7 @@ def _milestones(state: State, change: Change) -> Iterator[str]:
         yield from _milestones_of_bind(state, change.after)
     elif preemption.is_victim(change.before) and not is_deleted(change.before) and is_deleted(change.after):
         yield "victims evicted"
-    elif preemption.is_preempted_event(change):
+    elif preemption.preemptor_uid(change):
         yield "victims named by an Event"
     elif change.kind == "PodDisruptionBudget" and _is_spent(change.after) and not _is_spent(change.before):
         yield "budgets that allowed no disruption"

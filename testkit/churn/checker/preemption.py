@@ -1,9 +1,14 @@
 """Invariants of preemption. The members of a gang have its priority."""
 
+import re
 from collections.abc import Iterator
+from typing import Final
 
 from testkit.churn.checker.state import Change, State, title
 from testkit.oracle.pods.world import Json
+
+_NOTE: Final = re.compile(r"Preempted by \w+ (?P<uid>\S+) on node ")
+"""kube-scheduler's wording. If the preemptor is a single Pod, no field of the Event names it."""
 
 
 class VictimHasLowerPriority:
@@ -16,11 +21,12 @@ class VictimHasLowerPriority:
     def __call__(self, state: State, change: Change) -> Iterator[str]:
         if change.kind in ("Pod", "PodGroup") and not change.before:
             self._priorities[change.after["metadata"]["uid"]] = _priority(change.after)
-        if is_preempted_event(change):
-            victim, preemptor = change.after["involvedObject"], change.after["related"]
-            low, high = self._priorities[victim["uid"]], self._priorities[preemptor["uid"]]
+        preemptor = preemptor_uid(change)
+        if preemptor:
+            victim = change.after["involvedObject"]
+            low, high = self._priorities[victim["uid"]], self._priorities[preemptor]
             if low >= high:
-                yield f"{victim['name']} of priority {low} was evicted for {preemptor['name']} of priority {high}"
+                yield f"{victim['name']} of priority {low} was evicted for {preemptor} of priority {high}"
 
 
 class VictimFollowsNomination:
@@ -46,8 +52,11 @@ class VictimFollowsNomination:
                 yield f"{title(victim)} became a victim, but no Pod of higher priority was nominated"
 
 
-def is_preempted_event(change: Change) -> bool:
-    return change.kind == "Event" and not change.before and change.after.get("reason") == "Preempted"
+def preemptor_uid(change: Change) -> str:
+    """Return the UID that a new Event `Preempted` names, or "". That of a unit's later eviction names none."""
+    is_new_event = change.kind == "Event" and not change.before
+    note = _NOTE.match(change.after.get("message", "")) if is_new_event else None
+    return note["uid"] if note else ""
 
 
 def is_victim(pod: Json) -> bool:
