@@ -1,0 +1,73 @@
+"""Invariants of preemption. The members of a gang have its priority."""
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from testkit.churn.checker.state import Change, State, title
+from testkit.oracle.pods.world import Json
+
+_NOTE: Final = re.compile(r"Preempted by \w+ (?P<uid>\S+) on node ")
+"""kube-scheduler's wording. If the preemptor is a single Pod, no field of the Event names it."""
+
+
+class VictimHasLowerPriority:
+    """The Event `Preempted` names a preemptor of a higher priority than its victim."""
+
+    def __init__(self) -> None:
+        # Either may be gone by the time the Event is written.
+        self._priorities: dict[str, int] = {}
+
+    def __call__(self, state: State, change: Change) -> Iterator[str]:
+        if change.kind in ("Pod", "PodGroup") and not change.before:
+            self._priorities[change.after["metadata"]["uid"]] = _priority(change.after)
+        preemptor = preemptor_uid(change)
+        if preemptor:
+            victim = change.after["involvedObject"]
+            low, high = self._priorities[victim["uid"]], self._priorities[preemptor]
+            if low >= high:
+                yield f"{victim['name']} of priority {low} was evicted for {preemptor} of priority {high}"
+
+
+class VictimFollowsNomination:
+    """A Pod becomes a victim only if one of higher priority was nominated during its life.
+
+    This covers the victims whose Event is lost in a fault. The condition on a victim does not name the preemptor.
+    """
+
+    def __init__(self) -> None:
+        self._outranked: set[str] = set()
+
+    def __call__(self, state: State, change: Change) -> Iterator[str]:
+        if change.kind != "Pod":
+            return
+        if _is_nominated(change.before):
+            # The nomination may end with this change, while a write to a victim is still in flight.
+            lower = (pod for pod in state.all("Pod") if _priority(pod) < _priority(change.before))
+            self._outranked.update(pod["metadata"]["uid"] for pod in lower)
+        if is_victim(change.after) and not is_victim(change.before):
+            victim = change.after
+            outranked = any(_is_nominated(pod) and _priority(pod) > _priority(victim) for pod in state.all("Pod"))
+            if not outranked and victim["metadata"]["uid"] not in self._outranked:
+                yield f"{title(victim)} became a victim, but no Pod of higher priority was nominated"
+
+
+def preemptor_uid(change: Change) -> str:
+    """Return the UID that a new Event `Preempted` names, or "". That of a unit's later eviction names none."""
+    is_new_event = change.kind == "Event" and not change.before
+    note = _NOTE.match(change.after.get("message", "")) if is_new_event else None
+    return note["uid"] if note else ""
+
+
+def is_victim(pod: Json) -> bool:
+    conditions = pod.get("status", {}).get("conditions", ())
+    shown = [(condition["type"], condition["status"], condition.get("reason")) for condition in conditions]
+    return ("DisruptionTarget", "True", "PreemptionByScheduler") in shown
+
+
+def _is_nominated(pod: Json) -> bool:
+    return bool(pod.get("status", {}).get("nominatedNodeName"))
+
+
+def _priority(thing: Json) -> int:
+    return thing["spec"].get("priority", 0)
