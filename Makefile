@@ -22,6 +22,8 @@ WORLDS ?= 1500
 HISTORIES ?= $(shell first=$$((RANDOM * 20000)); echo $$first-$$((first + 19999)))
 NEW_SEED := BERTH_SEED=$${BERTH_SEED:-random}
 INPUTS ?= 100000
+DURATION ?= 600
+WORKERS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 2)))
 GRPCURL_VERSION := v1.9.3
 
 .PHONY: help
@@ -37,7 +39,7 @@ help: ## List the targets
 	  '/^# --- / { gsub(/^# --- | -+$$/, ""); printf "\n%s\n", $$0 } \
 	   /^[a-z0-9.-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 	@echo
-	@echo "Variables: PYTHON=$(PYTHON) LISTEN=$(LISTEN) CLUSTER=$(CLUSTER) GOLDEN=check|update ROUNDS=$(ROUNDS) WORLDS=$(WORLDS) INPUTS=$(INPUTS)"
+	@echo "Variables: PYTHON=$(PYTHON) LISTEN=$(LISTEN) CLUSTER=$(CLUSTER) GOLDEN=check|update ROUNDS=$(ROUNDS) WORLDS=$(WORLDS) INPUTS=$(INPUTS) DURATION=$(DURATION) WORKERS=$(WORKERS)"
 
 # --- environment -------------------------------------------------------------------------------------------------
 
@@ -188,12 +190,22 @@ test: venv ## The tests that need nothing but Python; under 5 minutes on two cor
 	@$(BIN)/pytest -q -n auto -m "not $(HEAVY)"
 
 .PHONY: test-all
-test-all: test-programs ## Also the long random runs and the cluster, chart, image and node tests; prints first what it will build
-	@$(BIN)/pytest -q -n auto -m "not $(APART)"
+test-all: test-programs test test-heavy ## Also the long random runs and the cluster, chart, image and node tests; prints first what it will build
 
-.PHONY: test-heavy
+# The heavy tests in these folders run on the real clock and often wait, so there are more workers than cores. The
+# others only compute, and use the time that is left. A file stays on one worker, which sets up its fixtures once.
+WAITING := tests/chart tests/cluster tests/e2e tests/endurance tests/image tests/node
+HEAVY_TESTS := $(BIN)/pytest -q -m "$(HEAVY) and not $(APART)"
+
+.PHONY: test-heavy test-waiting test-computing
 test-heavy: test-programs ## Only the tests that test-all adds to test
-	@$(BIN)/pytest -q -n auto -m "$(HEAVY) and not $(APART)"
+	@$(MAKE) --no-print-directory --keep-going --jobs=2 test-waiting test-computing
+
+test-waiting: venv
+	@$(HEAVY_TESTS) -n $(WORKERS) --dist loadfile --no-loadscope-reorder $(WAITING)
+
+test-computing: venv
+	@said=$$(nice -n 10 $(HEAVY_TESTS) -n auto --timeout 1800 $(WAITING:%=--ignore=%) 2>&1) && code=0 || code=$$?; echo "$$said"; exit $$code
 
 .PHONY: test-1.37
 test-1.37: apiserver apiserver-1.37 ## The tests that need Kubernetes 1.37: its recorded verdicts, and upgrades to 1.38
@@ -262,6 +274,10 @@ soak-leader: apiserver ## Let leaders fail ROUNDS times in each way, under load 
 soak-day: apiserver ## A day of churn in virtual time on a real API server; fails if memory, tasks, descriptors or series grow
 	@$(BIN)/python -m testkit.soaks.day
 
+.PHONY: soak-churn
+soak-churn: apiserver ## Everything at once for DURATION seconds: real controllers, two replicas, faults, and a checker
+	@$(BIN)/python -m testkit.churn $(DURATION) $${BERTH_SEED:+--seed $$BERTH_SEED}
+
 .PHONY: agree-groups
 agree-groups: apiserver ## Compare WORLDS random worlds of groups with kube-scheduler 1.38
 	@$(NEW_SEED) BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py
@@ -287,7 +303,7 @@ test-pythons: venv ## The fast tests on every other Python of this machine, from
 	@$(BIN)/python -m testkit.pythons
 
 .PHONY: test-newest
-test-newest: venv ## The fast tests on the newest of them
+test-newest: venv ## The first case of each unit test on the newest of them
 	@$(BIN)/python -m testkit.pythons --newest
 
 .PHONY: bench

@@ -3,6 +3,7 @@
 import gc
 import os
 import secrets
+from collections import Counter
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -49,10 +50,15 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests whose fixtures need other programs, so that `make test` leaves them out."""
+    """Mark the tests whose fixtures need other programs, so that `make test` leaves them out. Put long files first."""
+    longest_timeout = Counter()
     for item in items:
         for fixture in MARKER_OF_FIXTURE.keys() & getattr(item, "fixturenames", ()):
             item.add_marker(MARKER_OF_FIXTURE[fixture])
+        if timeout := item.get_closest_marker("timeout"):
+            longest_timeout[item.path] = max(longest_timeout[item.path], timeout.args[0])
+    # A long test that starts last keeps one worker busy while the others are idle.
+    items.sort(key=lambda item: -longest_timeout[item.path])
 
 
 def pytest_collection_finish() -> None:
