@@ -58,7 +58,7 @@ class Replica:
         self.log.write_text("\n".join(lines))
         problems = [f"{self.log.name} has a traceback: {line}" for line in lines if "Traceback" in line]
         if not expected:
-            problems.append(f"the replica of {self.log.name} ended by itself: {lines[-3:]}")
+            problems.append(f"{self.log.name}: the replica ended by itself with code {self.process.popen.returncode}")
         return problems
 
 
