@@ -6,7 +6,6 @@ with berth.SyncOfflineClient("dump.json") as client:
 
 import logging
 import os
-import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AsyncExitStack
 from typing import Any, Final, Self
@@ -18,10 +17,12 @@ from berth.client.transport import DEFAULT_DEADLINE
 from berth.embedded import running
 from berth.errors import NotFoundError
 from berth.sync import SyncClient
-from berth.v1.inspection_service_pb2 import ExplainResponse
-from berth.v1.placement_service_pb2 import FilterResponse
+from berth.v1.inspection_service_pb2 import ExplainPendingResponse, ExplainResponse, PendingCause, PendingItem
+from berth.v1.preemption_pb2 import PreviewPreemptionResponse
+from berth.v1.resources_pb2 import ReasonCount, Verdict
+from berth.v1.simulation_pb2 import SimulationResult
 
-_REASONS: Final = {
+_KIND_OF_REASON: Final = {
     "ClaimNotFound": "PersistentVolumeClaim",
     "VolumeNotFound": "PersistentVolume",
     "InsufficientStorage": "CSIStorageCapacity",
@@ -31,9 +32,7 @@ _REASONS: Final = {
     "InsufficientDevices": "ResourceSlice",
     "NoNodes": "Node",
 }
-"""The reasons that report a missing object. Other answers name its kind in their message."""
-_MISSING: Final = re.compile(r"\b(\w+) \S+(?: was|, which)? (?:not found|does not exist)|there is no (\w+)")
-_TEXTS: Final = ("reason", "reasons", "message", "nearest_miss", "caveats")
+"""The rejection reasons that report a missing object."""
 _WORDS: Final = {
     "PersistentVolumeClaim": ("claims", "pvc,pv"),
     "CSIStorageCapacity": ("capacity reports", "csistoragecapacities"),
@@ -92,45 +91,48 @@ class OfflineClient(Client):
             answer = await super()._call(method, request, wait)
         except NotFoundError as error:
             # A bare name is tried as several kinds, so the note goes into the message, which the caller may drop.
-            if kind := next(self._lacks(error.message), ""):
+            if (kind := error.metadata.get("kind", "")) in self._lacking:
                 error.message = f"{error.message.removesuffix('.')}; {self._advice(kind)}"
                 error.args = (error.message,)
             raise
-        for kind in dict.fromkeys(self._reword(answer)):
+        for kind in dict.fromkeys(self._blame_files(answer)):
             advice = self._advice(kind)
-            if isinstance(answer, ExplainResponse):
+            if isinstance(answer, ExplainResponse | ExplainPendingResponse):
                 answer.notes.append(f"{advice[0].upper()}{advice[1:]}.")
             elif kind not in self._noted:
                 self._noted.add(kind)
                 self._note(advice)
         return answer
 
-    def _reword(self, answer: Message) -> list[str]:
-        """Blame the files where an answer calls an object missing. Return the lacking kinds that it mentions."""
-        kinds: list[str] = []
-        for field, value in answer.ListFields():
-            if field.message_type is None and field.name in _TEXTS:
-                texts = [value] if isinstance(value, str | int) else value
-                kinds += (kind for text in texts if isinstance(text, str) for kind in self._lacks(text))
-            elif field.message_type is not None and not field.message_type.GetOptions().map_entry:
-                for each in [value] if isinstance(value, Message) else value:
-                    kinds += self._reword(each)
-        fields: Any = answer
-        if isinstance(answer, FilterResponse) and answer.pool.kind == "Pod" and "Node" in self._lacking:
-            kinds.append("Node")
-        if kinds and isinstance(miss := getattr(answer, "nearest_miss", None), str) and miss:
-            # A reason can cover several kinds, such as claims and their templates. The text is more exact.
-            blamed = next(self._lacks(miss), "") if _MISSING.search(miss) else kinds[0]
-            fields.nearest_miss = f"the dump contains no {self._words(blamed)[0]}" if blamed else miss
-        if kinds and hasattr(answer, "would_fit_if"):
-            del fields.would_fit_if[:]
+    def _blame_files(self, part: Any) -> list[str]:
+        """Return the kinds that the files lack and that a response calls missing, and correct its advice."""
+        kinds = [kind for kind in self._called_missing(part) if kind in self._lacking]
+        if kinds and isinstance(part, ReasonCount) and part.nearest_miss:
+            part.nearest_miss = f"the dump contains no {self._words(kinds[0])[0]}"
+        for field, value in part.ListFields():
+            if field.message_type is not None and not field.message_type.GetOptions().map_entry:
+                for inner in [value] if isinstance(value, Message) else value:
+                    kinds += self._blame_files(inner)
+        if kinds and hasattr(part, "would_fit_if"):
+            del part.would_fit_if[:]
         return kinds
 
-    def _lacks(self, text: str) -> Iterator[str]:
-        named = {(one or other).lower() for one, other in _MISSING.findall(text)} | {
-            _REASONS.get(text.rpartition(" ")[2], "").lower()
-        }
-        return (kind for kind in self._lacking if kind.lower() in named)
+    def _called_missing(self, part: Any) -> Iterator[str]:
+        """Yield the kinds of the objects that one message of a response calls missing, by its own fields."""
+        if isinstance(part, ReasonCount):
+            yield part.missing_kind or _KIND_OF_REASON.get(part.reason, "")
+        elif isinstance(part, PendingItem) or (isinstance(part, PendingCause) and "GroupNotFound" in part.reasons):
+            for reason in part.reasons:
+                yield self._kind_of(reason)
+        elif isinstance(part, Verdict) and part.reason in ("NoNodes", "GroupNotFound"):
+            yield self._kind_of(part.reason)
+        elif isinstance(part, SimulationResult | PreviewPreemptionResponse):
+            yield from (caveat.partition(" ")[0] for caveat in part.caveats)  # each starts with a kind or a plugin
+
+    def _kind_of(self, reason: str) -> str:
+        if reason == "GroupNotFound":
+            return "PodGroup" if "PodGroup" in self._lacking else "CompositePodGroup"
+        return _KIND_OF_REASON.get(reason, "")
 
     def _words(self, kind: str) -> tuple[str, str]:
         return _WORDS.get(kind, (f"{kind}es" if kind.endswith("s") else f"{kind}s", self._lacking[kind]))

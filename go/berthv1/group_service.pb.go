@@ -343,7 +343,9 @@ type PlanGroupResponse struct {
 	// A human-readable explanation.
 	Message string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	// The results for the root group and its descendants. Unset when the outcome is HELD or POD_GROUP_ERROR.
-	Root          *GroupResult `protobuf:"bytes,5,opt,name=root,proto3" json:"root,omitempty"`
+	Root *GroupResult `protobuf:"bytes,5,opt,name=root,proto3" json:"root,omitempty"`
+	// The verdict on the tree. If the request names one member and the tree fits without it, the verdict on that member.
+	Verdict       *Verdict `protobuf:"bytes,6,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -413,6 +415,13 @@ func (x *PlanGroupResponse) GetRoot() *GroupResult {
 	return nil
 }
 
+func (x *PlanGroupResponse) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
+}
+
 // The result for one group of the tree.
 type GroupResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -444,7 +453,9 @@ type GroupResult struct {
 	// domain if none was chosen.
 	Children []*GroupResult `protobuf:"bytes,15,rep,name=children,proto3" json:"children,omitempty"`
 	// Set if the group lacks capacity: the nearest miss of the domain that is short of the fewest members.
-	NearestMiss   *NearestMiss `protobuf:"bytes,16,opt,name=nearest_miss,json=nearestMiss,proto3" json:"nearest_miss,omitempty"`
+	NearestMiss *NearestMiss `protobuf:"bytes,16,opt,name=nearest_miss,json=nearestMiss,proto3" json:"nearest_miss,omitempty"`
+	// How the search for another placement ended, if there was one and it found none. `message` ends with this text.
+	Search        string `protobuf:"bytes,17,opt,name=search,proto3" json:"search,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -589,6 +600,13 @@ func (x *GroupResult) GetNearestMiss() *NearestMiss {
 		return x.NearestMiss
 	}
 	return nil
+}
+
+func (x *GroupResult) GetSearch() string {
+	if x != nil {
+		return x.Search
+	}
+	return ""
 }
 
 // The result of trying a group in one topology domain.
@@ -1545,13 +1563,14 @@ const file_berth_v1_group_service_proto_rawDesc = "" +
 	"\aobjects\x18\x01 \x03(\v2\x16.berth.v1.InlineObjectR\aobjects\"Y\n" +
 	"\fInlineObject\x123\n" +
 	"\bmanifest\x18\x01 \x01(\v2\x17.google.protobuf.StructR\bmanifest\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x05R\x05count\"\xd2\x01\n" +
+	"\x05count\x18\x02 \x01(\x05R\x05count\"\xff\x01\n" +
 	"\x11PlanGroupResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x120\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x16.berth.v1.GroupOutcomeR\aoutcome\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x04 \x01(\tR\amessage\x12)\n" +
-	"\x04root\x18\x05 \x01(\v2\x15.berth.v1.GroupResultR\x04root\"\xa7\x04\n" +
+	"\x04root\x18\x05 \x01(\v2\x15.berth.v1.GroupResultR\x04root\x12+\n" +
+	"\averdict\x18\x06 \x01(\v2\x11.berth.v1.VerdictR\averdict\"\xbf\x04\n" +
 	"\vGroupResult\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -1569,7 +1588,8 @@ const file_berth_v1_group_service_proto_rawDesc = "" +
 	"\adomains\x18\r \x03(\v2\x16.berth.v1.DomainResultR\adomains\x120\n" +
 	"\amembers\x18\x0e \x03(\v2\x16.berth.v1.MemberResultR\amembers\x121\n" +
 	"\bchildren\x18\x0f \x03(\v2\x15.berth.v1.GroupResultR\bchildren\x128\n" +
-	"\fnearest_miss\x18\x10 \x01(\v2\x15.berth.v1.NearestMissR\vnearestMiss\"\xc1\x02\n" +
+	"\fnearest_miss\x18\x10 \x01(\v2\x15.berth.v1.NearestMissR\vnearestMiss\x12\x16\n" +
+	"\x06search\x18\x11 \x01(\tR\x06search\"\xc1\x02\n" +
 	"\fDomainResult\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\tR\x05value\x120\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x16.berth.v1.GroupOutcomeR\aoutcome\x12\x16\n" +
@@ -1690,13 +1710,14 @@ var file_berth_v1_group_service_proto_goTypes = []any{
 	(*ReadOptions)(nil),          // 18: berth.v1.ReadOptions
 	(*structpb.Struct)(nil),      // 19: google.protobuf.Struct
 	(*Snapshot)(nil),             // 20: berth.v1.Snapshot
-	(*Diagnosis)(nil),            // 21: berth.v1.Diagnosis
-	(*Lack)(nil),                 // 22: berth.v1.Lack
-	(*CandidateRef)(nil),         // 23: berth.v1.CandidateRef
-	(*durationpb.Duration)(nil),  // 24: google.protobuf.Duration
-	(*Reservation)(nil),          // 25: berth.v1.Reservation
-	(*BindResponse)(nil),         // 26: berth.v1.BindResponse
-	(*Failure)(nil),              // 27: berth.v1.Failure
+	(*Verdict)(nil),              // 21: berth.v1.Verdict
+	(*Diagnosis)(nil),            // 22: berth.v1.Diagnosis
+	(*Lack)(nil),                 // 23: berth.v1.Lack
+	(*CandidateRef)(nil),         // 24: berth.v1.CandidateRef
+	(*durationpb.Duration)(nil),  // 25: google.protobuf.Duration
+	(*Reservation)(nil),          // 26: berth.v1.Reservation
+	(*BindResponse)(nil),         // 27: berth.v1.BindResponse
+	(*Failure)(nil),              // 28: berth.v1.Failure
 }
 var file_berth_v1_group_service_proto_depIdxs = []int32{
 	16, // 0: berth.v1.PlanGroupRequest.pod_group:type_name -> berth.v1.ObjectKey
@@ -1709,48 +1730,49 @@ var file_berth_v1_group_service_proto_depIdxs = []int32{
 	20, // 7: berth.v1.PlanGroupResponse.snapshot:type_name -> berth.v1.Snapshot
 	0,  // 8: berth.v1.PlanGroupResponse.outcome:type_name -> berth.v1.GroupOutcome
 	5,  // 9: berth.v1.PlanGroupResponse.root:type_name -> berth.v1.GroupResult
-	0,  // 10: berth.v1.GroupResult.outcome:type_name -> berth.v1.GroupOutcome
-	6,  // 11: berth.v1.GroupResult.domains:type_name -> berth.v1.DomainResult
-	8,  // 12: berth.v1.GroupResult.members:type_name -> berth.v1.MemberResult
-	5,  // 13: berth.v1.GroupResult.children:type_name -> berth.v1.GroupResult
-	7,  // 14: berth.v1.GroupResult.nearest_miss:type_name -> berth.v1.NearestMiss
-	0,  // 15: berth.v1.DomainResult.outcome:type_name -> berth.v1.GroupOutcome
-	21, // 16: berth.v1.DomainResult.diagnosis:type_name -> berth.v1.Diagnosis
-	7,  // 17: berth.v1.DomainResult.nearest_miss:type_name -> berth.v1.NearestMiss
-	22, // 18: berth.v1.NearestMiss.lacks:type_name -> berth.v1.Lack
-	16, // 19: berth.v1.MemberResult.item:type_name -> berth.v1.ObjectKey
-	23, // 20: berth.v1.MemberResult.candidate:type_name -> berth.v1.CandidateRef
-	21, // 21: berth.v1.MemberResult.diagnosis:type_name -> berth.v1.Diagnosis
-	16, // 22: berth.v1.ReserveGroupRequest.pod_group:type_name -> berth.v1.ObjectKey
-	16, // 23: berth.v1.ReserveGroupRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
-	17, // 24: berth.v1.ReserveGroupRequest.member:type_name -> berth.v1.Item
-	24, // 25: berth.v1.ReserveGroupRequest.hold:type_name -> google.protobuf.Duration
-	18, // 26: berth.v1.ReserveGroupRequest.read:type_name -> berth.v1.ReadOptions
-	4,  // 27: berth.v1.ReserveGroupResponse.plan:type_name -> berth.v1.PlanGroupResponse
-	25, // 28: berth.v1.ReserveGroupResponse.reservations:type_name -> berth.v1.Reservation
-	16, // 29: berth.v1.BindGroupRequest.pod_group:type_name -> berth.v1.ObjectKey
-	16, // 30: berth.v1.BindGroupRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
-	17, // 31: berth.v1.BindGroupRequest.member:type_name -> berth.v1.Item
-	13, // 32: berth.v1.BindGroupResponse.members:type_name -> berth.v1.MemberBinding
-	16, // 33: berth.v1.MemberBinding.item:type_name -> berth.v1.ObjectKey
-	26, // 34: berth.v1.MemberBinding.bound:type_name -> berth.v1.BindResponse
-	27, // 35: berth.v1.MemberBinding.failure:type_name -> berth.v1.Failure
-	16, // 36: berth.v1.ReleaseGroupRequest.pod_group:type_name -> berth.v1.ObjectKey
-	16, // 37: berth.v1.ReleaseGroupRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
-	17, // 38: berth.v1.ReleaseGroupRequest.member:type_name -> berth.v1.Item
-	1,  // 39: berth.v1.GroupService.PlanGroup:input_type -> berth.v1.PlanGroupRequest
-	9,  // 40: berth.v1.GroupService.ReserveGroup:input_type -> berth.v1.ReserveGroupRequest
-	11, // 41: berth.v1.GroupService.BindGroup:input_type -> berth.v1.BindGroupRequest
-	14, // 42: berth.v1.GroupService.ReleaseGroup:input_type -> berth.v1.ReleaseGroupRequest
-	4,  // 43: berth.v1.GroupService.PlanGroup:output_type -> berth.v1.PlanGroupResponse
-	10, // 44: berth.v1.GroupService.ReserveGroup:output_type -> berth.v1.ReserveGroupResponse
-	12, // 45: berth.v1.GroupService.BindGroup:output_type -> berth.v1.BindGroupResponse
-	15, // 46: berth.v1.GroupService.ReleaseGroup:output_type -> berth.v1.ReleaseGroupResponse
-	43, // [43:47] is the sub-list for method output_type
-	39, // [39:43] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	21, // 10: berth.v1.PlanGroupResponse.verdict:type_name -> berth.v1.Verdict
+	0,  // 11: berth.v1.GroupResult.outcome:type_name -> berth.v1.GroupOutcome
+	6,  // 12: berth.v1.GroupResult.domains:type_name -> berth.v1.DomainResult
+	8,  // 13: berth.v1.GroupResult.members:type_name -> berth.v1.MemberResult
+	5,  // 14: berth.v1.GroupResult.children:type_name -> berth.v1.GroupResult
+	7,  // 15: berth.v1.GroupResult.nearest_miss:type_name -> berth.v1.NearestMiss
+	0,  // 16: berth.v1.DomainResult.outcome:type_name -> berth.v1.GroupOutcome
+	22, // 17: berth.v1.DomainResult.diagnosis:type_name -> berth.v1.Diagnosis
+	7,  // 18: berth.v1.DomainResult.nearest_miss:type_name -> berth.v1.NearestMiss
+	23, // 19: berth.v1.NearestMiss.lacks:type_name -> berth.v1.Lack
+	16, // 20: berth.v1.MemberResult.item:type_name -> berth.v1.ObjectKey
+	24, // 21: berth.v1.MemberResult.candidate:type_name -> berth.v1.CandidateRef
+	22, // 22: berth.v1.MemberResult.diagnosis:type_name -> berth.v1.Diagnosis
+	16, // 23: berth.v1.ReserveGroupRequest.pod_group:type_name -> berth.v1.ObjectKey
+	16, // 24: berth.v1.ReserveGroupRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
+	17, // 25: berth.v1.ReserveGroupRequest.member:type_name -> berth.v1.Item
+	25, // 26: berth.v1.ReserveGroupRequest.hold:type_name -> google.protobuf.Duration
+	18, // 27: berth.v1.ReserveGroupRequest.read:type_name -> berth.v1.ReadOptions
+	4,  // 28: berth.v1.ReserveGroupResponse.plan:type_name -> berth.v1.PlanGroupResponse
+	26, // 29: berth.v1.ReserveGroupResponse.reservations:type_name -> berth.v1.Reservation
+	16, // 30: berth.v1.BindGroupRequest.pod_group:type_name -> berth.v1.ObjectKey
+	16, // 31: berth.v1.BindGroupRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
+	17, // 32: berth.v1.BindGroupRequest.member:type_name -> berth.v1.Item
+	13, // 33: berth.v1.BindGroupResponse.members:type_name -> berth.v1.MemberBinding
+	16, // 34: berth.v1.MemberBinding.item:type_name -> berth.v1.ObjectKey
+	27, // 35: berth.v1.MemberBinding.bound:type_name -> berth.v1.BindResponse
+	28, // 36: berth.v1.MemberBinding.failure:type_name -> berth.v1.Failure
+	16, // 37: berth.v1.ReleaseGroupRequest.pod_group:type_name -> berth.v1.ObjectKey
+	16, // 38: berth.v1.ReleaseGroupRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
+	17, // 39: berth.v1.ReleaseGroupRequest.member:type_name -> berth.v1.Item
+	1,  // 40: berth.v1.GroupService.PlanGroup:input_type -> berth.v1.PlanGroupRequest
+	9,  // 41: berth.v1.GroupService.ReserveGroup:input_type -> berth.v1.ReserveGroupRequest
+	11, // 42: berth.v1.GroupService.BindGroup:input_type -> berth.v1.BindGroupRequest
+	14, // 43: berth.v1.GroupService.ReleaseGroup:input_type -> berth.v1.ReleaseGroupRequest
+	4,  // 44: berth.v1.GroupService.PlanGroup:output_type -> berth.v1.PlanGroupResponse
+	10, // 45: berth.v1.GroupService.ReserveGroup:output_type -> berth.v1.ReserveGroupResponse
+	12, // 46: berth.v1.GroupService.BindGroup:output_type -> berth.v1.BindGroupResponse
+	15, // 47: berth.v1.GroupService.ReleaseGroup:output_type -> berth.v1.ReleaseGroupResponse
+	44, // [44:48] is the sub-list for method output_type
+	40, // [40:44] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_group_service_proto_init() }

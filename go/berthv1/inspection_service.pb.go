@@ -995,6 +995,8 @@ type ListCandidatesRequest struct {
 	Names []string `protobuf:"bytes,6,rep,name=names,proto3" json:"names,omitempty"`
 	// An optional label selector, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,7,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
+	// Also return the labels of each candidate. They can take kilobytes, so use smaller pages.
+	IncludeLabels bool `protobuf:"varint,8,opt,name=include_labels,json=includeLabels,proto3" json:"include_labels,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1078,6 +1080,13 @@ func (x *ListCandidatesRequest) GetLabelSelector() string {
 	return ""
 }
 
+func (x *ListCandidatesRequest) GetIncludeLabels() bool {
+	if x != nil {
+		return x.IncludeLabels
+	}
+	return false
+}
+
 // One resource of one candidate.
 type ResourceUse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1149,7 +1158,9 @@ type CandidateSummary struct {
 	// The kind of item that the candidate takes: Run or Pod.
 	Kind string `protobuf:"bytes,9,opt,name=kind,proto3" json:"kind,omitempty"`
 	// Set if an available Node takes only Pods that tolerate its state, such as Cordoned or NotReady.
-	Restriction   string `protobuf:"bytes,10,opt,name=restriction,proto3" json:"restriction,omitempty"`
+	Restriction string `protobuf:"bytes,10,opt,name=restriction,proto3" json:"restriction,omitempty"`
+	// Set only with `include_labels`.
+	Labels        map[string]string `protobuf:"bytes,11,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1252,6 +1263,13 @@ func (x *CandidateSummary) GetRestriction() string {
 		return x.Restriction
 	}
 	return ""
+}
+
+func (x *CandidateSummary) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
 }
 
 // A page of Runtime Pods or Nodes.
@@ -1999,7 +2017,9 @@ type ExplainResponse struct {
 	// The candidate that comes nearest to fitting when all filters are counted. Set only if nothing fits.
 	Nearest *NearestCandidate `protobuf:"bytes,20,opt,name=nearest,proto3" json:"nearest,omitempty"`
 	// Sentences that qualify the answer, such as the item's scheduling gates or a kind of object that a dump lacks.
-	Notes         []string `protobuf:"bytes,21,rep,name=notes,proto3" json:"notes,omitempty"`
+	Notes []string `protobuf:"bytes,21,rep,name=notes,proto3" json:"notes,omitempty"`
+	// The same as in `plan`.
+	Verdict       *Verdict `protobuf:"bytes,22,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2114,6 +2134,13 @@ func (x *ExplainResponse) GetNearest() *NearestCandidate {
 func (x *ExplainResponse) GetNotes() []string {
 	if x != nil {
 		return x.Notes
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
 	}
 	return nil
 }
@@ -2442,7 +2469,11 @@ type ExplainPendingResponse struct {
 	// The number of Pending items, including those of the causes that are left out.
 	Pending int32 `protobuf:"varint,2,opt,name=pending,proto3" json:"pending,omitempty"`
 	// The number of items that the request selects, in any phase.
-	Selected      int32 `protobuf:"varint,3,opt,name=selected,proto3" json:"selected,omitempty"`
+	Selected int32 `protobuf:"varint,3,opt,name=selected,proto3" json:"selected,omitempty"`
+	// The verdict of the oldest item that would not be placed, or else of the oldest item. PLACED if nothing is Pending.
+	Verdict *Verdict `protobuf:"bytes,4,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	// Sentences that qualify the whole answer, such as a kind of object that a dump lacks.
+	Notes         []string `protobuf:"bytes,5,rep,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2496,6 +2527,20 @@ func (x *ExplainPendingResponse) GetSelected() int32 {
 		return x.Selected
 	}
 	return 0
+}
+
+func (x *ExplainPendingResponse) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
+}
+
+func (x *ExplainPendingResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
 }
 
 // When a waiting item is expected to get capacity. It can be sooner if running items end before their time limit.
@@ -3016,7 +3061,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"created_at\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\"l\n" +
 	"\x12ListGroupsResponse\x12.\n" +
 	"\x06groups\x18\x01 \x03(\v2\x16.berth.v1.GroupSummaryR\x06groups\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xdc\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x83\x02\n" +
 	"\x15ListCandidatesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\aruntime\x18\x02 \x01(\tR\aruntime\x12\x1b\n" +
@@ -3025,10 +3070,11 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x12\n" +
 	"\x04kind\x18\x05 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05names\x18\x06 \x03(\tR\x05names\x12%\n" +
-	"\x0elabel_selector\x18\a \x01(\tR\rlabelSelector\"=\n" +
+	"\x0elabel_selector\x18\a \x01(\tR\rlabelSelector\x12%\n" +
+	"\x0einclude_labels\x18\b \x01(\bR\rincludeLabels\"=\n" +
 	"\vResourceUse\x12\x1a\n" +
 	"\bcapacity\x18\x01 \x01(\x03R\bcapacity\x12\x12\n" +
-	"\x04used\x18\x02 \x01(\x03R\x04used\"\xc4\x03\n" +
+	"\x04used\x18\x02 \x01(\x03R\x04used\"\xbf\x04\n" +
 	"\x10CandidateSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x124\n" +
 	"\tcandidate\x18\x02 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x18\n" +
@@ -3040,10 +3086,14 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\rovercommitted\x18\b \x01(\bR\rovercommitted\x12\x12\n" +
 	"\x04kind\x18\t \x01(\tR\x04kind\x12 \n" +
 	"\vrestriction\x18\n" +
-	" \x01(\tR\vrestriction\x1aS\n" +
+	" \x01(\tR\vrestriction\x12>\n" +
+	"\x06labels\x18\v \x03(\v2&.berth.v1.CandidateSummary.LabelsEntryR\x06labels\x1aS\n" +
 	"\x0eResourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
-	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.ResourceUseR\x05value:\x028\x01\"|\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.ResourceUseR\x05value:\x028\x01\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"|\n" +
 	"\x16ListCandidatesResponse\x12:\n" +
 	"\n" +
 	"candidates\x18\x01 \x03(\v2\x1a.berth.v1.CandidateSummaryR\n" +
@@ -3103,7 +3153,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\afilters\x18\x01 \x03(\tR\afilters\x12\x16\n" +
 	"\x06scores\x18\x02 \x03(\tR\x06scores\x12'\n" +
 	"\x04rows\x18\x03 \x03(\v2\x13.berth.v1.MatrixRowR\x04rows\x12\x19\n" +
-	"\bleft_out\x18\x04 \x01(\x05R\aleftOut\"\xf2\x03\n" +
+	"\bleft_out\x18\x04 \x01(\x05R\aleftOut\"\x9f\x04\n" +
 	"\x0fExplainResponse\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
@@ -3119,7 +3169,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x0eexpected_start\x18\n" +
 	" \x01(\v2\x17.berth.v1.ExpectedStartR\rexpectedStart\x124\n" +
 	"\anearest\x18\x14 \x01(\v2\x1a.berth.v1.NearestCandidateR\anearest\x12\x14\n" +
-	"\x05notes\x18\x15 \x03(\tR\x05notes\"y\n" +
+	"\x05notes\x18\x15 \x03(\tR\x05notes\x12+\n" +
+	"\averdict\x18\x16 \x01(\v2\x11.berth.v1.VerdictR\averdict\"y\n" +
 	"\x10NearestCandidate\x124\n" +
 	"\tcandidate\x18\x01 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12/\n" +
 	"\areasons\x18\x02 \x03(\v2\x15.berth.v1.ReasonCountR\areasons\"\xc0\x01\n" +
@@ -3142,11 +3193,13 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05items\x18\x05 \x03(\v2\x13.berth.v1.ObjectKeyR\x05items\x127\n" +
 	"\tworkloads\x18\x06 \x03(\v2\x19.berth.v1.PendingWorkloadR\tworkloads\x123\n" +
 	"\aexample\x18\a \x01(\v2\x19.berth.v1.ExplainResponseR\aexample\x12$\n" +
-	"\runschedulable\x18\b \x01(\bR\runschedulable\"~\n" +
+	"\runschedulable\x18\b \x01(\bR\runschedulable\"\xc1\x01\n" +
 	"\x16ExplainPendingResponse\x12.\n" +
 	"\x06causes\x18\x01 \x03(\v2\x16.berth.v1.PendingCauseR\x06causes\x12\x18\n" +
 	"\apending\x18\x02 \x01(\x05R\apending\x12\x1a\n" +
-	"\bselected\x18\x03 \x01(\x05R\bselected\"\x9b\x01\n" +
+	"\bselected\x18\x03 \x01(\x05R\bselected\x12+\n" +
+	"\averdict\x18\x04 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12\x14\n" +
+	"\x05notes\x18\x05 \x03(\tR\x05notes\"\x9b\x01\n" +
 	"\rExpectedStart\x126\n" +
 	"\bearliest\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x122\n" +
 	"\x06latest\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06latest\x12\x1e\n" +
@@ -3242,7 +3295,7 @@ func file_berth_v1_inspection_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_inspection_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(GroupState)(0),                   // 0: berth.v1.GroupState
 	(PendingState)(0),                 // 1: berth.v1.PendingState
@@ -3283,115 +3336,120 @@ var file_berth_v1_inspection_service_proto_goTypes = []any{
 	nil,                               // 36: berth.v1.RunSummary.RequestsEntry
 	nil,                               // 37: berth.v1.PodSummary.RequestsEntry
 	nil,                               // 38: berth.v1.CandidateSummary.ResourcesEntry
-	nil,                               // 39: berth.v1.PluginInfo.ArgumentsEntry
-	nil,                               // 40: berth.v1.GetServerInfoResponse.CountsEntry
-	(*ObjectKey)(nil),                 // 41: berth.v1.ObjectKey
-	(*CandidateRef)(nil),              // 42: berth.v1.CandidateRef
-	(*timestamppb.Timestamp)(nil),     // 43: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 44: google.protobuf.Duration
-	(*Reservation)(nil),               // 45: berth.v1.Reservation
-	(*Item)(nil),                      // 46: berth.v1.Item
-	(*ReadOptions)(nil),               // 47: berth.v1.ReadOptions
-	(*Rejection)(nil),                 // 48: berth.v1.Rejection
-	(*PluginScore)(nil),               // 49: berth.v1.PluginScore
-	(*PlanResponse)(nil),              // 50: berth.v1.PlanResponse
-	(*ReasonCount)(nil),               // 51: berth.v1.ReasonCount
-	(*SimulateRequest)(nil),           // 52: berth.v1.SimulateRequest
-	(*PreviewPreemptionRequest)(nil),  // 53: berth.v1.PreviewPreemptionRequest
-	(*WatchDecisionsRequest)(nil),     // 54: berth.v1.WatchDecisionsRequest
-	(*DumpRequest)(nil),               // 55: berth.v1.DumpRequest
-	(*SimulateResponse)(nil),          // 56: berth.v1.SimulateResponse
-	(*PreviewPreemptionResponse)(nil), // 57: berth.v1.PreviewPreemptionResponse
-	(*WatchDecisionsResponse)(nil),    // 58: berth.v1.WatchDecisionsResponse
-	(*DumpResponse)(nil),              // 59: berth.v1.DumpResponse
+	nil,                               // 39: berth.v1.CandidateSummary.LabelsEntry
+	nil,                               // 40: berth.v1.PluginInfo.ArgumentsEntry
+	nil,                               // 41: berth.v1.GetServerInfoResponse.CountsEntry
+	(*ObjectKey)(nil),                 // 42: berth.v1.ObjectKey
+	(*CandidateRef)(nil),              // 43: berth.v1.CandidateRef
+	(*timestamppb.Timestamp)(nil),     // 44: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 45: google.protobuf.Duration
+	(*Reservation)(nil),               // 46: berth.v1.Reservation
+	(*Item)(nil),                      // 47: berth.v1.Item
+	(*ReadOptions)(nil),               // 48: berth.v1.ReadOptions
+	(*Rejection)(nil),                 // 49: berth.v1.Rejection
+	(*PluginScore)(nil),               // 50: berth.v1.PluginScore
+	(*PlanResponse)(nil),              // 51: berth.v1.PlanResponse
+	(*Verdict)(nil),                   // 52: berth.v1.Verdict
+	(*ReasonCount)(nil),               // 53: berth.v1.ReasonCount
+	(*SimulateRequest)(nil),           // 54: berth.v1.SimulateRequest
+	(*PreviewPreemptionRequest)(nil),  // 55: berth.v1.PreviewPreemptionRequest
+	(*WatchDecisionsRequest)(nil),     // 56: berth.v1.WatchDecisionsRequest
+	(*DumpRequest)(nil),               // 57: berth.v1.DumpRequest
+	(*SimulateResponse)(nil),          // 58: berth.v1.SimulateResponse
+	(*PreviewPreemptionResponse)(nil), // 59: berth.v1.PreviewPreemptionResponse
+	(*WatchDecisionsResponse)(nil),    // 60: berth.v1.WatchDecisionsResponse
+	(*DumpResponse)(nil),              // 61: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
-	41, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
-	42, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
+	42, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
+	43, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
 	36, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
-	43, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
+	44, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
 	3,  // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
-	41, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
-	42, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
+	42, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
+	43, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
 	37, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
-	43, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
+	44, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
 	6,  // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
-	41, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
+	42, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
 	0,  // 11: berth.v1.GroupSummary.state:type_name -> berth.v1.GroupState
-	44, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
-	43, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
+	45, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
+	44, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
 	9,  // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
-	42, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
+	43, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
 	38, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
-	13, // 17: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
-	45, // 18: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
-	41, // 19: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
-	1,  // 20: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
-	43, // 21: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
-	44, // 22: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
-	18, // 23: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
-	46, // 24: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
-	47, // 25: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
-	18, // 26: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
-	42, // 27: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
-	48, // 28: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
-	49, // 29: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
-	22, // 30: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
-	50, // 31: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
-	43, // 32: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
-	43, // 33: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
-	21, // 34: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
-	23, // 35: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
-	30, // 36: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
-	25, // 37: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
-	42, // 38: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
-	51, // 39: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
-	47, // 40: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
-	41, // 41: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
-	27, // 42: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
-	24, // 43: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
-	28, // 44: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
-	43, // 45: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	43, // 46: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	39, // 47: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
-	32, // 48: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	44, // 49: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
-	34, // 50: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
-	33, // 51: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	40, // 52: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	43, // 53: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	12, // 54: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	2,  // 55: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	5,  // 56: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	8,  // 57: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	11, // 58: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	15, // 59: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	17, // 60: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	20, // 61: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	26, // 62: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
-	52, // 63: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	53, // 64: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
-	31, // 65: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	54, // 66: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	55, // 67: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	4,  // 68: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	7,  // 69: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	10, // 70: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	14, // 71: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	16, // 72: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	19, // 73: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	24, // 74: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	29, // 75: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	56, // 76: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	57, // 77: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
-	35, // 78: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	58, // 79: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	59, // 80: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	68, // [68:81] is the sub-list for method output_type
-	55, // [55:68] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	39, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
+	13, // 18: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
+	46, // 19: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
+	42, // 20: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
+	1,  // 21: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
+	44, // 22: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
+	45, // 23: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
+	18, // 24: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
+	47, // 25: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
+	48, // 26: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
+	18, // 27: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
+	43, // 28: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
+	49, // 29: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
+	50, // 30: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
+	22, // 31: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
+	51, // 32: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
+	44, // 33: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
+	44, // 34: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
+	21, // 35: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
+	23, // 36: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
+	30, // 37: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
+	25, // 38: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
+	52, // 39: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
+	43, // 40: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
+	53, // 41: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
+	48, // 42: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
+	42, // 43: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
+	27, // 44: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
+	24, // 45: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
+	28, // 46: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
+	52, // 47: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
+	44, // 48: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	44, // 49: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	40, // 50: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	32, // 51: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
+	45, // 52: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	34, // 53: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
+	33, // 54: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
+	41, // 55: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	44, // 56: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	12, // 57: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	2,  // 58: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	5,  // 59: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	8,  // 60: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	11, // 61: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	15, // 62: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	17, // 63: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	20, // 64: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	26, // 65: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	54, // 66: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	55, // 67: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	31, // 68: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	56, // 69: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	57, // 70: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	4,  // 71: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	7,  // 72: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	10, // 73: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	14, // 74: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	16, // 75: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	19, // 76: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	24, // 77: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	29, // 78: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	58, // 79: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	59, // 80: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	35, // 81: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	60, // 82: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	61, // 83: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	71, // [71:84] is the sub-list for method output_type
+	58, // [58:71] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }
@@ -3410,7 +3468,7 @@ func file_berth_v1_inspection_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_inspection_service_proto_rawDesc), len(file_berth_v1_inspection_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -304,7 +304,8 @@ type FilterResponse struct {
 	Diagnosis *Diagnosis             `protobuf:"bytes,3,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
 	Rows      []*FilterRow           `protobuf:"bytes,4,rep,name=rows,proto3" json:"rows,omitempty"`
 	// Empty on the last page.
-	NextPageToken string `protobuf:"bytes,5,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	NextPageToken string   `protobuf:"bytes,5,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	Verdict       *Verdict `protobuf:"bytes,6,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -372,6 +373,13 @@ func (x *FilterResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *FilterResponse) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
 }
 
 // Names the item to rank the candidates for.
@@ -456,6 +464,7 @@ type ScoreResponse struct {
 	Rows   []*ScoredCandidate `protobuf:"bytes,5,rep,name=rows,proto3" json:"rows,omitempty"`
 	// The requested names that are not in the pool.
 	UnknownCandidates []string `protobuf:"bytes,6,rep,name=unknown_candidates,json=unknownCandidates,proto3" json:"unknown_candidates,omitempty"`
+	Verdict           *Verdict `protobuf:"bytes,7,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -528,6 +537,13 @@ func (x *ScoreResponse) GetRows() []*ScoredCandidate {
 func (x *ScoreResponse) GetUnknownCandidates() []string {
 	if x != nil {
 		return x.UnknownCandidates
+	}
+	return nil
+}
+
+func (x *ScoreResponse) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
 	}
 	return nil
 }
@@ -974,6 +990,7 @@ type PlanResponse struct {
 	//	*PlanResponse_AlreadyAssigned
 	//	*PlanResponse_Invalid
 	Result        isPlanResponse_Result `protobuf_oneof:"result"`
+	Verdict       *Verdict              `protobuf:"bytes,12,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1102,6 +1119,13 @@ func (x *PlanResponse) GetInvalid() *Invalid {
 		if x, ok := x.Result.(*PlanResponse_Invalid); ok {
 			return x.Invalid
 		}
+	}
+	return nil
+}
+
+func (x *PlanResponse) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
 	}
 	return nil
 }
@@ -1882,27 +1906,29 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\bfeasible\x18\x02 \x01(\bR\bfeasible\x123\n" +
 	"\n" +
 	"rejections\x18\x03 \x03(\v2\x13.berth.v1.RejectionR\n" +
-	"rejections\"\xe8\x01\n" +
+	"rejections\"\x95\x02\n" +
 	"\x0eFilterResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\"\n" +
 	"\x04pool\x18\x02 \x01(\v2\x0e.berth.v1.PoolR\x04pool\x121\n" +
 	"\tdiagnosis\x18\x03 \x01(\v2\x13.berth.v1.DiagnosisR\tdiagnosis\x12'\n" +
 	"\x04rows\x18\x04 \x03(\v2\x13.berth.v1.FilterRowR\x04rows\x12&\n" +
-	"\x0fnext_page_token\x18\x05 \x01(\tR\rnextPageToken\"\x93\x01\n" +
+	"\x0fnext_page_token\x18\x05 \x01(\tR\rnextPageToken\x12+\n" +
+	"\averdict\x18\x06 \x01(\v2\x11.berth.v1.VerdictR\averdict\"\x93\x01\n" +
 	"\fScoreRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\x05R\x05limit\x12\x1e\n" +
 	"\n" +
 	"candidates\x18\x04 \x03(\tR\n" +
-	"candidates\"\xa4\x02\n" +
+	"candidates\"\xd1\x02\n" +
 	"\rScoreResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\"\n" +
 	"\x04pool\x18\x02 \x01(\v2\x0e.berth.v1.PoolR\x04pool\x121\n" +
 	"\tdiagnosis\x18\x03 \x01(\v2\x13.berth.v1.DiagnosisR\tdiagnosis\x12.\n" +
 	"\x06chosen\x18\x04 \x01(\v2\x16.berth.v1.CandidateRefR\x06chosen\x12-\n" +
 	"\x04rows\x18\x05 \x03(\v2\x19.berth.v1.ScoredCandidateR\x04rows\x12-\n" +
-	"\x12unknown_candidates\x18\x06 \x03(\tR\x11unknownCandidates\"\xe4\x01\n" +
+	"\x12unknown_candidates\x18\x06 \x03(\tR\x11unknownCandidates\x12+\n" +
+	"\averdict\x18\a \x01(\v2\x11.berth.v1.VerdictR\averdict\"\xe4\x01\n" +
 	"\vPlanRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12-\n" +
@@ -1933,7 +1959,7 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\tViolation\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x14\n" +
 	"\x05field\x18\x02 \x01(\tR\x05field\x12\x18\n" +
-	"\amessage\x18\x03 \x01(\tR\amessage\"\xdd\x04\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\"\x8a\x05\n" +
 	"\fPlanResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\"\n" +
 	"\x04pool\x18\x02 \x01(\v2\x0e.berth.v1.PoolR\x04pool\x121\n" +
@@ -1948,7 +1974,8 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\x10already_reserved\x18\t \x01(\v2\x15.berth.v1.ReservationH\x00R\x0falreadyReserved\x12F\n" +
 	"\x10already_assigned\x18\n" +
 	" \x01(\v2\x19.berth.v1.AlreadyAssignedH\x00R\x0falreadyAssigned\x12-\n" +
-	"\ainvalid\x18\v \x01(\v2\x11.berth.v1.InvalidH\x00R\ainvalidB\b\n" +
+	"\ainvalid\x18\v \x01(\v2\x11.berth.v1.InvalidH\x00R\ainvalid\x12+\n" +
+	"\averdict\x18\f \x01(\v2\x11.berth.v1.VerdictR\averdictB\b\n" +
 	"\x06result\"a\n" +
 	"\x10PlanBatchRequest\x12+\n" +
 	"\x05plans\x18\x01 \x03(\v2\x15.berth.v1.PlanRequestR\x05plans\x12 \n" +
@@ -2072,10 +2099,11 @@ var file_berth_v1_placement_service_proto_goTypes = []any{
 	(*Snapshot)(nil),              // 31: berth.v1.Snapshot
 	(*Pool)(nil),                  // 32: berth.v1.Pool
 	(*Diagnosis)(nil),             // 33: berth.v1.Diagnosis
-	(*ScoredCandidate)(nil),       // 34: berth.v1.ScoredCandidate
-	(*durationpb.Duration)(nil),   // 35: google.protobuf.Duration
-	(*Reservation)(nil),           // 36: berth.v1.Reservation
-	(*timestamppb.Timestamp)(nil), // 37: google.protobuf.Timestamp
+	(*Verdict)(nil),               // 34: berth.v1.Verdict
+	(*ScoredCandidate)(nil),       // 35: berth.v1.ScoredCandidate
+	(*durationpb.Duration)(nil),   // 36: google.protobuf.Duration
+	(*Reservation)(nil),           // 37: berth.v1.Reservation
+	(*timestamppb.Timestamp)(nil), // 38: google.protobuf.Timestamp
 }
 var file_berth_v1_placement_service_proto_depIdxs = []int32{
 	27, // 0: berth.v1.FilterRequest.item:type_name -> berth.v1.Item
@@ -2086,68 +2114,71 @@ var file_berth_v1_placement_service_proto_depIdxs = []int32{
 	32, // 5: berth.v1.FilterResponse.pool:type_name -> berth.v1.Pool
 	33, // 6: berth.v1.FilterResponse.diagnosis:type_name -> berth.v1.Diagnosis
 	3,  // 7: berth.v1.FilterResponse.rows:type_name -> berth.v1.FilterRow
-	27, // 8: berth.v1.ScoreRequest.item:type_name -> berth.v1.Item
-	28, // 9: berth.v1.ScoreRequest.read:type_name -> berth.v1.ReadOptions
-	31, // 10: berth.v1.ScoreResponse.snapshot:type_name -> berth.v1.Snapshot
-	32, // 11: berth.v1.ScoreResponse.pool:type_name -> berth.v1.Pool
-	33, // 12: berth.v1.ScoreResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	29, // 13: berth.v1.ScoreResponse.chosen:type_name -> berth.v1.CandidateRef
-	34, // 14: berth.v1.ScoreResponse.rows:type_name -> berth.v1.ScoredCandidate
-	27, // 15: berth.v1.PlanRequest.item:type_name -> berth.v1.Item
-	28, // 16: berth.v1.PlanRequest.read:type_name -> berth.v1.ReadOptions
-	35, // 17: berth.v1.PlanRequest.hold:type_name -> google.protobuf.Duration
-	29, // 18: berth.v1.Fits.candidate:type_name -> berth.v1.CandidateRef
-	36, // 19: berth.v1.Fits.reservation:type_name -> berth.v1.Reservation
-	36, // 20: berth.v1.Unschedulable.reservation:type_name -> berth.v1.Reservation
-	0,  // 21: berth.v1.Ineligible.why:type_name -> berth.v1.IneligibleReason
-	37, // 22: berth.v1.Ineligible.until:type_name -> google.protobuf.Timestamp
-	29, // 23: berth.v1.AlreadyAssigned.candidate:type_name -> berth.v1.CandidateRef
-	13, // 24: berth.v1.Invalid.violations:type_name -> berth.v1.Violation
-	31, // 25: berth.v1.PlanResponse.snapshot:type_name -> berth.v1.Snapshot
-	32, // 26: berth.v1.PlanResponse.pool:type_name -> berth.v1.Pool
-	33, // 27: berth.v1.PlanResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	34, // 28: berth.v1.PlanResponse.best:type_name -> berth.v1.ScoredCandidate
-	36, // 29: berth.v1.PlanResponse.reserved:type_name -> berth.v1.Reservation
-	8,  // 30: berth.v1.PlanResponse.fits:type_name -> berth.v1.Fits
-	9,  // 31: berth.v1.PlanResponse.unschedulable:type_name -> berth.v1.Unschedulable
-	10, // 32: berth.v1.PlanResponse.ineligible:type_name -> berth.v1.Ineligible
-	36, // 33: berth.v1.PlanResponse.already_reserved:type_name -> berth.v1.Reservation
-	11, // 34: berth.v1.PlanResponse.already_assigned:type_name -> berth.v1.AlreadyAssigned
-	12, // 35: berth.v1.PlanResponse.invalid:type_name -> berth.v1.Invalid
-	7,  // 36: berth.v1.PlanBatchRequest.plans:type_name -> berth.v1.PlanRequest
-	26, // 37: berth.v1.Failure.metadata:type_name -> berth.v1.Failure.MetadataEntry
-	14, // 38: berth.v1.PlanBatchResult.response:type_name -> berth.v1.PlanResponse
-	16, // 39: berth.v1.PlanBatchResult.failure:type_name -> berth.v1.Failure
-	17, // 40: berth.v1.PlanBatchResponse.results:type_name -> berth.v1.PlanBatchResult
-	27, // 41: berth.v1.ReserveRequest.item:type_name -> berth.v1.Item
-	29, // 42: berth.v1.ReserveRequest.candidate:type_name -> berth.v1.CandidateRef
-	35, // 43: berth.v1.ReserveRequest.hold:type_name -> google.protobuf.Duration
-	31, // 44: berth.v1.ReserveResponse.snapshot:type_name -> berth.v1.Snapshot
-	36, // 45: berth.v1.ReserveResponse.reservation:type_name -> berth.v1.Reservation
-	27, // 46: berth.v1.BindTarget.item:type_name -> berth.v1.Item
-	29, // 47: berth.v1.BindTarget.candidate:type_name -> berth.v1.CandidateRef
-	23, // 48: berth.v1.BindRequest.target:type_name -> berth.v1.BindTarget
-	1,  // 49: berth.v1.BindResponse.outcome:type_name -> berth.v1.BindOutcome
-	29, // 50: berth.v1.BindResponse.candidate:type_name -> berth.v1.CandidateRef
-	2,  // 51: berth.v1.PlacementService.Filter:input_type -> berth.v1.FilterRequest
-	5,  // 52: berth.v1.PlacementService.Score:input_type -> berth.v1.ScoreRequest
-	7,  // 53: berth.v1.PlacementService.Plan:input_type -> berth.v1.PlanRequest
-	15, // 54: berth.v1.PlacementService.PlanBatch:input_type -> berth.v1.PlanBatchRequest
-	19, // 55: berth.v1.PlacementService.Reserve:input_type -> berth.v1.ReserveRequest
-	21, // 56: berth.v1.PlacementService.Release:input_type -> berth.v1.ReleaseRequest
-	24, // 57: berth.v1.PlacementService.Bind:input_type -> berth.v1.BindRequest
-	4,  // 58: berth.v1.PlacementService.Filter:output_type -> berth.v1.FilterResponse
-	6,  // 59: berth.v1.PlacementService.Score:output_type -> berth.v1.ScoreResponse
-	14, // 60: berth.v1.PlacementService.Plan:output_type -> berth.v1.PlanResponse
-	18, // 61: berth.v1.PlacementService.PlanBatch:output_type -> berth.v1.PlanBatchResponse
-	20, // 62: berth.v1.PlacementService.Reserve:output_type -> berth.v1.ReserveResponse
-	22, // 63: berth.v1.PlacementService.Release:output_type -> berth.v1.ReleaseResponse
-	25, // 64: berth.v1.PlacementService.Bind:output_type -> berth.v1.BindResponse
-	58, // [58:65] is the sub-list for method output_type
-	51, // [51:58] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	34, // 8: berth.v1.FilterResponse.verdict:type_name -> berth.v1.Verdict
+	27, // 9: berth.v1.ScoreRequest.item:type_name -> berth.v1.Item
+	28, // 10: berth.v1.ScoreRequest.read:type_name -> berth.v1.ReadOptions
+	31, // 11: berth.v1.ScoreResponse.snapshot:type_name -> berth.v1.Snapshot
+	32, // 12: berth.v1.ScoreResponse.pool:type_name -> berth.v1.Pool
+	33, // 13: berth.v1.ScoreResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	29, // 14: berth.v1.ScoreResponse.chosen:type_name -> berth.v1.CandidateRef
+	35, // 15: berth.v1.ScoreResponse.rows:type_name -> berth.v1.ScoredCandidate
+	34, // 16: berth.v1.ScoreResponse.verdict:type_name -> berth.v1.Verdict
+	27, // 17: berth.v1.PlanRequest.item:type_name -> berth.v1.Item
+	28, // 18: berth.v1.PlanRequest.read:type_name -> berth.v1.ReadOptions
+	36, // 19: berth.v1.PlanRequest.hold:type_name -> google.protobuf.Duration
+	29, // 20: berth.v1.Fits.candidate:type_name -> berth.v1.CandidateRef
+	37, // 21: berth.v1.Fits.reservation:type_name -> berth.v1.Reservation
+	37, // 22: berth.v1.Unschedulable.reservation:type_name -> berth.v1.Reservation
+	0,  // 23: berth.v1.Ineligible.why:type_name -> berth.v1.IneligibleReason
+	38, // 24: berth.v1.Ineligible.until:type_name -> google.protobuf.Timestamp
+	29, // 25: berth.v1.AlreadyAssigned.candidate:type_name -> berth.v1.CandidateRef
+	13, // 26: berth.v1.Invalid.violations:type_name -> berth.v1.Violation
+	31, // 27: berth.v1.PlanResponse.snapshot:type_name -> berth.v1.Snapshot
+	32, // 28: berth.v1.PlanResponse.pool:type_name -> berth.v1.Pool
+	33, // 29: berth.v1.PlanResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	35, // 30: berth.v1.PlanResponse.best:type_name -> berth.v1.ScoredCandidate
+	37, // 31: berth.v1.PlanResponse.reserved:type_name -> berth.v1.Reservation
+	8,  // 32: berth.v1.PlanResponse.fits:type_name -> berth.v1.Fits
+	9,  // 33: berth.v1.PlanResponse.unschedulable:type_name -> berth.v1.Unschedulable
+	10, // 34: berth.v1.PlanResponse.ineligible:type_name -> berth.v1.Ineligible
+	37, // 35: berth.v1.PlanResponse.already_reserved:type_name -> berth.v1.Reservation
+	11, // 36: berth.v1.PlanResponse.already_assigned:type_name -> berth.v1.AlreadyAssigned
+	12, // 37: berth.v1.PlanResponse.invalid:type_name -> berth.v1.Invalid
+	34, // 38: berth.v1.PlanResponse.verdict:type_name -> berth.v1.Verdict
+	7,  // 39: berth.v1.PlanBatchRequest.plans:type_name -> berth.v1.PlanRequest
+	26, // 40: berth.v1.Failure.metadata:type_name -> berth.v1.Failure.MetadataEntry
+	14, // 41: berth.v1.PlanBatchResult.response:type_name -> berth.v1.PlanResponse
+	16, // 42: berth.v1.PlanBatchResult.failure:type_name -> berth.v1.Failure
+	17, // 43: berth.v1.PlanBatchResponse.results:type_name -> berth.v1.PlanBatchResult
+	27, // 44: berth.v1.ReserveRequest.item:type_name -> berth.v1.Item
+	29, // 45: berth.v1.ReserveRequest.candidate:type_name -> berth.v1.CandidateRef
+	36, // 46: berth.v1.ReserveRequest.hold:type_name -> google.protobuf.Duration
+	31, // 47: berth.v1.ReserveResponse.snapshot:type_name -> berth.v1.Snapshot
+	37, // 48: berth.v1.ReserveResponse.reservation:type_name -> berth.v1.Reservation
+	27, // 49: berth.v1.BindTarget.item:type_name -> berth.v1.Item
+	29, // 50: berth.v1.BindTarget.candidate:type_name -> berth.v1.CandidateRef
+	23, // 51: berth.v1.BindRequest.target:type_name -> berth.v1.BindTarget
+	1,  // 52: berth.v1.BindResponse.outcome:type_name -> berth.v1.BindOutcome
+	29, // 53: berth.v1.BindResponse.candidate:type_name -> berth.v1.CandidateRef
+	2,  // 54: berth.v1.PlacementService.Filter:input_type -> berth.v1.FilterRequest
+	5,  // 55: berth.v1.PlacementService.Score:input_type -> berth.v1.ScoreRequest
+	7,  // 56: berth.v1.PlacementService.Plan:input_type -> berth.v1.PlanRequest
+	15, // 57: berth.v1.PlacementService.PlanBatch:input_type -> berth.v1.PlanBatchRequest
+	19, // 58: berth.v1.PlacementService.Reserve:input_type -> berth.v1.ReserveRequest
+	21, // 59: berth.v1.PlacementService.Release:input_type -> berth.v1.ReleaseRequest
+	24, // 60: berth.v1.PlacementService.Bind:input_type -> berth.v1.BindRequest
+	4,  // 61: berth.v1.PlacementService.Filter:output_type -> berth.v1.FilterResponse
+	6,  // 62: berth.v1.PlacementService.Score:output_type -> berth.v1.ScoreResponse
+	14, // 63: berth.v1.PlacementService.Plan:output_type -> berth.v1.PlanResponse
+	18, // 64: berth.v1.PlacementService.PlanBatch:output_type -> berth.v1.PlanBatchResponse
+	20, // 65: berth.v1.PlacementService.Reserve:output_type -> berth.v1.ReserveResponse
+	22, // 66: berth.v1.PlacementService.Release:output_type -> berth.v1.ReleaseResponse
+	25, // 67: berth.v1.PlacementService.Bind:output_type -> berth.v1.BindResponse
+	61, // [61:68] is the sub-list for method output_type
+	54, // [54:61] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_placement_service_proto_init() }

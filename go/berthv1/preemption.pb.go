@@ -495,7 +495,9 @@ type PreviewPreemptionResponse struct {
 	// What Berth could not evaluate, as in Diagnosis.caveats.
 	Caveats []string `protobuf:"bytes,16,rep,name=caveats,proto3" json:"caveats,omitempty"`
 	// Sentences that qualify the answer, such as that another scheduler owns the preemptor.
-	Notes         []string `protobuf:"bytes,17,rep,name=notes,proto3" json:"notes,omitempty"`
+	Notes []string `protobuf:"bytes,17,rep,name=notes,proto3" json:"notes,omitempty"`
+	// The verdict once the victims are gone.
+	Verdict       *Verdict `protobuf:"bytes,18,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -649,6 +651,13 @@ func (x *PreviewPreemptionResponse) GetNotes() []string {
 	return nil
 }
 
+func (x *PreviewPreemptionResponse) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
+}
+
 var File_berth_v1_preemption_proto protoreflect.FileDescriptor
 
 const file_berth_v1_preemption_proto_rawDesc = "" +
@@ -679,7 +688,7 @@ const file_berth_v1_preemption_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1c\n" +
-	"\tcandidate\x18\x04 \x01(\tR\tcandidate\"\xac\x05\n" +
+	"\tcandidate\x18\x04 \x01(\tR\tcandidate\"\xd9\x05\n" +
 	"\x19PreviewPreemptionResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\x14\n" +
 	"\x05title\x18\x02 \x01(\tR\x05title\x125\n" +
@@ -700,7 +709,8 @@ const file_berth_v1_preemption_proto_rawDesc = "" +
 	"placements\x12\x1a\n" +
 	"\bunplaced\x18\x0f \x01(\x05R\bunplaced\x12\x18\n" +
 	"\acaveats\x18\x10 \x03(\tR\acaveats\x12\x14\n" +
-	"\x05notes\x18\x11 \x03(\tR\x05notes*\xff\x01\n" +
+	"\x05notes\x18\x11 \x03(\tR\x05notes\x12+\n" +
+	"\averdict\x18\x12 \x01(\v2\x11.berth.v1.VerdictR\averdict*\xff\x01\n" +
 	"\x11PreemptionOutcome\x12\"\n" +
 	"\x1ePREEMPTION_OUTCOME_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17PREEMPTION_OUTCOME_FITS\x10\x01\x12\x1d\n" +
@@ -736,6 +746,7 @@ var file_berth_v1_preemption_proto_goTypes = []any{
 	(*InlineGroup)(nil),               // 8: berth.v1.InlineGroup
 	(*ReadOptions)(nil),               // 9: berth.v1.ReadOptions
 	(*Snapshot)(nil),                  // 10: berth.v1.Snapshot
+	(*Verdict)(nil),                   // 11: berth.v1.Verdict
 }
 var file_berth_v1_preemption_proto_depIdxs = []int32{
 	6,  // 0: berth.v1.PreviewPreemptionRequest.item:type_name -> berth.v1.Item
@@ -749,11 +760,12 @@ var file_berth_v1_preemption_proto_depIdxs = []int32{
 	2,  // 8: berth.v1.PreviewPreemptionResponse.awaited:type_name -> berth.v1.Victim
 	3,  // 9: berth.v1.PreviewPreemptionResponse.broken_budgets:type_name -> berth.v1.BrokenBudget
 	4,  // 10: berth.v1.PreviewPreemptionResponse.placements:type_name -> berth.v1.PreemptorPlacement
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	11, // 11: berth.v1.PreviewPreemptionResponse.verdict:type_name -> berth.v1.Verdict
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_preemption_proto_init() }

@@ -147,6 +147,87 @@ func (Consistency) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_resources_proto_rawDescGZIP(), []int{1}
 }
 
+// Whether an item or a group would be placed. It says nothing about when, or by which scheduler: scheduling gates, retry
+// delays and `schedulerName` matter only in a call that reserves, and for the gated members of a group.
+type VerdictCode int32
+
+const (
+	VerdictCode_VERDICT_CODE_UNSPECIFIED VerdictCode = 0
+	// It would be placed.
+	VerdictCode_VERDICT_CODE_FITS VerdictCode = 1
+	// It is assigned or reserved already.
+	VerdictCode_VERDICT_CODE_PLACED VerdictCode = 2
+	// It passes the filters, but has a constraint that Berth does not evaluate, so Berth itself would not place it.
+	VerdictCode_VERDICT_CODE_NOT_JUDGED VerdictCode = 3
+	// No candidate passes the filters, or too few members of the group fit.
+	VerdictCode_VERDICT_CODE_UNSCHEDULABLE VerdictCode = 4
+	// The API server would refuse the manifest, because of admission or a ResourceQuota.
+	VerdictCode_VERDICT_CODE_REFUSED VerdictCode = 5
+	// The spec has an invalid or unsupported value, or the groups do not form a valid tree.
+	VerdictCode_VERDICT_CODE_INVALID VerdictCode = 6
+	// It has ended, is terminating or cancelled, or is a group that lacks members.
+	VerdictCode_VERDICT_CODE_INELIGIBLE VerdictCode = 7
+	// The evaluation did not finish, because a plugin failed or a limit was reached.
+	VerdictCode_VERDICT_CODE_FAILED VerdictCode = 8
+	// The item is placed only with its group. PlanGroup with the item as `member` has the verdict.
+	VerdictCode_VERDICT_CODE_WITH_GROUP VerdictCode = 9
+)
+
+// Enum value maps for VerdictCode.
+var (
+	VerdictCode_name = map[int32]string{
+		0: "VERDICT_CODE_UNSPECIFIED",
+		1: "VERDICT_CODE_FITS",
+		2: "VERDICT_CODE_PLACED",
+		3: "VERDICT_CODE_NOT_JUDGED",
+		4: "VERDICT_CODE_UNSCHEDULABLE",
+		5: "VERDICT_CODE_REFUSED",
+		6: "VERDICT_CODE_INVALID",
+		7: "VERDICT_CODE_INELIGIBLE",
+		8: "VERDICT_CODE_FAILED",
+		9: "VERDICT_CODE_WITH_GROUP",
+	}
+	VerdictCode_value = map[string]int32{
+		"VERDICT_CODE_UNSPECIFIED":   0,
+		"VERDICT_CODE_FITS":          1,
+		"VERDICT_CODE_PLACED":        2,
+		"VERDICT_CODE_NOT_JUDGED":    3,
+		"VERDICT_CODE_UNSCHEDULABLE": 4,
+		"VERDICT_CODE_REFUSED":       5,
+		"VERDICT_CODE_INVALID":       6,
+		"VERDICT_CODE_INELIGIBLE":    7,
+		"VERDICT_CODE_FAILED":        8,
+		"VERDICT_CODE_WITH_GROUP":    9,
+	}
+)
+
+func (x VerdictCode) Enum() *VerdictCode {
+	p := new(VerdictCode)
+	*p = x
+	return p
+}
+
+func (x VerdictCode) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (VerdictCode) Descriptor() protoreflect.EnumDescriptor {
+	return file_berth_v1_resources_proto_enumTypes[2].Descriptor()
+}
+
+func (VerdictCode) Type() protoreflect.EnumType {
+	return &file_berth_v1_resources_proto_enumTypes[2]
+}
+
+func (x VerdictCode) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use VerdictCode.Descriptor instead.
+func (VerdictCode) EnumDescriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{2}
+}
+
 // Names one object of the cluster.
 type ObjectKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -602,6 +683,142 @@ func (x *ReadOptions) GetConsistency() Consistency {
 	return Consistency_CONSISTENCY_UNSPECIFIED
 }
 
+// A field of an item whose value is invalid, or is not supported by this version.
+type InvalidField struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the item.
+	Item string `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	// The path of the field in the Pod or Run, such as spec.tolerations[0].operator.
+	Field string `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`
+	// What is wrong with the value.
+	Problem       string `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InvalidField) Reset() {
+	*x = InvalidField{}
+	mi := &file_berth_v1_resources_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InvalidField) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InvalidField) ProtoMessage() {}
+
+func (x *InvalidField) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resources_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InvalidField.ProtoReflect.Descriptor instead.
+func (*InvalidField) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *InvalidField) GetItem() string {
+	if x != nil {
+		return x.Item
+	}
+	return ""
+}
+
+func (x *InvalidField) GetField() string {
+	if x != nil {
+		return x.Field
+	}
+	return ""
+}
+
+func (x *InvalidField) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+// The answer to "would it be placed?". Every call gives the same verdict for the same item on the same state.
+type Verdict struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Code  VerdictCode            `protobuf:"varint,1,opt,name=code,proto3,enum=berth.v1.VerdictCode" json:"code,omitempty"`
+	// The cause as one word, such as InsufficientResources or ExceededQuota. Empty if the code is FITS.
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The cause as text. It names no candidate other than the item's own.
+	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	// The first invalid field of the item, or of up to 10 members of a group. A group can fit without such members.
+	InvalidFields []*InvalidField `protobuf:"bytes,4,rep,name=invalid_fields,json=invalidFields,proto3" json:"invalid_fields,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Verdict) Reset() {
+	*x = Verdict{}
+	mi := &file_berth_v1_resources_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Verdict) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Verdict) ProtoMessage() {}
+
+func (x *Verdict) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resources_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Verdict.ProtoReflect.Descriptor instead.
+func (*Verdict) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Verdict) GetCode() VerdictCode {
+	if x != nil {
+		return x.Code
+	}
+	return VerdictCode_VERDICT_CODE_UNSPECIFIED
+}
+
+func (x *Verdict) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Verdict) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *Verdict) GetInvalidFields() []*InvalidField {
+	if x != nil {
+		return x.InvalidFields
+	}
+	return nil
+}
+
 // Why a filter rejects one candidate.
 type Rejection struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -609,14 +826,16 @@ type Rejection struct {
 	// A reason from a closed list, so it is safe as a metric label.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Human-readable details, with names and numbers.
-	Detail        string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
+	Detail string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
+	// The resources that the candidate has too little of, if that is the reason.
+	Lacks         []*Lack `protobuf:"bytes,4,rep,name=lacks,proto3" json:"lacks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Rejection) Reset() {
 	*x = Rejection{}
-	mi := &file_berth_v1_resources_proto_msgTypes[6]
+	mi := &file_berth_v1_resources_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -628,7 +847,7 @@ func (x *Rejection) String() string {
 func (*Rejection) ProtoMessage() {}
 
 func (x *Rejection) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[6]
+	mi := &file_berth_v1_resources_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -641,7 +860,7 @@ func (x *Rejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rejection.ProtoReflect.Descriptor instead.
 func (*Rejection) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Rejection) GetPlugin() string {
@@ -665,6 +884,13 @@ func (x *Rejection) GetDetail() string {
 	return ""
 }
 
+func (x *Rejection) GetLacks() []*Lack {
+	if x != nil {
+		return x.Lacks
+	}
+	return nil
+}
+
 // A resource that a candidate has too little of. Amounts are in whole units, except that a Node's cpu is in millicores.
 type Lack struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -677,7 +903,7 @@ type Lack struct {
 
 func (x *Lack) Reset() {
 	*x = Lack{}
-	mi := &file_berth_v1_resources_proto_msgTypes[7]
+	mi := &file_berth_v1_resources_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -689,7 +915,7 @@ func (x *Lack) String() string {
 func (*Lack) ProtoMessage() {}
 
 func (x *Lack) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[7]
+	mi := &file_berth_v1_resources_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -702,7 +928,7 @@ func (x *Lack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lack.ProtoReflect.Descriptor instead.
 func (*Lack) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Lack) GetResource() string {
@@ -736,14 +962,16 @@ type ReasonCount struct {
 	NearestMiss string        `protobuf:"bytes,4,opt,name=nearest_miss,json=nearestMiss,proto3" json:"nearest_miss,omitempty"`
 	Nearest     *CandidateRef `protobuf:"bytes,5,opt,name=nearest,proto3" json:"nearest,omitempty"`
 	// `nearest_miss` as numbers.
-	Lacks         []*Lack `protobuf:"bytes,6,rep,name=lacks,proto3" json:"lacks,omitempty"`
+	Lacks []*Lack `protobuf:"bytes,6,rep,name=lacks,proto3" json:"lacks,omitempty"`
+	// The kind of object that does not exist, if `reason` does not say it: a ResourceClaimTemplate or a StorageClass.
+	MissingKind   string `protobuf:"bytes,7,opt,name=missing_kind,json=missingKind,proto3" json:"missing_kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReasonCount) Reset() {
 	*x = ReasonCount{}
-	mi := &file_berth_v1_resources_proto_msgTypes[8]
+	mi := &file_berth_v1_resources_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -755,7 +983,7 @@ func (x *ReasonCount) String() string {
 func (*ReasonCount) ProtoMessage() {}
 
 func (x *ReasonCount) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[8]
+	mi := &file_berth_v1_resources_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -768,7 +996,7 @@ func (x *ReasonCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReasonCount.ProtoReflect.Descriptor instead.
 func (*ReasonCount) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ReasonCount) GetPlugin() string {
@@ -813,6 +1041,13 @@ func (x *ReasonCount) GetLacks() []*Lack {
 	return nil
 }
 
+func (x *ReasonCount) GetMissingKind() string {
+	if x != nil {
+		return x.MissingKind
+	}
+	return ""
+}
+
 // The result of filtering a whole pool.
 type Diagnosis struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -833,7 +1068,7 @@ type Diagnosis struct {
 
 func (x *Diagnosis) Reset() {
 	*x = Diagnosis{}
-	mi := &file_berth_v1_resources_proto_msgTypes[9]
+	mi := &file_berth_v1_resources_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -845,7 +1080,7 @@ func (x *Diagnosis) String() string {
 func (*Diagnosis) ProtoMessage() {}
 
 func (x *Diagnosis) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[9]
+	mi := &file_berth_v1_resources_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -858,7 +1093,7 @@ func (x *Diagnosis) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diagnosis.ProtoReflect.Descriptor instead.
 func (*Diagnosis) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Diagnosis) GetConsidered() int32 {
@@ -913,7 +1148,7 @@ type PluginScore struct {
 
 func (x *PluginScore) Reset() {
 	*x = PluginScore{}
-	mi := &file_berth_v1_resources_proto_msgTypes[10]
+	mi := &file_berth_v1_resources_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -925,7 +1160,7 @@ func (x *PluginScore) String() string {
 func (*PluginScore) ProtoMessage() {}
 
 func (x *PluginScore) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[10]
+	mi := &file_berth_v1_resources_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -938,7 +1173,7 @@ func (x *PluginScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PluginScore.ProtoReflect.Descriptor instead.
 func (*PluginScore) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PluginScore) GetPlugin() string {
@@ -990,7 +1225,7 @@ type ScoredCandidate struct {
 
 func (x *ScoredCandidate) Reset() {
 	*x = ScoredCandidate{}
-	mi := &file_berth_v1_resources_proto_msgTypes[11]
+	mi := &file_berth_v1_resources_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1237,7 @@ func (x *ScoredCandidate) String() string {
 func (*ScoredCandidate) ProtoMessage() {}
 
 func (x *ScoredCandidate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[11]
+	mi := &file_berth_v1_resources_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1250,7 @@ func (x *ScoredCandidate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScoredCandidate.ProtoReflect.Descriptor instead.
 func (*ScoredCandidate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ScoredCandidate) GetCandidate() *CandidateRef {
@@ -1070,7 +1305,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_berth_v1_resources_proto_msgTypes[12]
+	mi := &file_berth_v1_resources_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1082,7 +1317,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[12]
+	mi := &file_berth_v1_resources_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1095,7 +1330,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Reservation) GetId() string {
@@ -1212,22 +1447,33 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\aprofile\x18\x01 \x01(\tR\aprofile\x12;\n" +
 	"\fmax_view_age\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"maxViewAge\x127\n" +
-	"\vconsistency\x18\x03 \x01(\x0e2\x15.berth.v1.ConsistencyR\vconsistency\"S\n" +
+	"\vconsistency\x18\x03 \x01(\x0e2\x15.berth.v1.ConsistencyR\vconsistency\"R\n" +
+	"\fInvalidField\x12\x12\n" +
+	"\x04item\x18\x01 \x01(\tR\x04item\x12\x14\n" +
+	"\x05field\x18\x02 \x01(\tR\x05field\x12\x18\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\"\xa5\x01\n" +
+	"\aVerdict\x12)\n" +
+	"\x04code\x18\x01 \x01(\x0e2\x15.berth.v1.VerdictCodeR\x04code\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\x12=\n" +
+	"\x0einvalid_fields\x18\x04 \x03(\v2\x16.berth.v1.InvalidFieldR\rinvalidFields\"y\n" +
 	"\tRejection\x12\x16\n" +
 	"\x06plugin\x18\x01 \x01(\tR\x06plugin\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"L\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\x12$\n" +
+	"\x05lacks\x18\x04 \x03(\v2\x0e.berth.v1.LackR\x05lacks\"L\n" +
 	"\x04Lack\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x14\n" +
 	"\x05needs\x18\x02 \x01(\x03R\x05needs\x12\x12\n" +
-	"\x04free\x18\x03 \x01(\x03R\x04free\"\xce\x01\n" +
+	"\x04free\x18\x03 \x01(\x03R\x04free\"\xf1\x01\n" +
 	"\vReasonCount\x12\x16\n" +
 	"\x06plugin\x18\x01 \x01(\tR\x06plugin\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\x05R\x05count\x12!\n" +
 	"\fnearest_miss\x18\x04 \x01(\tR\vnearestMiss\x120\n" +
 	"\anearest\x18\x05 \x01(\v2\x16.berth.v1.CandidateRefR\anearest\x12$\n" +
-	"\x05lacks\x18\x06 \x03(\v2\x0e.berth.v1.LackR\x05lacks\"\xac\x01\n" +
+	"\x05lacks\x18\x06 \x03(\v2\x0e.berth.v1.LackR\x05lacks\x12!\n" +
+	"\fmissing_kind\x18\a \x01(\tR\vmissingKind\"\xac\x01\n" +
 	"\tDiagnosis\x12\x1e\n" +
 	"\n" +
 	"considered\x18\x01 \x01(\x05R\n" +
@@ -1279,7 +1525,18 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\vConsistency\x12\x1b\n" +
 	"\x17CONSISTENCY_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12CONSISTENCY_LEADER\x10\x01\x12\x13\n" +
-	"\x0fCONSISTENCY_ANY\x10\x02b\x06proto3"
+	"\x0fCONSISTENCY_ANY\x10\x02*\x9f\x02\n" +
+	"\vVerdictCode\x12\x1c\n" +
+	"\x18VERDICT_CODE_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11VERDICT_CODE_FITS\x10\x01\x12\x17\n" +
+	"\x13VERDICT_CODE_PLACED\x10\x02\x12\x1b\n" +
+	"\x17VERDICT_CODE_NOT_JUDGED\x10\x03\x12\x1e\n" +
+	"\x1aVERDICT_CODE_UNSCHEDULABLE\x10\x04\x12\x18\n" +
+	"\x14VERDICT_CODE_REFUSED\x10\x05\x12\x18\n" +
+	"\x14VERDICT_CODE_INVALID\x10\x06\x12\x1b\n" +
+	"\x17VERDICT_CODE_INELIGIBLE\x10\a\x12\x17\n" +
+	"\x13VERDICT_CODE_FAILED\x10\b\x12\x1b\n" +
+	"\x17VERDICT_CODE_WITH_GROUP\x10\tb\x06proto3"
 
 var (
 	file_berth_v1_resources_proto_rawDescOnce sync.Once
@@ -1293,54 +1550,60 @@ func file_berth_v1_resources_proto_rawDescGZIP() []byte {
 	return file_berth_v1_resources_proto_rawDescData
 }
 
-var file_berth_v1_resources_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_berth_v1_resources_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_berth_v1_resources_proto_goTypes = []any{
 	(ReservationState)(0),         // 0: berth.v1.ReservationState
 	(Consistency)(0),              // 1: berth.v1.Consistency
-	(*ObjectKey)(nil),             // 2: berth.v1.ObjectKey
-	(*Item)(nil),                  // 3: berth.v1.Item
-	(*CandidateRef)(nil),          // 4: berth.v1.CandidateRef
-	(*Pool)(nil),                  // 5: berth.v1.Pool
-	(*Snapshot)(nil),              // 6: berth.v1.Snapshot
-	(*ReadOptions)(nil),           // 7: berth.v1.ReadOptions
-	(*Rejection)(nil),             // 8: berth.v1.Rejection
-	(*Lack)(nil),                  // 9: berth.v1.Lack
-	(*ReasonCount)(nil),           // 10: berth.v1.ReasonCount
-	(*Diagnosis)(nil),             // 11: berth.v1.Diagnosis
-	(*PluginScore)(nil),           // 12: berth.v1.PluginScore
-	(*ScoredCandidate)(nil),       // 13: berth.v1.ScoredCandidate
-	(*Reservation)(nil),           // 14: berth.v1.Reservation
-	nil,                           // 15: berth.v1.Reservation.RequestsEntry
-	(*structpb.Struct)(nil),       // 16: google.protobuf.Struct
-	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 18: google.protobuf.Duration
+	(VerdictCode)(0),              // 2: berth.v1.VerdictCode
+	(*ObjectKey)(nil),             // 3: berth.v1.ObjectKey
+	(*Item)(nil),                  // 4: berth.v1.Item
+	(*CandidateRef)(nil),          // 5: berth.v1.CandidateRef
+	(*Pool)(nil),                  // 6: berth.v1.Pool
+	(*Snapshot)(nil),              // 7: berth.v1.Snapshot
+	(*ReadOptions)(nil),           // 8: berth.v1.ReadOptions
+	(*InvalidField)(nil),          // 9: berth.v1.InvalidField
+	(*Verdict)(nil),               // 10: berth.v1.Verdict
+	(*Rejection)(nil),             // 11: berth.v1.Rejection
+	(*Lack)(nil),                  // 12: berth.v1.Lack
+	(*ReasonCount)(nil),           // 13: berth.v1.ReasonCount
+	(*Diagnosis)(nil),             // 14: berth.v1.Diagnosis
+	(*PluginScore)(nil),           // 15: berth.v1.PluginScore
+	(*ScoredCandidate)(nil),       // 16: berth.v1.ScoredCandidate
+	(*Reservation)(nil),           // 17: berth.v1.Reservation
+	nil,                           // 18: berth.v1.Reservation.RequestsEntry
+	(*structpb.Struct)(nil),       // 19: google.protobuf.Struct
+	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
 }
 var file_berth_v1_resources_proto_depIdxs = []int32{
-	2,  // 0: berth.v1.Item.run:type_name -> berth.v1.ObjectKey
-	2,  // 1: berth.v1.Item.pod:type_name -> berth.v1.ObjectKey
-	16, // 2: berth.v1.Item.manifest:type_name -> google.protobuf.Struct
-	17, // 3: berth.v1.Snapshot.evaluated_at:type_name -> google.protobuf.Timestamp
-	18, // 4: berth.v1.Snapshot.view_age:type_name -> google.protobuf.Duration
-	18, // 5: berth.v1.ReadOptions.max_view_age:type_name -> google.protobuf.Duration
+	3,  // 0: berth.v1.Item.run:type_name -> berth.v1.ObjectKey
+	3,  // 1: berth.v1.Item.pod:type_name -> berth.v1.ObjectKey
+	19, // 2: berth.v1.Item.manifest:type_name -> google.protobuf.Struct
+	20, // 3: berth.v1.Snapshot.evaluated_at:type_name -> google.protobuf.Timestamp
+	21, // 4: berth.v1.Snapshot.view_age:type_name -> google.protobuf.Duration
+	21, // 5: berth.v1.ReadOptions.max_view_age:type_name -> google.protobuf.Duration
 	1,  // 6: berth.v1.ReadOptions.consistency:type_name -> berth.v1.Consistency
-	4,  // 7: berth.v1.ReasonCount.nearest:type_name -> berth.v1.CandidateRef
-	9,  // 8: berth.v1.ReasonCount.lacks:type_name -> berth.v1.Lack
-	10, // 9: berth.v1.Diagnosis.reasons:type_name -> berth.v1.ReasonCount
-	4,  // 10: berth.v1.ScoredCandidate.candidate:type_name -> berth.v1.CandidateRef
-	12, // 11: berth.v1.ScoredCandidate.scores:type_name -> berth.v1.PluginScore
-	8,  // 12: berth.v1.ScoredCandidate.rejection:type_name -> berth.v1.Rejection
-	2,  // 13: berth.v1.Reservation.item:type_name -> berth.v1.ObjectKey
-	4,  // 14: berth.v1.Reservation.candidate:type_name -> berth.v1.CandidateRef
-	15, // 15: berth.v1.Reservation.requests:type_name -> berth.v1.Reservation.RequestsEntry
-	0,  // 16: berth.v1.Reservation.state:type_name -> berth.v1.ReservationState
-	17, // 17: berth.v1.Reservation.held_until:type_name -> google.protobuf.Timestamp
-	17, // 18: berth.v1.Reservation.created_at:type_name -> google.protobuf.Timestamp
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	2,  // 7: berth.v1.Verdict.code:type_name -> berth.v1.VerdictCode
+	9,  // 8: berth.v1.Verdict.invalid_fields:type_name -> berth.v1.InvalidField
+	12, // 9: berth.v1.Rejection.lacks:type_name -> berth.v1.Lack
+	5,  // 10: berth.v1.ReasonCount.nearest:type_name -> berth.v1.CandidateRef
+	12, // 11: berth.v1.ReasonCount.lacks:type_name -> berth.v1.Lack
+	13, // 12: berth.v1.Diagnosis.reasons:type_name -> berth.v1.ReasonCount
+	5,  // 13: berth.v1.ScoredCandidate.candidate:type_name -> berth.v1.CandidateRef
+	15, // 14: berth.v1.ScoredCandidate.scores:type_name -> berth.v1.PluginScore
+	11, // 15: berth.v1.ScoredCandidate.rejection:type_name -> berth.v1.Rejection
+	3,  // 16: berth.v1.Reservation.item:type_name -> berth.v1.ObjectKey
+	5,  // 17: berth.v1.Reservation.candidate:type_name -> berth.v1.CandidateRef
+	18, // 18: berth.v1.Reservation.requests:type_name -> berth.v1.Reservation.RequestsEntry
+	0,  // 19: berth.v1.Reservation.state:type_name -> berth.v1.ReservationState
+	20, // 20: berth.v1.Reservation.held_until:type_name -> google.protobuf.Timestamp
+	20, // 21: berth.v1.Reservation.created_at:type_name -> google.protobuf.Timestamp
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_resources_proto_init() }
@@ -1358,8 +1621,8 @@ func file_berth_v1_resources_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_resources_proto_rawDesc), len(file_berth_v1_resources_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   14,
+			NumEnums:      3,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -716,7 +716,13 @@ type SimulationResult struct {
 	// True for a DaemonSet. `requested` is then the number of Nodes that it selects.
 	PerNode bool `protobuf:"varint,14,opt,name=per_node,json=perNode,proto3" json:"per_node,omitempty"`
 	// With `preempt`, the evictions for all copies of this step. Unset if they all fit without preemption.
-	Preemption    *PreviewPreemptionResponse `protobuf:"bytes,15,opt,name=preemption,proto3" json:"preemption,omitempty"`
+	Preemption *PreviewPreemptionResponse `protobuf:"bytes,15,opt,name=preemption,proto3" json:"preemption,omitempty"`
+	// The verdict on the first copy that was not placed, or on the last copy if the step fits.
+	Verdict *Verdict `protobuf:"bytes,16,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	// The parts of `title`: the kind of the item, of its controller or of the root group, its namespace and its name.
+	Kind          string `protobuf:"bytes,17,opt,name=kind,proto3" json:"kind,omitempty"`
+	Namespace     string `protobuf:"bytes,18,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name          string `protobuf:"bytes,19,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -856,6 +862,34 @@ func (x *SimulationResult) GetPreemption() *PreviewPreemptionResponse {
 	return nil
 }
 
+func (x *SimulationResult) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
+}
+
+func (x *SimulationResult) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *SimulationResult) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *SimulationResult) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 // The candidates that one `add` created.
 type AddedCandidates struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -933,7 +967,9 @@ type SimulateResponse struct {
 	// One for each `add`, in order.
 	Added []*AddedCandidates `protobuf:"bytes,5,rep,name=added,proto3" json:"added,omitempty"`
 	// With `copies` or `fill_copies`, the number of whole copies that fit.
-	Copies        int32 `protobuf:"varint,6,opt,name=copies,proto3" json:"copies,omitempty"`
+	Copies int32 `protobuf:"varint,6,opt,name=copies,proto3" json:"copies,omitempty"`
+	// The verdict of the first step that does not fit, if `fits` is false.
+	Verdict       *Verdict `protobuf:"bytes,7,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1010,6 +1046,13 @@ func (x *SimulateResponse) GetCopies() int32 {
 	return 0
 }
 
+func (x *SimulateResponse) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
+}
+
 var File_berth_v1_simulation_proto protoreflect.FileDescriptor
 
 const file_berth_v1_simulation_proto_rawDesc = "" +
@@ -1061,7 +1104,7 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\x06change\"D\n" +
 	"\x0eCandidateCount\x12\x1c\n" +
 	"\tcandidate\x18\x01 \x01(\tR\tcandidate\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x05R\x05count\"\xac\x04\n" +
+	"\x05count\x18\x02 \x01(\x05R\x05count\"\x9f\x05\n" +
 	"\x10SimulationResult\x12\x14\n" +
 	"\x05title\x18\x01 \x01(\tR\x05title\x12\x12\n" +
 	"\x04fits\x18\x02 \x01(\bR\x04fits\x12\x1c\n" +
@@ -1083,19 +1126,24 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\bper_node\x18\x0e \x01(\bR\aperNode\x12C\n" +
 	"\n" +
 	"preemption\x18\x0f \x01(\v2#.berth.v1.PreviewPreemptionResponseR\n" +
-	"preemption\"\\\n" +
+	"preemption\x12+\n" +
+	"\averdict\x18\x10 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12\x12\n" +
+	"\x04kind\x18\x11 \x01(\tR\x04kind\x12\x1c\n" +
+	"\tnamespace\x18\x12 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x13 \x01(\tR\x04name\"\\\n" +
 	"\x0fAddedCandidates\x12\x12\n" +
 	"\x04like\x18\x01 \x01(\tR\x04like\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x05R\x05count\x12\x1f\n" +
 	"\vdaemon_pods\x18\x03 \x01(\x05R\n" +
-	"daemonPods\"\x8b\x02\n" +
+	"daemonPods\"\xb8\x02\n" +
 	"\x10SimulateResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\x12\n" +
 	"\x04fits\x18\x02 \x01(\bR\x04fits\x124\n" +
 	"\aresults\x18\x03 \x03(\v2\x1a.berth.v1.SimulationResultR\aresults\x124\n" +
 	"\aevicted\x18\x04 \x03(\v2\x1a.berth.v1.SimulationResultR\aevicted\x12/\n" +
 	"\x05added\x18\x05 \x03(\v2\x19.berth.v1.AddedCandidatesR\x05added\x12\x16\n" +
-	"\x06copies\x18\x06 \x01(\x05R\x06copiesb\x06proto3"
+	"\x06copies\x18\x06 \x01(\x05R\x06copies\x12+\n" +
+	"\averdict\x18\a \x01(\v2\x11.berth.v1.VerdictR\averdictb\x06proto3"
 
 var (
 	file_berth_v1_simulation_proto_rawDescOnce sync.Once
@@ -1131,7 +1179,8 @@ var file_berth_v1_simulation_proto_goTypes = []any{
 	(*Diagnosis)(nil),                 // 17: berth.v1.Diagnosis
 	(*PlanGroupResponse)(nil),         // 18: berth.v1.PlanGroupResponse
 	(*PreviewPreemptionResponse)(nil), // 19: berth.v1.PreviewPreemptionResponse
-	(*Snapshot)(nil),                  // 20: berth.v1.Snapshot
+	(*Verdict)(nil),                   // 20: berth.v1.Verdict
+	(*Snapshot)(nil),                  // 21: berth.v1.Snapshot
 }
 var file_berth_v1_simulation_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.SimulateRequest.steps:type_name -> berth.v1.SimulationStep
@@ -1158,15 +1207,17 @@ var file_berth_v1_simulation_proto_depIdxs = []int32{
 	17, // 21: berth.v1.SimulationResult.diagnosis:type_name -> berth.v1.Diagnosis
 	18, // 22: berth.v1.SimulationResult.group:type_name -> berth.v1.PlanGroupResponse
 	19, // 23: berth.v1.SimulationResult.preemption:type_name -> berth.v1.PreviewPreemptionResponse
-	20, // 24: berth.v1.SimulateResponse.snapshot:type_name -> berth.v1.Snapshot
-	7,  // 25: berth.v1.SimulateResponse.results:type_name -> berth.v1.SimulationResult
-	7,  // 26: berth.v1.SimulateResponse.evicted:type_name -> berth.v1.SimulationResult
-	8,  // 27: berth.v1.SimulateResponse.added:type_name -> berth.v1.AddedCandidates
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	20, // 24: berth.v1.SimulationResult.verdict:type_name -> berth.v1.Verdict
+	21, // 25: berth.v1.SimulateResponse.snapshot:type_name -> berth.v1.Snapshot
+	7,  // 26: berth.v1.SimulateResponse.results:type_name -> berth.v1.SimulationResult
+	7,  // 27: berth.v1.SimulateResponse.evicted:type_name -> berth.v1.SimulationResult
+	8,  // 28: berth.v1.SimulateResponse.added:type_name -> berth.v1.AddedCandidates
+	20, // 29: berth.v1.SimulateResponse.verdict:type_name -> berth.v1.Verdict
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_simulation_proto_init() }

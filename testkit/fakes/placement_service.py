@@ -246,7 +246,7 @@ class FakeService:
         await self._meet(question)
         result = simulation.StepResult(
             question.steps[0],
-            "Run a/train",
+            simulation.StepName("Run", "a", "train"),
             [POOL],
             2,
             {"py-1": 2},

@@ -146,9 +146,6 @@ class ToyKind(Kind):
     def describe_pool(self, pool: PoolKey, name: str) -> str:
         return f"Worker {name}"
 
-    def format_quantity(self, resource: str, units: int) -> str:
-        return str(units)
-
     def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:
         return {"namespace": pool.namespace}
 

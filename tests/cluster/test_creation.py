@@ -68,7 +68,7 @@ async def _predicted(harness, manifest):
     request = simulate_question(pb.SimulateRequest(steps=[whatif.step(manifest)]), deadline=None)
     (result,) = simulate_response(await harness.inspector.simulate(request)).results
     creator = Creator(harness.service.reader)
-    made = [creator.item(request.steps[0].what, "step")[1] for _ in range(result.requested)]
+    made = [creator.item(request.steps[0].what, "step").admitted for _ in range(result.requested)]
     assert not any(each.refusal or each.caveats for each in made)
     return [json.loads(each.manifest) for each in made]
 

@@ -7,7 +7,7 @@ import pytest
 from berth_server.groups.algorithm import evaluation, search
 from berth_server.groups.algorithm.bounds import possible
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.model.outcome import Search, Verdict
+from berth_server.groups.model.outcome import OutcomeCode, Search
 from testkit.group_objects import RACK, member_pod, pod_group, stage
 from testkit.members import Pods
 from testkit.pods import pod_json
@@ -45,7 +45,7 @@ async def test_the_search_finds_nothing_in_a_domain_that_is_ruled_out(chunk, mon
         hopeless = sorted(set(places) - set(await possible(context, tree, places)))
         ruled_out += len(hopeless)
         tried = (await evaluate(context, tree, search=False)).tried
-        assert not [each for each in tried if each.verdict is Verdict.FITS and each.region in hopeless], number
+        assert not [each for each in tried if each.verdict is OutcomeCode.FITS and each.region in hopeless], number
 
         async def only_hopeless(*_, hopeless=hopeless):
             return hopeless

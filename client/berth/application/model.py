@@ -11,13 +11,14 @@ from berth.application.values import GROUPS, JSON, TEMPLATES, dotted, get, mappi
 from berth.manifests.faults import shown
 from berth.manifests.objects import Object
 from berth.manifests.places import Path
+from berth.v1.resources_pb2 import Verdict
 from berth.v1.simulation_pb2 import SimulationStep
 
 _FIELD: Final = re.compile(
-    r"\b(?:(?:steps\[(?P<step>\d+)\]\.)?(?:item(?=\.manifest)|inline_group)(?:\.objects(?:\[(?P<member>\d+)\])?)?"
-    r"|objects\[(?P<object>\d+)\])(?:\.manifest)?\.?(?P<path>[\w.\[\]/-]*):?"
+    r"(?:(?:steps\[(?P<step>\d+)\]\.)?(?:item(?=\.manifest)|inline_group)(?:\.objects(?:\[(?P<member>\d+)\])?)?"
+    r"|objects\[(?P<object>\d+)\])(?:\.manifest)?\.?(?P<path>.*)"
 )
-_INVALID: Final = re.compile(r"(?:can't be placed|invalid): (?P<path>(?:spec|metadata)\.\S+): (?P<problem>.*?)\.?$")
+"""The path of a request's field that is, or is inside, a manifest."""
 _Key = tuple[str, str, str]
 """The kind, namespace and name of a group."""
 
@@ -68,10 +69,23 @@ class Workload:
 
     parts: list[list[Entry]]
     """The manifests of each step."""
-    title: str = ""
-    """`Kind namespace/name`. It is empty if the server's title is the right one."""
+    owner: Origin | None = None
+    """The object that gives the workload its name, or None if the server's name for the step is the right one."""
     translated: bool = False
     """Whether the steps stand in for another kind, so that a count of one step is not a count of the workload."""
+
+    @property
+    def name(self) -> tuple[str, str, str] | None:
+        """The kind, namespace and name of the `owner`."""
+        if self.owner is None:
+            return None
+        source = self.owner.source
+        return shown(source.kind), shown(self.owner.namespace), shown(source.name or "hypothetical")
+
+    @property
+    def title(self) -> str:
+        """`Kind namespace/name`, or an empty string without an `owner`."""
+        return "" if self.name is None else "{} {}/{}".format(*self.name)
 
     @property
     def caveats(self) -> list[str]:
@@ -104,8 +118,7 @@ class Application:
             translated = any(each.origin.translated for each in part)
             owner = owners.pop() if len(owners) == 1 else None
             if owner is not None and (translated or (len(part) == 1 and owner.source.kind not in ("Pod", "Run"))):
-                title = shown(f"{owner.source.kind} {owner.namespace}/{owner.source.name or 'hypothetical'}")
-                found.setdefault(owner, Workload([], title, translated)).parts.append(part)
+                found.setdefault(owner, Workload([], owner, translated)).parts.append(part)
             else:
                 found[number] = Workload([part])
         return list(found.values())
@@ -129,32 +142,37 @@ class Application:
                 entries.append(each)
         return replace(self, entries=entries)
 
-    def located(self, message: str, first_step: int = 0) -> str:
-        """Replace the request fields in an error from the server with files, lines and objects."""
+    def located(self, request_field: str, problem: str, first_step: int = 0) -> str:
+        """Describe a problem of a request's field by file, line and object, or return "" if no manifest has it."""
         parts = [part for workload in self.workloads for part in workload.parts]
+        place = _FIELD.fullmatch(request_field)
+        if place is None:
+            return ""
+        if place["object"]:
+            entry = self.applied[int(place["object"])]
+        elif 0 <= (step := int(place["step"] or 0) - first_step) < len(parts):
+            entry = parts[step][int(place["member"] or 0)]
+        else:
+            return ""
+        return entry.origin.say(entry.locate(_path(place["path"])), problem)
 
-        def place(found: re.Match[str]) -> str:
-            if found["object"]:
-                entry = self.applied[int(found["object"])]
-            elif 0 <= (step := int(found["step"] or 0) - first_step) < len(parts):
-                entry = parts[step][int(found["member"] or 0)]
-            else:
-                return found[0]
-            return entry.origin.say(entry.locate(_path(found["path"])), "").rstrip()
-
-        return _FIELD.sub(place, message)
-
-    def invalid_fields(self, messages: Sequence[str]) -> list[str]:
-        """Return the file, line and problem of each field that the message about a step calls invalid."""
+    def invalid_fields(self, verdicts: Sequence[Verdict]) -> list[str]:
+        """Return the file, line and problem of each field that the verdict on a step calls invalid."""
         parts, lines = [part for workload in self.workloads for part in workload.parts], []
-        for part, message in zip(parts, messages, strict=False):
-            if found := _INVALID.search(message):
-                members = [each for each in part if each.manifest["kind"] not in GROUPS] or part
-                named = (each for each in members if f"/{text(each.manifest, 'metadata', 'name')}" in message)
-                entry = max(named, key=lambda each: len(text(each.manifest, "metadata", "name")), default=members[0])
-                own = TEMPLATES.get(entry.manifest["kind"], ())
-                lines.append(entry.origin.say(entry.locate((*own, *_path(found["path"]))), found["problem"]))
+        for part, verdict in zip(parts, verdicts, strict=False):
+            for invalid in verdict.invalid_fields:
+                entry = _creator_of(invalid.item, part)
+                template = TEMPLATES.get(entry.manifest["kind"], ())
+                lines.append(entry.origin.say(entry.locate((*template, *_path(invalid.field))), invalid.problem))
         return list(dict.fromkeys(lines))
+
+
+def _creator_of(item_name: str, part: Sequence[Entry]) -> Entry:
+    """Return the manifest that an item comes from. A controller's items start with its name."""
+    members = [entry for entry in part if entry.manifest["kind"] not in GROUPS] or part
+    named = {text(entry.manifest, "metadata", "name"): entry for entry in members}
+    longest = max(filter(item_name.startswith, named), key=len, default=None)
+    return members[0] if longest is None else named[longest]
 
 
 def _path(dotted_path: str) -> Path:

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
-from berth.cli.amounts import listed, of_item
-from berth.cli.durations import span
+from berth.amounts import listed, of_item
 from berth.cli.table import Table
+from berth.durations import span
 
 if TYPE_CHECKING:
     from google.protobuf.timestamp_pb2 import Timestamp

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
+from berth.amounts import rounded
 from berth.cli import columns, watch
-from berth.cli.amounts import rounded
 from berth.cli.table import Table, printable
 from berth.cli.terminal import coloured
 

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from berth.amounts import listed, of_item
 from berth.cli import options
-from berth.cli.amounts import listed, of_item
 from berth.cli.columns import age, group_state
-from berth.cli.durations import span
 from berth.cli.failures import CliError, ServerError
 from berth.cli.printing import print_lines
 from berth.cli.session import Session, now
 from berth.cli.table import Table
+from berth.durations import span
 
 if TYPE_CHECKING:
     from berth.client import Client

@@ -5,16 +5,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from berth.cli import options, ui_extra
-from berth.cli.failures import UNSCHEDULABLE
+from berth.cli import inputs, options, ui_extra
 from berth.cli.item_text import paragraph
-from berth.cli.manifests import one_item, subjects_of
 from berth.cli.matrices import left_out, matrices
+from berth.cli.one_item import OneItem
 from berth.cli.printing import fields_of, print_data, print_lines
 from berth.cli.session import Session
 from berth.cli.table import Table
 
 if TYPE_CHECKING:
+    from berth.client import Client
     from berth.v1 import inspection_service_pb2 as inspection_pb
 
 _EXAMPLES = """\b
@@ -27,7 +27,7 @@ Examples:
 
 @click.command(epilog=_EXAMPLES)
 @options.optional_item
-@options.file_option
+@inputs.workload_options
 @options.namespaced
 @click.option(
     "--limit",
@@ -45,39 +45,51 @@ Examples:
 def explain(
     session: Session,
     item: tuple[str, str] | None,
-    filename: str | None,
+    files: tuple[str, ...],
+    kinds: str,
     limit: int,
     profile: str,
     form: str,
     *,
     html: bool,
     exit_code: bool,
+    strict: bool,
 ) -> None:
-    """Show each plugin's result for each candidate (Node or Runtime Pod), best candidate first."""
+    """Show each plugin's result for each candidate (Node or Runtime Pod), best candidate first.
+
+    For the manifest of a workload, the answer is about one of its Pods, not about all replicas.
+    """
     if html and form != "table":
         raise click.UsageError("--html cannot be used with -o")
-    asked = one_item(session, item, filename)
-    session = session.about(*subjects_of(asked))
-    if html:
-        report, reader = ui_extra.load("report"), ui_extra.load("item_answer")
-        found = session.call(lambda client: reader.read(client, session, asked, profile, limit))
-        title = f"{item[0]} {session.settings.namespace}/{item[1]}" if item else "Manifest"
-        click.echo(report.page(title, found).encode())
-        answer = found.answer
-    else:
-        answer = session.call(lambda client: session.explain(client, asked, matrix_rows=limit, profile=profile))
-        if form in ("json", "yaml"):
+    asked = OneItem.of(session, item, files, kinds)
+    report, reader = (ui_extra.load("report"), ui_extra.load("item_answer")) if html else (None, None)
+    page = ""
+
+    async def call(client: "Client") -> "inspection_pb.ExplainResponse":
+        if report is None or reader is None:
+            return await asked.session.explain(client, asked.item, matrix_rows=limit, profile=profile)
+        nonlocal page
+        found = await reader.read(client, asked.session, asked.item, profile, limit)
+        page = report.page(f"{item[0]} {session.settings.namespace}/{item[1]}" if item else "Manifest", found)
+        answer: inspection_pb.ExplainResponse = found.answer
+        return answer
+
+    def show(answer: "inspection_pb.ExplainResponse") -> None:
+        if html:
+            click.echo(page.encode())
+        elif form in ("json", "yaml"):
             print_data(fields_of(answer), form)
         else:
-            print_lines([*paragraph(answer), *_tables(answer.matrix, wide=form == "wide")])
-    if not answer.HasField("matrix") and answer.plan.diagnosis.considered:
-        click.echo("The plugin results are hidden: you need the right to list candidates.", err=True)
-    if exit_code and answer.plan.HasField("unschedulable"):
-        raise click.exceptions.Exit(UNSCHEDULABLE)
+            print_lines([*paragraph(answer), *_tables(answer, wide=form == "wide")])
+        if not answer.HasField("matrix") and answer.plan.diagnosis.considered:
+            click.echo("The plugin results are hidden: you need the right to list candidates.", err=True)
+
+    asked.ask(call, show, profile, exit_code=exit_code, strict=strict)
 
 
-def _tables(matrix: "inspection_pb.Matrix", *, wide: bool) -> Iterator[str]:
-    for each in matrices(matrix, wide=wide):
+def _tables(answer: "inspection_pb.ExplainResponse", *, wide: bool) -> Iterator[str]:
+    matrix = answer.matrix
+    for each in matrices(matrix, answer.plan.pool.kind, wide=wide):
         yield from ("", f"{each.title} ({each.neutral})" if each.neutral else each.title)
         if each.columns:
             rows = [[name, *(cell.text for cell in cells)] for name, cells in each.rows()]

@@ -8,15 +8,16 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from berth.cli import group_text, groups, pending_text, preemption_text, previews
-from berth.cli.failures import ServerError
-from berth.cli.item_text import OTHER_SCHEDULER, paragraph, status, verdict
+from berth.cli.failures import ServerError, is_not_watched
+from berth.cli.item_text import OTHER_SCHEDULER, headline, paragraph, status
+from berth.cli.lines import as_line
 from berth.cli.options import ANY_GROUP
 from berth.cli.printing import fields_of
 from berth.cli.session import Session
 from berth.cli.table import printable
+from berth.cli.verdicts import as_member, verdict_of
 from berth.client import Client
 from berth.errors import BerthError
-from berth.items import inline_group
 from berth.v1 import resources_pb2 as pb
 from berth.v1.group_service_pb2 import (
     GROUP_OUTCOME_FITS,
@@ -32,14 +33,14 @@ _MAX_NAMES: Final = 1000
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """The answer as text and as JSON. `blocked` is true if the item or group would not be placed now.
+    """The answer as text and as JSON.
 
     If the subject is one Run or Pod, `answer` and `preview` are the responses that the text is made from.
     """
 
     lines: Sequence[str]
     data: dict[str, Any]
-    blocked: bool
+    verdict: pb.Verdict
     answer: ExplainResponse | None = None
     preview: PreviewPreemptionResponse | None = None
 
@@ -58,15 +59,19 @@ async def explained(
     answer = await session.explain(client, what, profile=profile, matrix_rows=matrix_rows)
     blocked = answer.plan.HasField("unschedulable")
     alone = answer.plan.unschedulable if blocked else answer.plan.fits
-    if alone.group and not alone.HasField("reservation"):
+    is_refused = answer.verdict.code == pb.VERDICT_CODE_REFUSED
+    is_member = answer.verdict.code == pb.VERDICT_CODE_WITH_GROUP or (alone.group and not is_refused)
+    if is_member and not alone.HasField("reservation"):
         try:
             return await _of_member(client, session, what, answer, profile)
         except BerthError as error:
-            if error.reason != "INVALID_FIELD":  # returned by a server that does not watch groups
+            if error.reason != "INVALID_FIELD":  # the server does not watch groups, or the member cannot join one
                 raise
-    preview = await previews.summary(client, session, what, profile) if blocked else None
+    preview = await previews.summary(client, session, what, profile) if blocked and not is_refused else None
     lines = paragraph(answer, _summary(preview, answer))
-    return Explanation(list(map(printable, lines)), fields_of(answer) | _data(preview), blocked, answer, preview)
+    return Explanation(
+        list(map(as_line, lines)), fields_of(answer) | _data(preview), verdict_of(answer), answer, preview
+    )
 
 
 def _summary(preview: PreviewPreemptionResponse | None, answer: ExplainResponse | None = None) -> list[str]:
@@ -75,7 +80,7 @@ def _summary(preview: PreviewPreemptionResponse | None, answer: ExplainResponse 
         return []
     if answer is not None:
         previews.drop_caveat(answer.plan.diagnosis)
-    return list(map(printable, preemption_text.summary(preview)))
+    return list(preemption_text.summary(preview))
 
 
 def _data(preview: PreviewPreemptionResponse | None) -> dict[str, Any]:
@@ -88,15 +93,11 @@ async def explained_name(client: Client, session: Session, name: str, profile: s
         try:
             return await explained(client, session, what, profile)
         except (BerthError, ServerError) as error:
-            if error.reason != "UNKNOWN_ITEM" and not _is_not_watched(error):
+            if error.reason != "UNKNOWN_ITEM" and not is_not_watched(error):
                 raise
     raise ServerError(
         "UNKNOWN_ITEM", f"there is no Run, Pod or group {name} in namespace {session.settings.namespace}."
     )
-
-
-def _is_not_watched(error: BerthError | ServerError) -> bool:
-    return error.reason == "INVALID_FIELD" and "does not watch" in error.message
 
 
 async def explained_pending(
@@ -125,7 +126,7 @@ async def explained_pending(
     data = fields_of(answer)
     for cause, preview in zip(data.get("causes", ()), found, strict=True):
         cause["example"] |= _data(preview)
-    return Explanation(lines, data, any(each.unschedulable for each in answer.causes))
+    return Explanation(lines, data, verdict_of(answer))
 
 
 async def _of_cause(
@@ -144,7 +145,7 @@ async def _of_member(
     client: Client, session: Session, item: pb.Item, answer: ExplainResponse, profile: str
 ) -> Explanation:
     manifest = fields_of(item.manifest)
-    tree = inline_group(manifest) if manifest else item
+    tree = as_member(item)
     plan = await client.plan_group(tree, profile=profile)
     lines, blocked = list(group_text.paragraph(plan)), group_text.is_blocked(plan)
     kind = "Run" if item.HasField("run") or manifest.get("kind") == "Run" else "Pod"
@@ -153,14 +154,14 @@ async def _of_member(
     members = (each for each in group_text.members_of(plan) if each.kind == kind)
     member = next((each for each in members if each.item.name == name or not each.item.uid), None)
     if member is not None and not blocked:
-        blocked = not member.HasField("candidate")
-        fate = f"would be left out: {member.message}" if blocked else f"would go to {member.candidate.name}"
+        is_placed = member.HasField("candidate")
+        fate = f"would go to {member.candidate.name}" if is_placed else f"would be left out: {member.message}"
         lines.append(f"This member {fate}.")
     preview = await previews.summary(client, session, tree, profile) if _lacks_capacity(plan) else None
     lines = _framed([*lines, *_summary(preview, answer)], answer)
-    return Explanation(
-        lines, {**fields_of(answer), "group": fields_of(plan)} | _data(preview), blocked, answer, preview
-    )
+    verdict = verdict_of(plan)
+    data = fields_of(answer) | {"group": fields_of(plan), "verdict": fields_of(verdict)} | _data(preview)
+    return Explanation(lines, data, verdict, answer, preview)
 
 
 async def _of_group(
@@ -174,7 +175,7 @@ async def _of_group(
         # All members share one queue entry, so any member has the group's queue position.
         member = await session.explain(client, session.item(first.kind, first.item.name), profile=profile)
         lines = _framed(lines, member)
-    return Explanation(lines, fields_of(plan) | _data(preview), group_text.is_blocked(plan))
+    return Explanation(lines, fields_of(plan) | _data(preview), verdict_of(plan))
 
 
 def _lacks_capacity(plan: PlanGroupResponse) -> bool:
@@ -185,5 +186,5 @@ def _lacks_capacity(plan: PlanGroupResponse) -> bool:
 
 def _framed(lines: Sequence[str], member: ExplainResponse) -> list[str]:
     """Append a member's status to the group's lines. If it uses another scheduler, say so in a first line."""
-    scheduler = [verdict(member)] if member.reason == OTHER_SCHEDULER else []
+    scheduler = [headline(member)] if member.reason == OTHER_SCHEDULER else []
     return [*scheduler, *lines, *status(member)]

@@ -72,3 +72,8 @@ def optional(notes: list[str], what: str) -> Iterator[None]:
         if error.reason not in ("PERMISSION_DENIED", "NOT_LEADER", "NO_LEADER"):
             raise
         notes.append(f"Not shown: {what} ({error.reason}).")
+
+
+def is_not_watched(error: Exception) -> bool:
+    """Whether a call failed because the server does not watch the kind of object that it is about."""
+    return "not_watched" in getattr(error, "metadata", ())

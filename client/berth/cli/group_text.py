@@ -8,16 +8,13 @@ from collections.abc import Iterator
 from typing import Final
 
 from berth.cli.item_text import caveat, remedies
+from berth.cli.lines import indented
 from berth.cli.table import Table
 from berth.v1 import group_service_pb2 as pb
 
 MOST_DOMAINS: Final = 5
 """The number of topology domains that `why` shows. `describe` shows all."""
 _CLAIM_PLUGINS: Final = ("DynamicResources", "VolumeBinding", "NodeVolumes")
-_NO_DOMAIN: Final = "no feasible placements found"
-"""The server's message for a group without any topology domain. It is copied from kube-scheduler."""
-_SEARCH_ENDINGS: Final = ("fits either", "so one may exist")
-"""How the server's message ends if it searched for another placement: with a proof, or without."""
 
 
 def is_blocked(plan: pb.PlanGroupResponse) -> bool:
@@ -76,19 +73,19 @@ def outcome(plan: pb.PlanGroupResponse, *, most: int | None) -> Iterator[str]:
         yield from _misses(root, most)
     elif is_blocked(plan):
         yield f"{plan.reason}: {plan.message}"
-        yield from _obstacle(plan)
+        yield from indented(_obstacle(plan))
     elif plan.outcome == pb.GROUP_OUTCOME_FITS:
         yield f"The group fits: {counted(root.placed)} would be placed{where(root)}."
     else:
         yield f"The group is scheduled{where(root)}."
 
 
-def needs(root: pb.GroupResult) -> str:
-    """Format the minimum of a tree and the counts of its members."""
+def needs(root: pb.GroupResult, subject: str = "") -> str:
+    """Format the minimum of a tree and the counts of its members. `subject` replaces the tree's name."""
     minimum = counted(root.minimum, "member" if root.kind == "PodGroup" else "group")
     within = f" in one {_level(root)}" if root.topology_key else ""
     counts = f"{counted(root.pending)} waiting, {root.scheduled} scheduled"
-    return f"{root.kind} {root.namespace}/{root.name} needs {minimum}{within}: {counts}"
+    return f"{subject or f'{root.kind} {root.namespace}/{root.name}'} needs {minimum}{within}: {counts}"
 
 
 def caveats(plan: pb.PlanGroupResponse) -> Iterator[str]:
@@ -117,17 +114,16 @@ def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
     if root.domains:
         yield f"No {level} fits: {len(root.domains)} considered"
         ranked = sorted(root.domains, key=lambda each: (not each.nearest_miss.members, each.nearest_miss.members))
-        for each in ranked[:most]:
-            yield f"  {each.nearest_miss.message or f'{_domain(root, each.value)}: {each.message}'}"
+        yield from indented(
+            domain.nearest_miss.message or f"{_domain(root, domain.value)}: {domain.message}"
+            for domain in ranked[:most]
+        )
         if most is not None and len(ranked) > most:
-            yield f"  and {len(ranked) - most} more"
+            yield from indented([f"and {len(ranked) - most} more"])
     else:
         yield f"The group does not fit: {nearest.message}"
-    if "; " in root.message and root.message.endswith(_SEARCH_ENDINGS):
-        yield f"  {root.message.rpartition('; ')[2]}"
-    if obstacle := _other_obstacle(root):
-        yield f"  {obstacle}"
-    yield from _claims_at_fault(root)
+    obstacle = _other_obstacle(root)
+    yield from indented(filter(None, (root.search, obstacle, *_claims_at_fault(root))))
     if obstacle:
         return
     # Suggest no fix for a CompositePodGroup: even if the failing child fitted, the next child might not.
@@ -143,7 +139,7 @@ def _claims_at_fault(root: pb.GroupResult) -> Iterator[str]:
     for diagnosis in (nearest or members)[:1]:
         for each in diagnosis.reasons:
             if each.plugin in _CLAIM_PLUGINS and each.nearest_miss:
-                yield f"  {each.nearest_miss}" + (f" ({each.nearest.name})" if each.nearest.name else "")
+                yield each.nearest_miss + (f" ({each.nearest.name})" if each.nearest.name else "")
 
 
 def _other_obstacle(root: pb.GroupResult) -> str:
@@ -159,14 +155,14 @@ def _other_obstacle(root: pb.GroupResult) -> str:
 def _obstacle(plan: pb.PlanGroupResponse) -> Iterator[str]:
     """Yield why a tree without a nearest miss failed: a missing topology label, or a member that cannot be placed."""
     for group in groups_of(plan.root):
-        if group.message == _NO_DOMAIN:
-            yield f"  no candidate that {group.name} may use has the label {group.topology_key}"
+        if group.outcome == pb.GROUP_OUTCOME_UNSCHEDULABLE and group.topology_key and not group.domains:
+            yield f"no candidate that {group.name} may use has the label {group.topology_key}"
             return
         # Ineligible members are listed last, and count as neither scheduled nor pending.
         aside = group.members[group.scheduled + group.pending :]
         first = next((each for each in group.members if each.HasField("diagnosis")), next(iter(aside), None))
         if first is not None:
-            yield f"  {first.kind.lower()}/{first.item.name}: {first.message}"
+            yield f"{first.kind.lower()}/{first.item.name}: {first.message}"
             return
 
 

@@ -15,12 +15,14 @@ from berth.cli.failures import CliError, ServerError
 from berth.cli.options import ANY_GROUP
 from berth.cli.printing import fields_of, print_data, print_lines
 from berth.cli.session import Session
+from berth.cli.verdicts import verdict_of
 from berth.client import Client
 from berth.errors import BerthError
 from berth.items import composite_pod_group, pod_group
 from berth.v1 import group_service_pb2 as pb
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1.inspection_service_pb2 import GroupSummary
+from berth.v1.resources_pb2 import Verdict
 
 T = TypeVar("T")
 Named = tuple[str, str]
@@ -69,8 +71,8 @@ def show_plan(plan: pb.PlanGroupResponse, what: Named | pb.PlanGroupRequest, for
 
 def reserve(
     session: Session, named: Named, *, hold: float | None, owner_token: str, profile: str, form: str, must_fit: bool
-) -> bool:
-    """Reserve capacity for the tree, and return whether it fits. With `must_fit`, raise CliError if it does not."""
+) -> Verdict:
+    """Reserve capacity for the tree, and return the verdict. With `must_fit`, raise CliError if it does not."""
 
     async def ask(client: Client) -> pb.ReserveGroupResponse:
         group = await listed(client, session, named)
@@ -86,7 +88,7 @@ def reserve(
         if form == "name":
             click.echo(_title(named))
     _print(answer, [f"{_title(named)}: {said}"], form)
-    return not blocked
+    return verdict_of(answer.plan)
 
 
 def bind(session: Session, named: Named, *, owner_token: str, form: str) -> None:

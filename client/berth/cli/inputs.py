@@ -1,4 +1,4 @@
-"""The options that `simulate`, `why` and `plan` share for reading workloads, and the exit code of their answers."""
+"""The options with which every verb reads manifests, and the exit code of its answer."""
 
 import os
 import sys
@@ -15,6 +15,7 @@ from berth.cli.table import printable, some
 if TYPE_CHECKING:
     from berth.application import Application
     from berth.errors import BerthError
+    from berth.v1.resources_pb2 import Verdict
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -64,28 +65,35 @@ def default_kinds(environment: Mapping[str, str]) -> str:
 
 def located(application: "Application", error: "BerthError", first_step: int = 0) -> CliError:
     """Convert an error about the request into one that names the file, the line and the object."""
-    original = " ".join(error.message.split())
-    if (message := application.located(original, first_step)) != original:
-        return CliError(printable(message))
-    return ServerError(error.reason or error.code.name, printable(message))
+    if error.violations:
+        first, others = error.violations[0], len(error.violations) - 1
+        if message := application.located(first.field, f"{first.description}.", first_step):
+            several = f"{others + 1} fields are wrong; the first is " if others else ""
+            return CliError(printable(" ".join(f"{several}{message}".split())))
+    return ServerError(error.reason or error.code.name, printable(" ".join(error.message.split())))
 
 
-def warn_of_invalid_fields(application: "Application", messages: Sequence[str]) -> bool:
-    """Print the file and line of each field that an answer calls invalid, and return whether there is one.
-
-    `messages` has the answer about each step.
-    """
-    lines = application.invalid_fields(messages)
-    for line in lines:
+def warn_of_invalid_fields(application: "Application", verdicts: Sequence["Verdict"]) -> None:
+    """Print the file and line of each invalid field. `verdicts` has the verdict on each step."""
+    for line in application.invalid_fields(verdicts):
         click.echo(f"warning: {line}", err=True)
-    return bool(lines)
 
 
-def finish(data: Any, *, blocked: bool, exit_code: bool, strict: bool, warned: bool = False) -> None:
+def warn_of_refusal(name: str, verdict: "Verdict") -> None:
+    """Say that the API server would refuse a manifest, beside an answer that shows only where it fits."""
+    from berth.v1.resources_pb2 import VERDICT_CODE_REFUSED  # noqa: PLC0415 - imports protobuf
+
+    if verdict.code == VERDICT_CODE_REFUSED:
+        click.echo(printable(f"warning: {name}: {verdict.message}"), err=True)
+
+
+def finish(verdict: "Verdict", data: Any, application: "Application", *, exit_code: bool, strict: bool) -> None:
     """Exit with the code that the flags ask for. `data` is the answer as JSON."""
-    if exit_code and blocked:
+    from berth.cli.verdicts import is_negative  # noqa: PLC0415 - imports gRPC
+
+    if exit_code and is_negative(verdict):
         raise click.exceptions.Exit(UNSCHEDULABLE)
-    if strict and (warned or _has_caveats(data)):
+    if strict and (application.warnings or _has_caveats(data)):
         raise click.exceptions.Exit(UNCERTAIN)
 
 

@@ -3,14 +3,18 @@
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
-from berth.cli.durations import span
+from berth.cli.lines import Count, Line, bullets, indented
+from berth.cli.table import printable
+from berth.durations import span
 
 if TYPE_CHECKING:
     from berth.v1 import inspection_service_pb2 as inspection_pb
-    from berth.v1 import placement_service_pb2 as placement_pb
     from berth.v1 import resources_pb2 as pb
 
+CAVEAT_PREFIX: Final = "not_judged: "
 OTHER_SCHEDULER: Final = "OtherScheduler"
+_WITHOUT_CANDIDATE: Final = (OTHER_SCHEDULER, "SchedulingGated")
+"""The reasons of an item that fits whose message does not say where."""
 _CANDIDATE: Final = {"Pod": "node"}
 
 
@@ -22,10 +26,10 @@ def paragraph(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str]
     held = outcome.reservation if isinstance(outcome, outcomes.Fits | outcomes.Unschedulable) else None
     rejected = isinstance(outcome, outcomes.Unschedulable) and held is None and diagnosis.considered > 0
     if not rejected or answer.reason != diagnosis.reasons[0].reason:
-        yield verdict(answer)
+        yield headline(answer)
     if held is not None:
         yield f"Reservation: {held.id}"
-    elif isinstance(outcome, outcomes.Fits) and not _names(answer.message, outcome.candidate.name):
+    elif isinstance(outcome, outcomes.Fits) and answer.reason in _WITHOUT_CANDIDATE:
         yield f"It would fit on {outcome.candidate.name}."
     if rejected:
         yield f"No {_CANDIDATE.get(answer.plan.pool.kind, 'runtime pod')} fits: {diagnosis.considered} considered"
@@ -55,7 +59,7 @@ def nearest(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
         yield f"{head} ({misses[0]})"
     else:
         yield f"{head}, which fails {len(misses)} filters:"
-        yield from (f"  - {each}" for each in misses)
+        yield from bullets(misses)
 
 
 def _is_repeated(answer: "inspection_pb.ExplainResponse") -> bool:
@@ -65,25 +69,21 @@ def _is_repeated(answer: "inspection_pb.ExplainResponse") -> bool:
     return is_named and [each.reason for each in nearest.reasons] == [first.reason]
 
 
-def verdict(answer: "inspection_pb.ExplainResponse") -> str:
+def headline(answer: "inspection_pb.ExplainResponse") -> str:
     """Format `Reason: message`. For a Pod of another scheduler, which is not a problem, return only the message."""
     return answer.message if answer.reason == OTHER_SCHEDULER else f"{answer.reason}: {answer.message}"
-
-
-def _names(message: str, candidate: str) -> bool:
-    return any(f" {word} {candidate}" in message for word in ("on", "to"))
 
 
 def remedies(alternatives: Sequence[str]) -> Iterator[str]:
     """Yield a heading and one line for each remedy, or nothing if there are none."""
     if alternatives:
-        yield "It would fit with:" if len(alternatives) == 1 else "It would fit with any one of:"
-        yield from (f"  - {each}" for each in alternatives)
+        yield Line("It would fit with:" if len(alternatives) == 1 else "It would fit with any one of:", "remedy")
+        yield from bullets(alternatives)
 
 
 def caveat(text: str) -> str:
     """Format a constraint that Berth does not evaluate."""
-    return f"Not evaluated: {text.removeprefix('not_judged: ')}"
+    return Line(f"Not evaluated: {text.removeprefix(CAVEAT_PREFIX)}", "caveat")
 
 
 def status(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
@@ -94,7 +94,7 @@ def status(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
             parts.append(f"created {span(answer.now.seconds - answer.created_at.seconds)} ago")
         if answer.HasField("queue"):
             parts += _queued(answer.queue, answer.plan.pool)
-        yield f"Status: {', '.join(parts)}"
+        yield Line(f"Status: {', '.join(parts)}", "status")
     if age := answer.plan.snapshot.view_age.seconds:
         yield f"The server's view of the cluster is {span(age)} old."
 
@@ -124,10 +124,6 @@ def reasons_of(diagnosis: "pb.Diagnosis") -> Iterator[str]:
     counts = max((len(str(each.count)) for each in diagnosis.reasons), default=0)
     words = max((len(each.reason) for each in diagnosis.reasons), default=0)
     for each in diagnosis.reasons:
-        nearest = f" ({each.nearest.name})" if each.nearest.name else ""
-        yield f"  {each.count:>{counts}}  {each.reason:<{words}}  {each.nearest_miss}{nearest}".rstrip()
-
-
-def violation(fault: "placement_pb.Violation") -> str:
-    """Format a spec violation as `field: message`, without repeating the field."""
-    return fault.message if fault.message.startswith(fault.field) else f"{fault.field}: {fault.message}"
+        miss = printable(each.nearest_miss + (f" ({each.nearest.name})" if each.nearest.name else ""))
+        row = f"{each.count:>{counts}}  {each.reason:<{words}}  {miss}".rstrip()
+        yield from indented([Line(row, counted=Count(each.count, each.reason, miss.strip()))])

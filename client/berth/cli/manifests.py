@@ -1,14 +1,9 @@
 """Turns a command's arguments into items (Runs or Pods): existing objects by name, or manifests from a file."""
 
-import sys
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-import click
-
-from berth.cli.failures import CliError
 from berth.cli.printing import fields_of
-from berth.cli.session import Session
 
 if TYPE_CHECKING:
     from berth.application import Application
@@ -16,11 +11,6 @@ if TYPE_CHECKING:
     from berth.v1.group_service_pb2 import PlanGroupRequest
 
 _ITEMS: Final = ("Run", "Pod")
-
-
-def one_item(session: Session, item: tuple[str, str] | None, filename: str | None) -> "pb.Item":
-    """Return the named item, or the only object in the file. Raises UsageError and CliError."""
-    return _only(_given(session, item, filename), filename)
 
 
 def single_items(application: "Application") -> "list[pb.Item] | None":
@@ -86,48 +76,13 @@ def _defines_group(body: Any) -> bool:
     return False
 
 
-def _given(session: Session, item: tuple[str, str] | None, filename: str | None) -> "list[pb.Item]":
-    if (item is None) == (filename is None):
-        raise click.UsageError("name one item, or give its manifest with -f")
-    return items_of(session, filename or "") if item is None else [session.item(*item)]
-
-
-def _only(found: "list[pb.Item]", filename: str | None) -> "pb.Item":
-    if len(found) != 1:
-        raise CliError(f"{filename}: has {len(found)} objects; give one, or use `berth plan --dry-run`")
-    return found[0]
-
-
-def items_of(session: Session, filename: str) -> "list[pb.Item]":
-    """Return the objects in a file (`-` for standard input) as hypothetical items. Raises CliError for bad input.
-
-    An object without a namespace gets the session's namespace.
-    """
-    from berth.items import manifest  # noqa: PLC0415 - imports protobuf
-    from berth.manifests.faults import Fault  # noqa: PLC0415 - imports yaml
-    from berth.manifests.files import read  # noqa: PLC0415 - imports yaml
-    from berth.manifests.limits import MANIFEST_LIMIT  # noqa: PLC0415 - only needed here
-    from berth.manifests.objects import objects  # noqa: PLC0415 - imports yaml
-
-    found = []
-    for document in read(filename, getattr(sys.stdin, "buffer", None), limit=MANIFEST_LIMIT):
-        if isinstance(document, Fault):
-            raise CliError(str(document))
-        for each in objects(document):
-            body = each.body
-            if not isinstance(body, dict):
-                raise CliError(f"{document.where}: must be an object with kind, metadata and spec")
-            try:
-                found.append(manifest(_in_namespace(body, session.settings.namespace)))
-            except ValueError as error:
-                raise CliError(f"{document.where}: {error}") from None
-    if not found:
-        raise CliError(f"{filename}: the file has no objects")
-    return found
-
-
-def _in_namespace(body: dict[str, Any], namespace: str) -> dict[str, Any]:
-    metadata = body.get("metadata") or {}
-    if not isinstance(metadata, dict) or metadata.get("namespace"):
-        return body
-    return {**body, "metadata": {**metadata, "namespace": namespace}}
+def name_of(item: "pb.Item", number: int = 1) -> str:
+    """Return `kind/name`. A manifest without a name gets its `number` in the input."""
+    kind = item.WhichOneof("item") or ""
+    if kind != "manifest":
+        return f"{kind}/{getattr(item, kind).name}"
+    content = item.manifest.fields
+    metadata = content["metadata"].struct_value.fields if "metadata" in content else {}
+    name = metadata["name"].string_value if "name" in metadata else ""
+    of = content["kind"].string_value.lower() if "kind" in content else "object"
+    return f"{of}/{name or f'#{number}'}"

@@ -7,6 +7,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from berth.amounts import shortage
+
 if TYPE_CHECKING:
     from berth.v1 import inspection_service_pb2 as inspection_pb
 
@@ -45,8 +47,11 @@ class Matrix:
             yield name, [cells[number] for cells in self.columns.values()]
 
 
-def matrices(matrix: "inspection_pb.Matrix", *, wide: bool) -> Iterator[Matrix]:
-    """Yield the filter, raw score and weighted score matrices. Plugins without effect are hidden unless `wide`."""
+def matrices(matrix: "inspection_pb.Matrix", kind: str, *, wide: bool) -> Iterator[Matrix]:
+    """Yield the filter, raw score and weighted score matrices for an item of `kind`.
+
+    Plugins without effect are hidden unless `wide`.
+    """
 
     def built(
         title: str, rows: "Sequence[inspection_pb.MatrixRow]", columns: dict[str, list[Cell]], idle: str
@@ -57,7 +62,7 @@ def matrices(matrix: "inspection_pb.Matrix", *, wide: bool) -> Iterator[Matrix]:
         return Matrix(title, [row.candidate.name for row in rows], shown, neutral)
 
     if matrix.rows:
-        verdicts = {plugin: [_verdict(row, plugin) for row in matrix.rows] for plugin in matrix.filters}
+        verdicts = {plugin: [_filter_cell(row, plugin, kind) for row in matrix.rows] for plugin in matrix.filters}
         yield built("Filters", matrix.rows, verdicts, PASSES)
     feasible = [row for row in matrix.rows if not row.rejections]
     if not feasible:
@@ -81,5 +86,9 @@ def left_out(matrix: "inspection_pb.Matrix") -> str:
     return f"Showing {shown} of {shown + matrix.left_out} candidates; see --limit." if matrix.left_out else ""
 
 
-def _verdict(row: "inspection_pb.MatrixRow", plugin: str) -> Cell:
-    return next((Cell(each.reason, each.detail) for each in row.rejections if each.plugin == plugin), Cell(PASSES))
+def _filter_cell(row: "inspection_pb.MatrixRow", plugin: str, kind: str) -> Cell:
+    rejection = next((one for one in row.rejections if one.plugin == plugin), None)
+    if rejection is None:
+        return Cell(PASSES)
+    shortages = (shortage(kind, lack.resource, lack.needs, lack.free) for lack in rejection.lacks)
+    return Cell(rejection.reason, ", ".join(shortages) or rejection.detail)

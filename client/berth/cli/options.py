@@ -8,9 +8,9 @@ from typing import Any, Final, TypeVar
 
 import click
 
-from berth.cli.durations import seconds_of
 from berth.cli.session import KUBERNETES
 from berth.cli.target import Target
+from berth.durations import seconds_of
 
 F = TypeVar("F", bound=Callable[..., Any])
 KINDS: Final = {
@@ -157,9 +157,6 @@ owner_token_option = click.option(
     " Use the same word to reserve, bind and release.",
 )
 profile_option = click.option("--profile", default="", metavar="NAME", help="Scheduling profile to use.")
-file_option = click.option(
-    "-f", "--filename", metavar="FILE|-", help="Evaluate a manifest instead of an existing object."
-)
-exit_code_option = click.option("--exit-code", is_flag=True, help="Exit with 3 if nothing fits.")
+exit_code_option = click.option("--exit-code", is_flag=True, help="Exit with 3 if it would not be placed.")
 all_namespaces = click.option("-A", "--all-namespaces", "everywhere", is_flag=True, help="Include all namespaces.")
 no_headers = click.option("--no-headers", is_flag=True, help="Omit the header line.")

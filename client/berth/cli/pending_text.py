@@ -4,10 +4,11 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
-from berth.cli.durations import span
 from berth.cli.item_text import caveat, nearest, remedies
+from berth.cli.lines import indented
 from berth.cli.table import printable, some
 from berth.cli.terminal import coloured
+from berth.durations import span
 
 if TYPE_CHECKING:
     from berth.v1 import inspection_service_pb2 as pb
@@ -20,18 +21,15 @@ def paragraphs(
     answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], *, namespaces: bool
 ) -> Iterator[str]:
     """Yield a paragraph for each cause, with its lines in `preemptions`. `namespaces` qualifies each name."""
-    notes = dict.fromkeys(note for cause in answer.causes for note in cause.example.notes)
     for cause, preemption in zip(answer.causes, preemptions, strict=True):
         yield ""
         summary = coloured(printable(cause.summary), "red" if cause.unschedulable else "yellow")
         yield f"{counted(cause.count, cause.kind)}{_age(cause)}: {summary}"
-        yield from (
-            f"  {printable(line)}" for line in (*_names(cause, namespaces=namespaces), *advice(cause, preemption))
-        )
+        yield from indented([*_names(cause, namespaces=namespaces), *advice(cause, preemption)])
     if left_out := answer.pending - sum(cause.count for cause in answer.causes):
         yield from ("", f"{left_out} more have other causes. Select fewer with -n or -l.")
-    if gaps := [printable(note) for note in notes if note.startswith("The dump")]:
-        yield from ("", *gaps)
+    if answer.notes:
+        yield from ("", *map(printable, answer.notes))
 
 
 def total(answer: "pb.ExplainPendingResponse") -> str:
@@ -80,4 +78,4 @@ def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
         lines += map(caveat, example.plan.diagnosis.caveats)
     if not lines or cause.count == 1:
         return lines
-    return [f"For example, {cause.kind.lower()}/{cause.items[0].name}:", *(f"  {line}" for line in lines)]
+    return [f"For example, {cause.kind.lower()}/{cause.items[0].name}:", *indented(lines)]

@@ -3,25 +3,28 @@
 With --dry-run, the command reserves nothing and also accepts manifests.
 """
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from berth.cli import inputs, options
-from berth.cli.failures import UNSCHEDULABLE, CliError, ServerError
-from berth.cli.item_text import violation
+from berth.cli.failures import CliError, ServerError
 from berth.cli.lookup import with_uid
-from berth.cli.manifests import needs_simulation, single_items, subjects_of, tree_of
+from berth.cli.manifests import name_of, needs_simulation, single_items, subjects_of, tree_of
 from berth.cli.printing import fields_of, print_data, print_lines
 from berth.cli.session import Session
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from berth.application import Application
     from berth.cli.groups import Named
+    from berth.cli.simulation_report import SimulationReport
     from berth.client import Client
     from berth.v1 import placement_service_pb2 as placement_pb
     from berth.v1 import resources_pb2 as pb
-    from berth.v1.group_service_pb2 import PlanGroupRequest, PlanGroupResponse
+    from berth.v1.group_service_pb2 import PlanGroupRequest
 
 _EXAMPLES = """\b
 Examples:
@@ -70,92 +73,97 @@ def plan(
     if strict and not files:
         raise click.UsageError("--strict needs manifests: give them with -f")
     asked = [session.item(*each) for each in items]
-    application = inputs.application_of(session, files, kinds) if files else None
-    if application is not None:
+    application = inputs.application_of(session, files, kinds)
+    if files:
         asked = single_items(application) or []
-        if strict or needs_simulation(application):
-            data, fits = _simulated(session, application, asked, profile, form)
-            inputs.finish(data, blocked=not fits, exit_code=exit_code, strict=strict, warned=bool(application.warnings))
-            return
-    named = next(filter(options.is_group, items), None)
-    if named is not None and len(items) > 1:
+    group = next(filter(options.is_group, items), None)
+    if group is not None and len(items) > 1:
         raise click.UsageError("a group is planned by itself: leave out the other names")
-    session = session.about(*subjects_of(*(items or asked)))
-    if tree := named or tree_of(asked):
+    data: dict[str, Any] = {}
+    if files and (strict or needs_simulation(application)):
+        data, verdict = _simulated(session, application, asked, profile, form)
+    elif group is not None and not dry_run:
         from berth.cli import groups  # noqa: PLC0415 - imports gRPC
 
-        if named is None or dry_run:
-            fits = _dry_run_of_tree(session, tree, application, profile, form)
-        else:
-            fits = groups.reserve(
-                session, named, hold=hold, owner_token=owner_token, profile=profile, form=form, must_fit=False
-            )
-        raise click.exceptions.Exit(UNSCHEDULABLE if exit_code and not fits else 0)
-    names = [_name(each, number) for number, each in enumerate(asked, 1)]
+        session = session.about(*subjects_of(group))
+        verdict = groups.reserve(
+            session, group, hold=hold, owner_token=owner_token, profile=profile, form=form, must_fit=False
+        )
+    elif tree := group or tree_of(asked):
+        verdict = _dry_run_of_tree(session.about(*subjects_of(*(items or asked))), tree, application, profile, form)
+    else:
+        request = partial(_request, dry_run=dry_run, hold=hold, owner_token=owner_token, profile=profile)
+        session = session.about(*subjects_of(*asked))
+        verdict = _planned(session, [request(item) for item in asked], application, form, exit_code=exit_code)
+    inputs.finish(verdict, data, application, exit_code=exit_code, strict=strict)
 
-    async def ask(client: "Client") -> "tuple[list[placement_pb.PlanBatchResult], bool]":
-        named = asked if dry_run else [await with_uid(client, each) for each in asked]
-        plans = [_request(each, dry_run=dry_run, hold=hold, owner_token=owner_token, profile=profile) for each in named]
+
+def _planned(
+    session: Session, plans: "list[placement_pb.PlanRequest]", application: "Application", form: str, *, exit_code: bool
+) -> "pb.Verdict":
+    """Plan single items in one batch, print the results, and return the verdict on all."""
+    from berth.cli.verdicts import first_negative, verdict_of, verdict_of_item  # noqa: PLC0415 - imports gRPC
+
+    async def ask(client: "Client") -> "tuple[list[placement_pb.PlanBatchResult], list[pb.Verdict]]":
+        for request in plans:
+            if not request.dry_run:
+                request.item.CopyFrom(await with_uid(client, request.item))
         results = list((await client.plan_batch(plans)).results)
-        fits = all(each.response.HasField("fits") for each in results)
-        return results, fits and await _is_refused(client, session, application, profile)
+        if not exit_code:
+            return results, [verdict_of(result.response) for result in results]  # spare the evaluation of groups
+        return results, [
+            await verdict_of_item(client, request.item, result.response, request.read.profile)
+            for request, result in zip(plans, results, strict=True)
+        ]
 
-    results, is_refused = session.call(ask)
+    results, verdicts = session.call(ask)
     if len(results) == 1 and results[0].HasField("failure"):
         raise ServerError(results[0].failure.reason, results[0].failure.message)
+    names = [name_of(request.item, number) for number, request in enumerate(plans, 1)]
     _show(names, results, form)
-    failed = [each for each in results if each.WhichOneof("result") == "failure"]
-    if failed:
-        raise CliError(f"{len(failed)} of {len(results)} could not be planned")
-    texts = [_outcome_text(each.response) for each in results]
-    is_invalid = application is not None and inputs.warn_of_invalid_fields(application, texts)
-    if exit_code and (is_invalid or is_refused or any(each.response.HasField("unschedulable") for each in results)):
-        raise click.exceptions.Exit(UNSCHEDULABLE)
-
-
-async def _is_refused(client: "Client", session: Session, application: "Application | None", profile: str) -> bool:
-    if application is None:
-        return False
-    from berth.cli.refusals import warn_of_refusals  # noqa: PLC0415 - imports yaml
-
-    return await warn_of_refusals(client, session, application, profile)
+    if failed := sum(result.HasField("failure") for result in results):
+        raise CliError(f"{failed} of {len(results)} could not be planned")
+    inputs.warn_of_invalid_fields(application, verdicts)
+    for name, verdict in zip(names, verdicts, strict=True):
+        inputs.warn_of_refusal(name, verdict)
+    return first_negative(verdicts)
 
 
 def _dry_run_of_tree(
-    session: Session, tree: "Named | PlanGroupRequest", application: "Application | None", profile: str, form: str
-) -> bool:
-    """Print where the members would go, and return whether the tree fits and would be admitted."""
-    from berth.cli import group_text, groups  # noqa: PLC0415 - imports gRPC
+    session: Session, tree: "Named | PlanGroupRequest", application: "Application", profile: str, form: str
+) -> "pb.Verdict":
+    """Print where the members would go, and return the verdict."""
+    from berth.cli import groups  # noqa: PLC0415 - imports gRPC
+    from berth.cli.verdicts import verdict_of  # noqa: PLC0415 - imports gRPC
 
-    async def ask(client: "Client") -> "tuple[PlanGroupResponse, bool]":
-        answer = await groups.planned(client, session, tree, profile)
-        return answer, not (group_text.is_blocked(answer) or await _is_refused(client, session, application, profile))
-
-    answer, fits = session.call(ask)
+    answer = session.call(lambda client: groups.planned(client, session, tree, profile))
     groups.show_plan(answer, tree, form)
-    return fits
+    verdict = verdict_of(answer)
+    inputs.warn_of_invalid_fields(application, [verdict])
+    inputs.warn_of_refusal(f"group/{answer.root.name}", verdict)
+    return verdict
 
 
 def _simulated(
     session: Session, application: "Application", asked: "list[pb.Item]", profile: str, form: str
-) -> tuple[dict[str, Any], bool]:
+) -> "tuple[dict[str, Any], pb.Verdict]":
     """Print the simulation of all replicas. In JSON, `results` has the plan of one Pod of each manifest in `asked`."""
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
 
-    plans = [_request(each, dry_run=True, hold=None, owner_token="", profile=profile) for each in asked]
+    plans = [_request(item, dry_run=True, hold=None, owner_token="", profile=profile) for item in asked]
 
-    async def ask(client: "Client") -> tuple[list[str], dict[str, Any], bool]:
-        verdict = await Scenario(session, application).ask(client, profile)
-        results = (await client.plan_batch(plans)).results if plans and form != "text" and not tree_of(asked) else []
-        data = {"results": [fields_of(each) for each in results], "simulation": verdict.data()}
-        return verdict.lines(), data, verdict.answer.fits
+    async def ask(client: "Client") -> "tuple[SimulationReport, Sequence[placement_pb.PlanBatchResult]]":
+        report = await Scenario(session, application).ask(client, profile)
+        has_plans = plans and form != "text" and not tree_of(asked)
+        return report, (await client.plan_batch(plans)).results if has_plans else []
 
-    lines, data, fits = session.about(*subjects_of(*(each.manifest for each in application.entries))).call(ask)
+    report, results = session.about(*subjects_of(*(entry.manifest for entry in application.entries))).call(ask)
+    data = {"results": [fields_of(result) for result in results], "simulation": report.data()}
     if form in ("json", "yaml"):
         print_data(data, form)
     elif form == "text":
-        print_lines(lines)
-    return data, fits
+        print_lines(report.lines())
+    return data, report.verdict
 
 
 def _request(
@@ -168,17 +176,6 @@ def _request(
     if hold is not None:
         request.hold.FromNanoseconds(round(hold * 10**9))
     return request
-
-
-def _name(item: "pb.Item", number: int) -> str:
-    kind = item.WhichOneof("item") or ""
-    if kind != "manifest":
-        return f"{kind}/{getattr(item, kind).name}"
-    content = item.manifest.fields
-    metadata = content["metadata"].struct_value.fields if "metadata" in content else {}
-    name = metadata["name"].string_value if "name" in metadata else ""
-    of = content["kind"].string_value.lower() if "kind" in content else "object"
-    return f"{of}/{name or f'#{number}'}"
 
 
 def _show(names: list[str], results: "list[placement_pb.PlanBatchResult]", form: str) -> None:
@@ -218,6 +215,6 @@ def _outcome_text(answer: "placement_pb.PlanResponse") -> str:
         case outcomes.Ineligible(why, detail, _):
             return f"not eligible: {why}{f', {detail}' if detail else ''}"
         case outcomes.Invalid(violations):
-            return "invalid: " + "; ".join(map(violation, violations))
+            return "invalid: " + "; ".join(violation.message for violation in violations)
         case _:
             return "an outcome that this version does not know"

@@ -1,6 +1,5 @@
 """`berth preempt --dry-run`: shows which Pods would be evicted so that a Pod, Run or group fits."""
 
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import click
@@ -68,14 +67,12 @@ def preempt(
         print_lines(printable("{namespace}/{name}".format(**each)) for each in answer.data["victims"])
     else:
         print_data(answer.data, form)
-    warned = bool(application.warnings)
-    inputs.finish(answer.data, blocked=answer.blocked, exit_code=exit_code, strict=strict, warned=warned)
+    inputs.finish(answer.verdict, answer.data, application, exit_code=exit_code, strict=strict)
 
 
 def _of_files(session: Session, application: "Application", profile: str) -> "Preview":
     """Preview one Pod, Run or tree. Simulate anything larger, so that each replica sees the earlier evictions."""
     from berth.cli.previews import previewed, simulated  # noqa: PLC0415 - imports gRPC
-    from berth.cli.refusals import warn_of_refusals  # noqa: PLC0415 - imports gRPC
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
     from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
 
@@ -88,9 +85,7 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Pr
             answer = await previewed(client, session, tree_of(found) or found[0], profile)
         except InvalidArgumentError as error:
             raise inputs.located(application, error) from None
-        inputs.warn_of_invalid_fields(application, answer.lines[:1])
-        if answer.blocked or not await warn_of_refusals(client, session, application, profile):
-            return answer
-        return replace(answer, blocked=True)
+        inputs.warn_of_invalid_fields(application, [answer.verdict])
+        return answer
 
     return session.about(*subjects_of(*(each.manifest for each in application.entries))).call(ask)

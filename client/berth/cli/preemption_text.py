@@ -5,12 +5,13 @@ from typing import Final
 
 from berth.cli.group_text import counted
 from berth.cli.item_text import caveat
-from berth.cli.table import Table, printable, some
+from berth.cli.lines import Line, indented
+from berth.cli.table import Table, cut, printable
 from berth.v1 import preemption_pb2 as pb
 
 CAVEAT: Final = "DefaultPreemption"
 """The caveat of an answer that ignores preemption. A preview replaces it."""
-_NAMES_WIDTH: Final = 96
+_NAMES_WIDTH: Final = 88
 _MAX_LISTED: Final = 5000
 
 
@@ -38,17 +39,23 @@ def is_relevant(answer: pb.PreviewPreemptionResponse) -> bool:
 
 def summary(answer: pb.PreviewPreemptionResponse, *, wide: bool = False) -> Iterator[str]:
     """Yield the outcome, and the first victims by name. With `wide`, yield all of them in a table."""
-    yield answer.message
+    yield Line(answer.message, "preview")
     if wide:
-        yield from (f"  {line}" for line in _table("Victims", answer.victims, answer.victim_count))
-    elif answer.victims:
-        names = [f"{each.namespace}/{each.name}" for each in answer.victims[:_NAMES_WIDTH]]
-        shown = some(names, _NAMES_WIDTH).partition(", +")[0]
-        more = answer.victim_count - len(shown.split(", "))
-        yield f"  Victims: {shown}" + (f" and {more} more" if more else "")
+        yield from indented(_table("Victims", answer.victims, answer.victim_count))
     elif answer.victim_count:
-        yield f"  Victims: {_left_out(0, answer.victim_count)[0]}"
-    yield from (f"  {line}" for line in (*_budgets(answer), *answer.notes))
+        yield from indented([f"Victims: {_first_victims(answer)}"])
+    yield from indented([*_budgets(answer), *answer.notes])
+
+
+def _first_victims(answer: pb.PreviewPreemptionResponse) -> str:
+    """Name the victims that fit on a line, at least one, and count the others."""
+    names = [f"{victim.namespace}/{victim.name}" for victim in answer.victims[:_NAMES_WIDTH]]
+    if not names:
+        return _left_out(0, answer.victim_count)[0]
+    while len(names) > 1 and len(", ".join(names)) > _NAMES_WIDTH:
+        names.pop()
+    more = answer.victim_count - len(names)
+    return cut(", ".join(names), _NAMES_WIDTH) + (f" and {more} more" if more else "")
 
 
 def merged(answers: Iterable[pb.PreviewPreemptionResponse]) -> pb.PreviewPreemptionResponse:
@@ -89,9 +96,11 @@ def _table(title: str, items: Sequence[pb.Victim], count: int) -> list[str]:
 def _budgets(answer: pb.PreviewPreemptionResponse) -> Iterator[str]:
     if answer.broken_budget_count:
         yield "Broken budgets:"
-    for each in answer.broken_budgets:
-        yield f"  {each.namespace}/{each.name}: {counted(each.evictions, 'eviction')}, {each.allowed} allowed"
-    yield from (f"  {line}" for line in _left_out(len(answer.broken_budgets), answer.broken_budget_count))
+    yield from indented(
+        f"{budget.namespace}/{budget.name}: {counted(budget.evictions, 'eviction')}, {budget.allowed} allowed"
+        for budget in answer.broken_budgets
+    )
+    yield from indented(_left_out(len(answer.broken_budgets), answer.broken_budget_count))
 
 
 def _left_out(shown: int, count: int) -> list[str]:

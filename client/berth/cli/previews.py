@@ -12,51 +12,52 @@ import grpc
 from berth.cli import groups, preemption_text
 from berth.cli.printing import fields_of
 from berth.cli.session import Session
+from berth.cli.verdicts import verdict_of
 from berth.client import Client
 from berth.errors import BerthError
 from berth.v1 import preemption_pb2 as pb
 from berth.v1.group_service_pb2 import PlanGroupRequest
-from berth.v1.resources_pb2 import Diagnosis, Item
+from berth.v1.resources_pb2 import Diagnosis, Item, Verdict
 
 if TYPE_CHECKING:
-    from berth.cli.verdict import Verdict
+    from berth.cli.simulation_report import SimulationReport
 
 Preemptor = Item | groups.Named | PlanGroupRequest
-_BLOCKED: Final = (pb.PREEMPTION_OUTCOME_UNSCHEDULABLE, pb.PREEMPTION_OUTCOME_NOT_EVALUATED)
 _LISTS: Final = ("victims", "brokenBudgets", "placements")
 """The JSON fields that are present even if they are empty, so that scripts can iterate over them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Preview:
-    """The answer as text and as JSON. `blocked` is true if the preemptor would not be placed."""
+    """The answer as text and as JSON. `verdict` is that once the victims are gone."""
 
     lines: Sequence[str]
     data: dict[str, Any]
-    blocked: bool
+    verdict: Verdict
 
 
 async def previewed(client: Client, session: Session, what: Preemptor, profile: str) -> Preview:
     """Preview the preemption for one item or tree. Raises ServerError UNKNOWN_ITEM."""
     answer = await _asked(client, session, what, profile)
-    return Preview(preemption_text.lines(answer), _data(answer), answer.outcome in _BLOCKED)
+    return Preview(preemption_text.lines(answer), _data(answer), verdict_of(answer))
 
 
-def simulated(verdict: "Verdict") -> Preview:
+def simulated(report: "SimulationReport") -> Preview:
     """Present a simulation with preemption as one preview. `simulation` in the JSON has each workload's result."""
-    total = preemption_text.merged(each.preemption for each in verdict.results())
-    if not verdict.answer.fits:
+    total = preemption_text.merged(each.preemption for each in report.results())
+    if not report.answer.fits:
         total.outcome = pb.PREEMPTION_OUTCOME_UNSCHEDULABLE
-    data = _data(total) | {"simulation": verdict.data()}
+    total.verdict.CopyFrom(report.verdict)
+    data = _data(total) | {"simulation": report.data()}
     data["placements"] = [
         {"workload": result.title, "candidate": each.candidate, "count": each.count}
-        for result in verdict.results()
+        for result in report.results()
         for each in result.placements
     ]
-    return Preview(verdict.lines(wide=True), data, not verdict.answer.fits)
+    return Preview(report.lines(wide=True), data, report.verdict)
 
 
-def add_previews(plain: "Verdict", preempting: "Verdict") -> None:
+def add_previews(plain: "SimulationReport", preempting: "SimulationReport") -> None:
     """Give the steps that do not fit the evictions that they cause in the same simulation with preemption."""
     for result, other in zip(plain.answer.results, preempting.answer.results, strict=False):
         if not result.fits and preemption_text.is_relevant(other.preemption):

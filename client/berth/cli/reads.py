@@ -1,14 +1,14 @@
 """`berth filter` shows the candidates (Nodes, Runtime Pods) that a Pod or Run fits on; `berth score` ranks them."""
 
 from collections.abc import Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from berth.cli import options
-from berth.cli.failures import UNSCHEDULABLE
+from berth.cli import inputs, options
 from berth.cli.item_text import caveat, reasons_of
-from berth.cli.manifests import one_item, subjects_of
+from berth.cli.one_item import OneItem
 from berth.cli.printing import fields_of, print_data, print_lines
 from berth.cli.session import Session
 from berth.cli.table import Table
@@ -35,7 +35,7 @@ Examples:
 
 @click.command("filter", epilog=_FILTER_EXAMPLES)
 @options.optional_item
-@options.file_option
+@inputs.workload_options
 @options.namespaced
 @click.option("--all-plugins", is_flag=True, help="Run every filter on every candidate.")
 @options.profile_option
@@ -45,25 +45,34 @@ Examples:
 def filter_(
     session: Session,
     item: tuple[str, str] | None,
-    filename: str | None,
+    files: tuple[str, ...],
+    kinds: str,
     profile: str,
     form: str,
     *,
     all_plugins: bool,
     exit_code: bool,
+    strict: bool,
 ) -> None:
-    """Show whether a Run or Pod fits on each Runtime Pod or Node, and if not, why. Changes nothing."""
-    asked = one_item(session, item, filename)
-    session = session.about(*subjects_of(asked))
-    answer = session.call(lambda client: _all_verdicts(client, asked, profile, all_plugins=all_plugins))
-    if form in ("json", "yaml"):
-        print_data(fields_of(answer), form)
-    elif form == "name":
-        print_lines(row.candidate.name for row in answer.rows if row.feasible)
-    else:
-        rows = [row for each in answer.rows for row in _verdicts(each)]
-        _print(Table(("CANDIDATE", "VERDICT", "PLUGIN", "DETAIL"), rows), answer.diagnosis)
-    _finish(answer.diagnosis, form, exit_code=exit_code)
+    """Show whether a Run or Pod fits on each Runtime Pod or Node, and if not, why. Changes nothing.
+
+    For the manifest of a workload, the answer is about one of its Pods, not about all replicas.
+    """
+    asked = OneItem.of(session, item, files, kinds)
+
+    def show(answer: "placement_pb.FilterResponse") -> None:
+        if form in ("json", "yaml"):
+            print_data(fields_of(answer), form)
+            return
+        if form == "name":
+            print_lines(row.candidate.name for row in answer.rows if row.feasible)
+        else:
+            rows = [line for row in answer.rows for line in _verdicts(row)]
+            _print(Table(("CANDIDATE", "VERDICT", "PLUGIN", "DETAIL"), rows), answer.diagnosis)
+        _print_caveats(answer.diagnosis)
+
+    call = partial(_all_verdicts, asked=asked.item, profile=profile, all_plugins=all_plugins)
+    asked.ask(call, show, profile, exit_code=exit_code, strict=strict)
 
 
 async def _all_verdicts(
@@ -87,7 +96,7 @@ def _verdicts(row: "placement_pb.FilterRow") -> Iterator[tuple[str, str, str, st
 
 @click.command(epilog=_SCORE_EXAMPLES)
 @click.argument("words", nargs=-1, metavar="[[run/|pod/]NAME] [CANDIDATE]...")
-@options.file_option
+@inputs.workload_options
 @options.namespaced
 @click.option("--limit", type=click.IntRange(1, 1000), default=10, show_default=True, help="Maximum number of rows.")
 @options.profile_option
@@ -97,33 +106,41 @@ def _verdicts(row: "placement_pb.FilterRow") -> Iterator[tuple[str, str, str, st
 def score(
     session: Session,
     words: tuple[str, ...],
-    filename: str | None,
+    files: tuple[str, ...],
+    kinds: str,
     limit: int,
     profile: str,
     form: str,
     *,
     exit_code: bool,
+    strict: bool,
 ) -> None:
     """Rank the Runtime Pods or Nodes that a Run or Pod fits on, with each plugin's score.
 
     If you name candidates, only those are ranked. Berth would choose the first row. -o wide adds the raw scores.
-    Changes nothing.
+    For the manifest of a workload, the answer is about one of its Pods, not about all replicas. Changes nothing.
     """
     item = None
-    if filename is None and words:
+    if not files and words:
         item, words = options.item_name(words[0]), words[1:]
-    asked = one_item(session, item, filename)
-    session = session.about(*subjects_of(asked))
-    answer = session.call(lambda client: client.score(asked, limit=limit, candidates=words, profile=profile))
-    if form in ("json", "yaml"):
-        print_data(fields_of(answer), form)
-    elif form == "name":
-        print_lines(row.candidate.name for row in answer.rows if not row.HasField("rejection"))
-    else:
-        _print(ranking(answer.rows, raw=form == "wide"), answer.diagnosis)
-        for name in answer.unknown_candidates:
-            click.echo(f"{name}: no such candidate for this item", err=True)
-    _finish(answer.diagnosis, form, exit_code=exit_code)
+    asked = OneItem.of(session, item, files, kinds)
+
+    async def call(client: "Client") -> "placement_pb.ScoreResponse":
+        return await client.score(asked.item, limit=limit, candidates=words, profile=profile)
+
+    def show(answer: "placement_pb.ScoreResponse") -> None:
+        if form in ("json", "yaml"):
+            print_data(fields_of(answer), form)
+            return
+        if form == "name":
+            print_lines(row.candidate.name for row in answer.rows if not row.HasField("rejection"))
+        else:
+            _print(ranking(answer.rows, raw=form == "wide"), answer.diagnosis)
+            for name in answer.unknown_candidates:
+                click.echo(f"{name}: no such candidate for this item", err=True)
+        _print_caveats(answer.diagnosis)
+
+    asked.ask(call, show, profile, exit_code=exit_code, strict=strict)
 
 
 def ranking(rows: Any, *, raw: bool = False) -> Table:
@@ -165,10 +182,7 @@ def _print(table: Table, diagnosis: "pb.Diagnosis") -> None:
         print_lines(reasons_of(diagnosis))
 
 
-def _finish(diagnosis: "pb.Diagnosis", form: str, *, exit_code: bool) -> None:
-    """Print the caveats to stderr, so that stdout stays easy to parse. Then set the exit code."""
-    if form not in ("json", "yaml"):
-        for each in diagnosis.caveats:
-            click.echo(caveat(each), err=True)
-    if exit_code and not diagnosis.feasible:
-        raise click.exceptions.Exit(UNSCHEDULABLE)
+def _print_caveats(diagnosis: "pb.Diagnosis") -> None:
+    """Print them to stderr, so that stdout stays easy to parse."""
+    for text in diagnosis.caveats:
+        click.echo(caveat(text), err=True)

@@ -9,14 +9,14 @@ import click
 from berth import items, whatif
 from berth.application import Application
 from berth.cli.candidate_specs import CandidateSpec
-from berth.cli.group_text import members_of
+from berth.cli.failures import is_not_watched
 from berth.cli.groups import Named, listed
 from berth.cli.inputs import located, warn_of_invalid_fields
 from berth.cli.manifests import subjects_of
 from berth.cli.options import ANY_GROUP
 from berth.cli.session import Session
+from berth.cli.simulation_report import SimulationReport
 from berth.cli.simulation_text import LIMIT_REACHED
-from berth.cli.verdict import Verdict
 from berth.client import Client
 from berth.errors import InvalidArgumentError
 from berth.v1 import simulation_pb2 as pb
@@ -45,7 +45,7 @@ class Scenario:
     warns: bool = True
     """Whether to print warnings about invalid manifests. False for a second question about the same input."""
 
-    def run(self, profile: str) -> Verdict:
+    def run(self, profile: str) -> SimulationReport:
         """Ask the server. Raises UsageError and CliError."""
         workloads = self.application.workloads
         if self.count and self.copies:
@@ -64,7 +64,7 @@ class Scenario:
         session = self.session.about(*subjects_of(*self.names, *manifests), *drained)
         return session.call(lambda client: self.ask(client, profile))
 
-    async def ask(self, client: Client, profile: str) -> Verdict:
+    async def ask(self, client: Client, profile: str) -> SimulationReport:
         """Like `run`, with an open client and valid arguments."""
         application = self.application
         try:
@@ -73,12 +73,12 @@ class Scenario:
             room = _MAX_ADDED - sum(each.count for each in self.add)
             return await _fewest(lambda added: self._once(client, profile, added), room, int(self.copies or 1))
         except InvalidArgumentError as error:
-            loose = application.without_gangs() if "does not watch" in error.message else application
+            loose = application.without_gangs() if is_not_watched(error) else application
             if len(loose.entries) < len(application.entries):
                 return await replace(self, application=loose).ask(client, profile)
             raise located(application, error, len(self.names)) from None
 
-    async def _once(self, client: Client, profile: str, automatic: int) -> Verdict:
+    async def _once(self, client: Client, profile: str, automatic: int) -> SimulationReport:
         application = self.application
         # If no existing object is named, `--add pods=2` adds Runtime Pods to the namespace of the first manifest.
         first = application.entries[0].origin if application.entries and not self.names else self.session.settings
@@ -93,8 +93,8 @@ class Scenario:
             profile=profile,
         )
         if self.warns and not automatic:
-            warn_of_invalid_fields(application, list(map(_message, answer.results[len(named) :])))
-        return Verdict(
+            warn_of_invalid_fields(application, [result.verdict for result in answer.results[len(named) :]])
+        return SimulationReport(
             application, answer, counting=self.count == "max", copies=bool(self.copies), preempts=self.preempt
         )
 
@@ -124,13 +124,7 @@ class Scenario:
         return self.session.item(kind, name)
 
 
-def _message(result: pb.SimulationResult) -> str:
-    """Return the message about a step, or about the first member of its group that can never be placed."""
-    members = (each.message for each in members_of(result.group))
-    return next((each for each in members if "can't be placed" in each), result.message)
-
-
-async def _fewest(attempt: Callable[[int], Awaitable[Verdict]], room: int, copies: int) -> Verdict:
+async def _fewest(attempt: Callable[[int], Awaitable[SimulationReport]], room: int, copies: int) -> SimulationReport:
     """Find the fewest added candidates with which everything fits, by doubling and then by bisection."""
     best = await attempt(0)
     if best.answer.fits:

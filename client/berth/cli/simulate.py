@@ -1,6 +1,6 @@
 """`berth simulate`: tests placements on a copy of the cluster, with optional changes.
 
-This module parses the command line. `scenario` builds the request, and `verdict` formats the response.
+This module parses the command line. `scenario` builds the request, and `simulation_report` formats the response.
 """
 
 import re
@@ -87,12 +87,10 @@ def simulate(
     if not (files or given["names"] or given["drain"]):
         raise click.UsageError("name items or groups, or give manifests with -f")
     application = inputs.application_of(session, files, kinds, required=not (given["names"] or given["drain"]))
-    verdict = Scenario(session, application, **given).run(profile)
-    data = verdict.data()
+    report = Scenario(session, application, **given).run(profile)
+    data = report.data()
     if form in ("json", "yaml"):
         print_data(data, form)
     else:
-        print_lines(verdict.lines(wide=form == "wide"))
-    inputs.finish(
-        data, blocked=not verdict.answer.fits, exit_code=exit_code, strict=strict, warned=bool(application.warnings)
-    )
+        print_lines(report.lines(wide=form == "wide"))
+    inputs.finish(report.verdict, data, application, exit_code=exit_code, strict=strict)

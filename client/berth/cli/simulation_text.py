@@ -5,6 +5,7 @@ from typing import Final
 
 from berth.cli import group_text, preemption_text
 from berth.cli.item_text import caveat, reasons_of
+from berth.cli.lines import Line, bullets, indented
 from berth.v1 import simulation_pb2 as pb
 
 MOST_CANDIDATES: Final = 8
@@ -14,12 +15,12 @@ LIMIT_REACHED: Final = "LimitReached"
 def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False) -> Iterator[str]:
     """Yield the verdict, where the copies go, and why the next copy does not fit. `wide` disables truncation."""
     yield f"{result.title}: {_verdict(result)}"
-    yield from (f"  {line}" for line in _details(result, wide=wide))
+    yield from indented(_details(result, wide=wide))
     if preemption_text.is_relevant(result.preemption):
-        yield from (f"  {line}" for line in preemption_text.summary(result.preemption, wide=wide))
-    yield from (f"  {caveat(each)}" for each in result.caveats)
+        yield from indented(preemption_text.summary(result.preemption, wide=wide))
+    yield from indented(map(caveat, result.caveats))
     if remedies and result.would_fit_if:
-        yield from ("  It would fit with:", *(f"    - {remedy}" for remedy in result.would_fit_if))
+        yield from indented([Line("It would fit with:", "remedy"), *bullets(result.would_fit_if)])
 
 
 def _verdict(result: pb.SimulationResult) -> str:
@@ -41,10 +42,9 @@ def _details(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
         shown = result.placements[: None if wide else MOST_CANDIDATES]
         names = ", ".join(f"{each.candidate} ({each.count})" if each.count > 1 else each.candidate for each in shown)
         hidden = len(result.placements) - len(shown)
-        yield f"on {names}" + (f" and {hidden} more; see -o wide" if hidden else "")
+        yield Line(f"on {names} and {hidden} more", hint="; see -o wide") if hidden else f"on {names}"
     if result.group.HasField("root") and group_text.is_blocked(result.group):
-        needs = group_text.needs(result.group.root)
-        yield "The next copy does not fit." if result.placed else "It needs " + needs.partition(" needs ")[2]
+        yield "The next copy does not fit." if result.placed else group_text.needs(result.group.root, "It")
         yield from group_text.outcome(result.group, most=None if wide else group_text.MOST_DOMAINS)
         yield from group_text.caveats(result.group)
         return

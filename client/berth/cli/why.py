@@ -58,8 +58,8 @@ def why(
         raise click.UsageError("-A and -l cannot be used with -f or the name of one Run, Pod or group")
     if files and item is not None:
         raise click.UsageError("name one item, or give its manifest with -f")
-    application = inputs.application_of(session, files, kinds) if files else None
-    if application is not None:
+    application = inputs.application_of(session, files, kinds)
+    if files:
         answer = _of_files(session, application, profile)
     elif item is None or is_overview:
         answer = _overview(session, "" if everywhere else session.settings.namespace, selector, item, profile)
@@ -69,8 +69,7 @@ def why(
         print_lines(answer.lines)
     else:
         print_data(answer.data, form)
-    warned = application is not None and bool(application.warnings)
-    inputs.finish(answer.data, blocked=answer.blocked, exit_code=exit_code, strict=strict, warned=warned)
+    inputs.finish(answer.verdict, answer.data, application, exit_code=exit_code, strict=strict)
 
 
 def _overview(
@@ -97,26 +96,31 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
     """Explain one Pod, Run or tree in full. Simulate anything larger, and keep the JSON fields of its first Pod."""
     from berth.cli.explanation import Explanation, explained  # noqa: PLC0415 - imports gRPC
     from berth.cli.previews import add_previews  # noqa: PLC0415 - imports gRPC
-    from berth.cli.refusals import refusals  # noqa: PLC0415 - imports gRPC
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
     from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
+    from berth.v1.resources_pb2 import VERDICT_CODE_REFUSED  # noqa: PLC0415 - imports protobuf
 
     found = single_items(application) if len(application.workloads) == 1 else None
     single = (tree_of(found) or found[0]) if found else None
 
     async def ask(client: "Client") -> Explanation:
+        first = None
         if single is not None and not needs_simulation(application):
             try:
-                answer = await explained(client, session, single, profile)
+                first = await explained(client, session, single, profile)
             except InvalidArgumentError as error:
                 raise inputs.located(application, error) from None
-            is_invalid = inputs.warn_of_invalid_fields(application, answer.lines[:1])
-            if answer.blocked or is_invalid or not await refusals(client, session, application, profile):
-                return Explanation(answer.lines, answer.data, answer.blocked or is_invalid)
-        verdict = await Scenario(session, application).ask(client, profile)
-        if not verdict.answer.fits:
-            add_previews(verdict, await Scenario(session, application, preempt=True, warns=False).ask(client, profile))
-        first = {} if single is None else (await explained(client, session, single, profile)).data
-        return Explanation(verdict.lines(remedies=True), verdict.data() | first, not verdict.answer.fits)
+            # An explanation is about the scheduler. A refusal by the API server is shown as a simulation shows it.
+            if first.verdict.code != VERDICT_CODE_REFUSED:
+                inputs.warn_of_invalid_fields(application, [first.verdict])
+                return first
+        report = await Scenario(session, application).ask(client, profile)
+        if not report.answer.fits:
+            add_previews(report, await Scenario(session, application, preempt=True, warns=False).ask(client, profile))
+        if first is None and single is not None:
+            first = await explained(client, session, single, profile)
+        data = report.data()
+        of_first = {} if first is None else first.data | {"verdict": data["verdict"]}
+        return Explanation(report.lines(remedies=True), data | of_first, report.verdict)
 
     return session.about(*subjects_of(*(each.manifest for each in application.entries))).call(ask)

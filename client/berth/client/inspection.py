@@ -189,6 +189,7 @@ class InspectionCalls(Transport):
         label_selector: str = "",
         page_size: int = 0,
         page_token: str = "",
+        include_labels: bool = False,
     ) -> inspection_pb.ListCandidatesResponse:
         """List one page of Runtime Pods, or of Nodes if `kind` is "Pod", with their capacity and use.
 
@@ -202,6 +203,7 @@ class InspectionCalls(Transport):
             label_selector=label_selector,
             page_size=page_size,
             page_token=page_token,
+            include_labels=include_labels,
         )
         return await self._call(lambda to: to.inspection.ListCandidates, request)
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from berth.cli.amounts import rounded
+from berth.amounts import rounded
 from berth.v1 import resources_pb2 as pb
 from berth.v1.inspection_service_pb2 import CandidateSummary
 

@@ -1,22 +1,18 @@
-"""Reads the labels of Nodes, by which the map is grouped.
-
-ListCandidates returns no labels, so they come from the start of a redacted dump. See docs/reference/dump-format.md.
-"""
+"""Reads the labels of Nodes, by which the map is grouped. They are large and seldom change, so they are cached."""
 
 from collections.abc import Collection, Mapping
-from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import Final
 
-import msgspec
-
-from berth.errors import PermissionDeniedError, ResourceExhaustedError
+from berth.cli.failures import is_not_watched
+from berth.errors import InvalidArgumentError, PermissionDeniedError
 from berth.ui.source import Source
 
 _SECONDS: Final = 600.0
 _NEW_NODE_REST: Final = 200
 """A new Node causes an early read, but only after this many times the duration of the last one."""
-_START: Final = '"candidates":['
+_PAGE: Final = 100
+"""The labels of a GPU Node can take 10 kB."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,15 +22,6 @@ class Labels:
     of: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     problem: str = ""
     seconds: float = 0.0
-
-
-class _Candidate(msgspec.Struct):
-    kind: str
-    name: str
-    labels: dict[str, object] | None = None
-
-
-_ROW: Final = msgspec.json.Decoder(tuple[_Candidate, msgspec.Raw])
 
 
 async def node_labels(source: Source, nodes: Collection[str] = ()) -> Labels:
@@ -51,26 +38,21 @@ async def node_labels(source: Source, nodes: Collection[str] = ()) -> Labels:
 async def _read(source: Source) -> Labels:
     began = source.clock()
     try:
-        return Labels(await _from_dump(source), seconds=source.clock() - began)
-    except (PermissionDeniedError, ResourceExhaustedError) as error:
-        return Labels(problem=f"Grouping by label is off, because labels are read from a dump: {error.message}")
+        return Labels(await _listed(source), seconds=source.clock() - began)
+    except PermissionDeniedError as error:
+        return Labels(problem=f"Grouping by label is off, because it needs the labels of Nodes: {error.message}")
+    except InvalidArgumentError as error:
+        if not is_not_watched(error):
+            raise
+        return Labels()
 
 
-async def _from_dump(source: Source) -> dict[str, dict[str, str]]:
-    found: dict[str, dict[str, str]] = {}
-    rest, has_started = "", False
-    async with aclosing(source.client.dump()) as stream:
-        async for part in source.session.in_time(stream):
-            *lines, rest = (rest + part.chunk).split("\n")
-            for line in lines:
-                if not has_started:
-                    has_started = line.startswith(_START)
-                elif not line.startswith("["):
-                    return found
-                else:
-                    # The last record also closes the section.
-                    candidate, _ = _ROW.decode(line[: line.rindex("}") + 2])
-                    if candidate.kind == "Node":
-                        labels = (candidate.labels or {}).items()
-                        found[candidate.name] = {key: value for key, value in labels if isinstance(value, str)}
-    return found
+async def _listed(source: Source) -> dict[str, dict[str, str]]:
+    labels: dict[str, dict[str, str]] = {}
+    token = ""
+    while True:
+        page = await source.client.list_candidates(kind="Pod", include_labels=True, page_size=_PAGE, page_token=token)
+        labels |= {node.candidate.name: dict(node.labels) for node in page.candidates}
+        token = page.next_page_token
+        if not token:
+            return labels

@@ -9,7 +9,8 @@ from urllib.parse import quote, urlencode
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup
 
-from berth.cli import amounts, matrices
+from berth import amounts
+from berth.cli import matrices
 from berth.cli.item_text import caveat
 from berth.cli.pending_text import counted
 from berth.cli.table import cut

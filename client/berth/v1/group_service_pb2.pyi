@@ -180,6 +180,7 @@ class PlanGroupResponse(_message.Message):
     REASON_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
     ROOT_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
     outcome: Global___GroupOutcome.ValueType
     """The outcome of the root group."""
     reason: _builtins.str
@@ -194,6 +195,10 @@ class PlanGroupResponse(_message.Message):
     def root(self) -> Global___GroupResult:
         """The results for the root group and its descendants. Unset when the outcome is HELD or POD_GROUP_ERROR."""
 
+    @_builtins.property
+    def verdict(self) -> _resources_pb2.Verdict:
+        """The verdict on the tree. If the request names one member and the tree fits without it, the verdict on that member."""
+
     def __init__(
         self,
         *,
@@ -202,10 +207,11 @@ class PlanGroupResponse(_message.Message):
         reason: _builtins.str = ...,
         message: _builtins.str = ...,
         root: Global___GroupResult | None = ...,
+        verdict: _resources_pb2.Verdict | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["root", b"root", "snapshot", b"snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["root", b"root", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["message", b"message", "outcome", b"outcome", "reason", b"reason", "root", b"root", "snapshot", b"snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["message", b"message", "outcome", b"outcome", "reason", b"reason", "root", b"root", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -233,6 +239,7 @@ class GroupResult(_message.Message):
     MEMBERS_FIELD_NUMBER: _builtins.int
     CHILDREN_FIELD_NUMBER: _builtins.int
     NEAREST_MISS_FIELD_NUMBER: _builtins.int
+    SEARCH_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     """PodGroup or CompositePodGroup."""
     namespace: _builtins.str
@@ -253,6 +260,8 @@ class GroupResult(_message.Message):
     topology_key: _builtins.str
     """The label key of the group's topology constraint, if any. `domain` is the label value that was chosen."""
     domain: _builtins.str
+    search: _builtins.str
+    """How the search for another placement ended, if there was one and it found none. `message` ends with this text."""
     @_builtins.property
     def domains(self) -> _containers.RepeatedCompositeFieldContainer[Global___DomainResult]:
         """The domains that were tried, in name order. Empty if the group has no topology constraint, or if earlier groups in
@@ -292,10 +301,11 @@ class GroupResult(_message.Message):
         members: _abc.Iterable[Global___MemberResult] | None = ...,
         children: _abc.Iterable[Global___GroupResult] | None = ...,
         nearest_miss: Global___NearestMiss | None = ...,
+        search: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["nearest_miss", b"nearest_miss"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["children", b"children", "domain", b"domain", "domains", b"domains", "kind", b"kind", "members", b"members", "message", b"message", "minimum", b"minimum", "name", b"name", "namespace", b"namespace", "nearest_miss", b"nearest_miss", "outcome", b"outcome", "pending", b"pending", "placed", b"placed", "scheduled", b"scheduled", "topology_key", b"topology_key", "uid", b"uid"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["children", b"children", "domain", b"domain", "domains", b"domains", "kind", b"kind", "members", b"members", "message", b"message", "minimum", b"minimum", "name", b"name", "namespace", b"namespace", "nearest_miss", b"nearest_miss", "outcome", b"outcome", "pending", b"pending", "placed", b"placed", "scheduled", b"scheduled", "search", b"search", "topology_key", b"topology_key", "uid", b"uid"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

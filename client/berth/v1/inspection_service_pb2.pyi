@@ -562,6 +562,7 @@ class ListCandidatesRequest(_message.Message):
     KIND_FIELD_NUMBER: _builtins.int
     NAMES_FIELD_NUMBER: _builtins.int
     LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
+    INCLUDE_LABELS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """The namespace to list, or empty for all namespaces. Nodes have no namespace."""
     runtime: _builtins.str
@@ -574,6 +575,8 @@ class ListCandidatesRequest(_message.Message):
     """The kind of item that the candidates take: Run (the default) lists Runtime Pods, and Pod lists Nodes."""
     label_selector: _builtins.str
     """An optional label selector, in the syntax of `kubectl -l`."""
+    include_labels: _builtins.bool
+    """Also return the labels of each candidate. They can take kilobytes, so use smaller pages."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """If set, list only objects with these names. At most 1000."""
@@ -588,10 +591,11 @@ class ListCandidatesRequest(_message.Message):
         kind: _builtins.str = ...,
         names: _abc.Iterable[_builtins.str] | None = ...,
         label_selector: _builtins.str = ...,
+        include_labels: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["kind", b"kind", "label_selector", b"label_selector", "names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token", "runtime", b"runtime"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["include_labels", b"include_labels", "kind", b"kind", "label_selector", b"label_selector", "names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token", "runtime", b"runtime"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -649,6 +653,26 @@ class CandidateSummary(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class LabelsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NAMESPACE_FIELD_NUMBER: _builtins.int
     CANDIDATE_FIELD_NUMBER: _builtins.int
     RUNTIME_FIELD_NUMBER: _builtins.int
@@ -659,6 +683,7 @@ class CandidateSummary(_message.Message):
     OVERCOMMITTED_FIELD_NUMBER: _builtins.int
     KIND_FIELD_NUMBER: _builtins.int
     RESTRICTION_FIELD_NUMBER: _builtins.int
+    LABELS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     runtime: _builtins.str
     available: _builtins.bool
@@ -676,6 +701,10 @@ class CandidateSummary(_message.Message):
     def candidate(self) -> _resources_pb2.CandidateRef: ...
     @_builtins.property
     def resources(self) -> _containers.MessageMap[_builtins.str, Global___ResourceUse]: ...
+    @_builtins.property
+    def labels(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """Set only with `include_labels`."""
+
     def __init__(
         self,
         *,
@@ -689,10 +718,11 @@ class CandidateSummary(_message.Message):
         overcommitted: _builtins.bool = ...,
         kind: _builtins.str = ...,
         restriction: _builtins.str = ...,
+        labels: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "candidate", b"candidate", "kind", b"kind", "namespace", b"namespace", "node", b"node", "overcommitted", b"overcommitted", "reason", b"reason", "resources", b"resources", "restriction", b"restriction", "runtime", b"runtime"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "candidate", b"candidate", "kind", b"kind", "labels", b"labels", "namespace", b"namespace", "node", b"node", "overcommitted", b"overcommitted", "reason", b"reason", "resources", b"resources", "restriction", b"restriction", "runtime", b"runtime"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1069,6 +1099,7 @@ class ExplainResponse(_message.Message):
     EXPECTED_START_FIELD_NUMBER: _builtins.int
     NEAREST_FIELD_NUMBER: _builtins.int
     NOTES_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
     """One word, chosen by the order of precedence in docs/api/Explain.md."""
     message: _builtins.str
@@ -1111,6 +1142,10 @@ class ExplainResponse(_message.Message):
     def notes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Sentences that qualify the answer, such as the item's scheduling gates or a kind of object that a dump lacks."""
 
+    @_builtins.property
+    def verdict(self) -> _resources_pb2.Verdict:
+        """The same as in `plan`."""
+
     def __init__(
         self,
         *,
@@ -1126,10 +1161,11 @@ class ExplainResponse(_message.Message):
         expected_start: Global___ExpectedStart | None = ...,
         nearest: Global___NearestCandidate | None = ...,
         notes: _abc.Iterable[_builtins.str] | None = ...,
+        verdict: _resources_pb2.Verdict | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "nearest", b"nearest", "now", b"now", "plan", b"plan", "queue", b"queue"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "nearest", b"nearest", "now", b"now", "plan", b"plan", "queue", b"queue", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "message", b"message", "nearest", b"nearest", "notes", b"notes", "now", b"now", "phase", b"phase", "plan", b"plan", "queue", b"queue", "reason", b"reason", "would_fit_if", b"would_fit_if"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "message", b"message", "nearest", b"nearest", "notes", b"notes", "now", b"now", "phase", b"phase", "plan", b"plan", "queue", b"queue", "reason", b"reason", "verdict", b"verdict", "would_fit_if", b"would_fit_if"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1302,6 +1338,8 @@ class ExplainPendingResponse(_message.Message):
     CAUSES_FIELD_NUMBER: _builtins.int
     PENDING_FIELD_NUMBER: _builtins.int
     SELECTED_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
+    NOTES_FIELD_NUMBER: _builtins.int
     pending: _builtins.int
     """The number of Pending items, including those of the causes that are left out."""
     selected: _builtins.int
@@ -1310,16 +1348,26 @@ class ExplainPendingResponse(_message.Message):
     def causes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingCause]:
         """At most 50 causes: first those whose items do not fit, and among them those with the most items."""
 
+    @_builtins.property
+    def verdict(self) -> _resources_pb2.Verdict:
+        """The verdict of the oldest item that would not be placed, or else of the oldest item. PLACED if nothing is Pending."""
+
+    @_builtins.property
+    def notes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Sentences that qualify the whole answer, such as a kind of object that a dump lacks."""
+
     def __init__(
         self,
         *,
         causes: _abc.Iterable[Global___PendingCause] | None = ...,
         pending: _builtins.int = ...,
         selected: _builtins.int = ...,
+        verdict: _resources_pb2.Verdict | None = ...,
+        notes: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "pending", b"pending", "selected", b"selected"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "notes", b"notes", "pending", b"pending", "selected", b"selected", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

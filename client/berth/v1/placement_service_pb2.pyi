@@ -172,6 +172,7 @@ class FilterResponse(_message.Message):
     DIAGNOSIS_FIELD_NUMBER: _builtins.int
     ROWS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
     """Empty on the last page."""
     @_builtins.property
@@ -182,6 +183,8 @@ class FilterResponse(_message.Message):
     def diagnosis(self) -> _resources_pb2.Diagnosis: ...
     @_builtins.property
     def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___FilterRow]: ...
+    @_builtins.property
+    def verdict(self) -> _resources_pb2.Verdict: ...
     def __init__(
         self,
         *,
@@ -190,10 +193,11 @@ class FilterResponse(_message.Message):
         diagnosis: _resources_pb2.Diagnosis | None = ...,
         rows: _abc.Iterable[Global___FilterRow] | None = ...,
         next_page_token: _builtins.str = ...,
+        verdict: _resources_pb2.Verdict | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "pool", b"pool", "snapshot", b"snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "pool", b"pool", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "next_page_token", b"next_page_token", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "next_page_token", b"next_page_token", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -247,6 +251,7 @@ class ScoreResponse(_message.Message):
     CHOSEN_FIELD_NUMBER: _builtins.int
     ROWS_FIELD_NUMBER: _builtins.int
     UNKNOWN_CANDIDATES_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def snapshot(self) -> _resources_pb2.Snapshot: ...
     @_builtins.property
@@ -263,6 +268,8 @@ class ScoreResponse(_message.Message):
     def unknown_candidates(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The requested names that are not in the pool."""
 
+    @_builtins.property
+    def verdict(self) -> _resources_pb2.Verdict: ...
     def __init__(
         self,
         *,
@@ -272,10 +279,11 @@ class ScoreResponse(_message.Message):
         chosen: _resources_pb2.CandidateRef | None = ...,
         rows: _abc.Iterable[_resources_pb2.ScoredCandidate] | None = ...,
         unknown_candidates: _abc.Iterable[_builtins.str] | None = ...,
+        verdict: _resources_pb2.Verdict | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "diagnosis", b"diagnosis", "pool", b"pool", "snapshot", b"snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "diagnosis", b"diagnosis", "pool", b"pool", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "diagnosis", b"diagnosis", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "unknown_candidates", b"unknown_candidates"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "diagnosis", b"diagnosis", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "unknown_candidates", b"unknown_candidates", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -504,6 +512,7 @@ class PlanResponse(_message.Message):
     ALREADY_RESERVED_FIELD_NUMBER: _builtins.int
     ALREADY_ASSIGNED_FIELD_NUMBER: _builtins.int
     INVALID_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def snapshot(self) -> _resources_pb2.Snapshot: ...
     @_builtins.property
@@ -528,6 +537,8 @@ class PlanResponse(_message.Message):
     def already_assigned(self) -> Global___AlreadyAssigned: ...
     @_builtins.property
     def invalid(self) -> Global___Invalid: ...
+    @_builtins.property
+    def verdict(self) -> _resources_pb2.Verdict: ...
     def __init__(
         self,
         *,
@@ -542,10 +553,11 @@ class PlanResponse(_message.Message):
         already_reserved: _resources_pb2.Reservation | None = ...,
         already_assigned: Global___AlreadyAssigned | None = ...,
         invalid: Global___Invalid | None = ...,
+        verdict: _resources_pb2.Verdict | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["already_assigned", b"already_assigned", "already_reserved", b"already_reserved", "diagnosis", b"diagnosis", "fits", b"fits", "ineligible", b"ineligible", "invalid", b"invalid", "pool", b"pool", "reserved", b"reserved", "result", b"result", "snapshot", b"snapshot", "unschedulable", b"unschedulable"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["already_assigned", b"already_assigned", "already_reserved", b"already_reserved", "diagnosis", b"diagnosis", "fits", b"fits", "ineligible", b"ineligible", "invalid", b"invalid", "pool", b"pool", "reserved", b"reserved", "result", b"result", "snapshot", b"snapshot", "unschedulable", b"unschedulable", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["already_assigned", b"already_assigned", "already_reserved", b"already_reserved", "best", b"best", "diagnosis", b"diagnosis", "fits", b"fits", "ineligible", b"ineligible", "invalid", b"invalid", "pool", b"pool", "reserved", b"reserved", "result", b"result", "snapshot", b"snapshot", "unschedulable", b"unschedulable"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["already_assigned", b"already_assigned", "already_reserved", b"already_reserved", "best", b"best", "diagnosis", b"diagnosis", "fits", b"fits", "ineligible", b"ineligible", "invalid", b"invalid", "pool", b"pool", "reserved", b"reserved", "result", b"result", "snapshot", b"snapshot", "unschedulable", b"unschedulable", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_result: _TypeAlias = _typing.Literal["reserved", "fits", "unschedulable", "ineligible", "already_reserved", "already_assigned", "invalid"]  # noqa: Y015
     _WhichOneofArgType_result: _TypeAlias = _typing.Literal["result", b"result"]  # noqa: Y015

@@ -235,6 +235,7 @@ class PreviewPreemptionResponse(_message.Message):
     UNPLACED_FIELD_NUMBER: _builtins.int
     CAVEATS_FIELD_NUMBER: _builtins.int
     NOTES_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
     title: _builtins.str
     """A human-readable name for the preemptor, such as `PodGroup data/train`."""
     outcome: Global___PreemptionOutcome.ValueType
@@ -275,6 +276,10 @@ class PreviewPreemptionResponse(_message.Message):
     def notes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Sentences that qualify the answer, such as that another scheduler owns the preemptor."""
 
+    @_builtins.property
+    def verdict(self) -> _resources_pb2.Verdict:
+        """The verdict once the victims are gone."""
+
     def __init__(
         self,
         *,
@@ -295,10 +300,11 @@ class PreviewPreemptionResponse(_message.Message):
         unplaced: _builtins.int = ...,
         caveats: _abc.Iterable[_builtins.str] | None = ...,
         notes: _abc.Iterable[_builtins.str] | None = ...,
+        verdict: _resources_pb2.Verdict | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaited", b"awaited", "awaited_count", b"awaited_count", "broken_budget_count", b"broken_budget_count", "broken_budgets", b"broken_budgets", "budget_violations", b"budget_violations", "caveats", b"caveats", "message", b"message", "notes", b"notes", "outcome", b"outcome", "placements", b"placements", "priority", b"priority", "reason", b"reason", "snapshot", b"snapshot", "title", b"title", "unplaced", b"unplaced", "victim_count", b"victim_count", "victims", b"victims"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaited", b"awaited", "awaited_count", b"awaited_count", "broken_budget_count", b"broken_budget_count", "broken_budgets", b"broken_budgets", "budget_violations", b"budget_violations", "caveats", b"caveats", "message", b"message", "notes", b"notes", "outcome", b"outcome", "placements", b"placements", "priority", b"priority", "reason", b"reason", "snapshot", b"snapshot", "title", b"title", "unplaced", b"unplaced", "verdict", b"verdict", "victim_count", b"victim_count", "victims", b"victims"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

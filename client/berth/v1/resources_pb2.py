@@ -27,7 +27,7 @@ from google.protobuf import struct_pb2 as google_dot_protobuf_dot_struct__pb2
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18\x62\x65rth/v1/resources.proto\x12\x08\x62\x65rth.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"W\n\tObjectKey\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0b\n\x03uid\x18\x03 \x01(\t\x12\x1c\n\x14min_resource_version\x18\x04 \x01(\t\"\x83\x01\n\x04Item\x12\"\n\x03run\x18\x01 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\"\n\x03pod\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12+\n\x08manifest\x18\x03 \x01(\x0b\x32\x17.google.protobuf.StructH\x00\x42\x06\n\x04item\")\n\x0c\x43\x61ndidateRef\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0b\n\x03uid\x18\x02 \x01(\t\"8\n\x04Pool\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0f\n\x07runtime\x18\x02 \x01(\t\x12\x0c\n\x04kind\x18\x03 \x01(\t\"\xd2\x01\n\x08Snapshot\x12\x10\n\x08instance\x18\x01 \x01(\t\x12\x12\n\ngeneration\x18\x02 \x01(\x04\x12\x12\n\npool_epoch\x18\x03 \x01(\t\x12\x30\n\x0c\x65valuated_at\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12+\n\x08view_age\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0e\n\x06leader\x18\x06 \x01(\x08\x12\x1d\n\x15reservations_included\x18\x07 \x01(\x08\"{\n\x0bReadOptions\x12\x0f\n\x07profile\x18\x01 \x01(\t\x12/\n\x0cmax_view_age\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\x12*\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x15.berth.v1.Consistency\";\n\tRejection\x12\x0e\n\x06plugin\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x03 \x01(\t\"5\n\x04Lack\x12\x10\n\x08resource\x18\x01 \x01(\t\x12\r\n\x05needs\x18\x02 \x01(\x03\x12\x0c\n\x04\x66ree\x18\x03 \x01(\x03\"\x9a\x01\n\x0bReasonCount\x12\x0e\n\x06plugin\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\r\n\x05\x63ount\x18\x03 \x01(\x05\x12\x14\n\x0cnearest_miss\x18\x04 \x01(\t\x12\'\n\x07nearest\x18\x05 \x01(\x0b\x32\x16.berth.v1.CandidateRef\x12\x1d\n\x05lacks\x18\x06 \x03(\x0b\x32\x0e.berth.v1.Lack\"{\n\tDiagnosis\x12\x12\n\nconsidered\x18\x01 \x01(\x05\x12\x10\n\x08\x66\x65\x61sible\x18\x02 \x01(\x05\x12&\n\x07reasons\x18\x03 \x03(\x0b\x32\x15.berth.v1.ReasonCount\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x0f\n\x07\x63\x61veats\x18\x05 \x03(\t\"`\n\x0bPluginScore\x12\x0e\n\x06plugin\x18\x01 \x01(\t\x12\x0b\n\x03raw\x18\x02 \x01(\x03\x12\x12\n\nnormalized\x18\x03 \x01(\x03\x12\x0e\n\x06weight\x18\x04 \x01(\x03\x12\x10\n\x08weighted\x18\x05 \x01(\x03\"\x9a\x01\n\x0fScoredCandidate\x12)\n\tcandidate\x18\x01 \x01(\x0b\x32\x16.berth.v1.CandidateRef\x12\r\n\x05total\x18\x02 \x01(\x03\x12%\n\x06scores\x18\x03 \x03(\x0b\x32\x15.berth.v1.PluginScore\x12&\n\trejection\x18\x04 \x01(\x0b\x32\x13.berth.v1.Rejection\"\xa1\x03\n\x0bReservation\x12\n\n\x02id\x18\x01 \x01(\t\x12!\n\x04item\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKey\x12)\n\tcandidate\x18\x03 \x01(\x0b\x32\x16.berth.v1.CandidateRef\x12\x35\n\x08requests\x18\x04 \x03(\x0b\x32#.berth.v1.Reservation.RequestsEntry\x12)\n\x05state\x18\x05 \x01(\x0e\x32\x1a.berth.v1.ReservationState\x12.\n\nheld_until\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05owner\x18\x07 \x01(\t\x12.\n\ncreated_at\x18\x08 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04kind\x18\t \x01(\t\x12\x13\n\x0b\x64\x65\x63ision_id\x18\x0c \x01(\t\x12\x13\n\x0bwaiting_for\x18\r \x01(\t\x1a/\n\rRequestsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01*\xf3\x01\n\x10ReservationState\x12!\n\x1dRESERVATION_STATE_UNSPECIFIED\x10\x00\x12\x1a\n\x16RESERVATION_STATE_HELD\x10\x01\x12\x1d\n\x19RESERVATION_STATE_BINDING\x10\x02\x12!\n\x1dRESERVATION_STATE_UNCONFIRMED\x10\x03\x12\x1b\n\x17RESERVATION_STATE_BOUND\x10\x04\x12!\n\x1dRESERVATION_STATE_PRE_BINDING\x10\x05\x12\x1e\n\x1aRESERVATION_STATE_STANDING\x10\x06*W\n\x0b\x43onsistency\x12\x1b\n\x17\x43ONSISTENCY_UNSPECIFIED\x10\x00\x12\x16\n\x12\x43ONSISTENCY_LEADER\x10\x01\x12\x13\n\x0f\x43ONSISTENCY_ANY\x10\x02\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18\x62\x65rth/v1/resources.proto\x12\x08\x62\x65rth.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"W\n\tObjectKey\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0b\n\x03uid\x18\x03 \x01(\t\x12\x1c\n\x14min_resource_version\x18\x04 \x01(\t\"\x83\x01\n\x04Item\x12\"\n\x03run\x18\x01 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\"\n\x03pod\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12+\n\x08manifest\x18\x03 \x01(\x0b\x32\x17.google.protobuf.StructH\x00\x42\x06\n\x04item\")\n\x0c\x43\x61ndidateRef\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0b\n\x03uid\x18\x02 \x01(\t\"8\n\x04Pool\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0f\n\x07runtime\x18\x02 \x01(\t\x12\x0c\n\x04kind\x18\x03 \x01(\t\"\xd2\x01\n\x08Snapshot\x12\x10\n\x08instance\x18\x01 \x01(\t\x12\x12\n\ngeneration\x18\x02 \x01(\x04\x12\x12\n\npool_epoch\x18\x03 \x01(\t\x12\x30\n\x0c\x65valuated_at\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12+\n\x08view_age\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0e\n\x06leader\x18\x06 \x01(\x08\x12\x1d\n\x15reservations_included\x18\x07 \x01(\x08\"{\n\x0bReadOptions\x12\x0f\n\x07profile\x18\x01 \x01(\t\x12/\n\x0cmax_view_age\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\x12*\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x15.berth.v1.Consistency\"<\n\x0cInvalidField\x12\x0c\n\x04item\x18\x01 \x01(\t\x12\r\n\x05\x66ield\x18\x02 \x01(\t\x12\x0f\n\x07problem\x18\x03 \x01(\t\"\x7f\n\x07Verdict\x12#\n\x04\x63ode\x18\x01 \x01(\x0e\x32\x15.berth.v1.VerdictCode\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12.\n\x0einvalid_fields\x18\x04 \x03(\x0b\x32\x16.berth.v1.InvalidField\"Z\n\tRejection\x12\x0e\n\x06plugin\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x03 \x01(\t\x12\x1d\n\x05lacks\x18\x04 \x03(\x0b\x32\x0e.berth.v1.Lack\"5\n\x04Lack\x12\x10\n\x08resource\x18\x01 \x01(\t\x12\r\n\x05needs\x18\x02 \x01(\x03\x12\x0c\n\x04\x66ree\x18\x03 \x01(\x03\"\xb0\x01\n\x0bReasonCount\x12\x0e\n\x06plugin\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\r\n\x05\x63ount\x18\x03 \x01(\x05\x12\x14\n\x0cnearest_miss\x18\x04 \x01(\t\x12\'\n\x07nearest\x18\x05 \x01(\x0b\x32\x16.berth.v1.CandidateRef\x12\x1d\n\x05lacks\x18\x06 \x03(\x0b\x32\x0e.berth.v1.Lack\x12\x14\n\x0cmissing_kind\x18\x07 \x01(\t\"{\n\tDiagnosis\x12\x12\n\nconsidered\x18\x01 \x01(\x05\x12\x10\n\x08\x66\x65\x61sible\x18\x02 \x01(\x05\x12&\n\x07reasons\x18\x03 \x03(\x0b\x32\x15.berth.v1.ReasonCount\x12\x0f\n\x07message\x18\x04 \x01(\t\x12\x0f\n\x07\x63\x61veats\x18\x05 \x03(\t\"`\n\x0bPluginScore\x12\x0e\n\x06plugin\x18\x01 \x01(\t\x12\x0b\n\x03raw\x18\x02 \x01(\x03\x12\x12\n\nnormalized\x18\x03 \x01(\x03\x12\x0e\n\x06weight\x18\x04 \x01(\x03\x12\x10\n\x08weighted\x18\x05 \x01(\x03\"\x9a\x01\n\x0fScoredCandidate\x12)\n\tcandidate\x18\x01 \x01(\x0b\x32\x16.berth.v1.CandidateRef\x12\r\n\x05total\x18\x02 \x01(\x03\x12%\n\x06scores\x18\x03 \x03(\x0b\x32\x15.berth.v1.PluginScore\x12&\n\trejection\x18\x04 \x01(\x0b\x32\x13.berth.v1.Rejection\"\xa1\x03\n\x0bReservation\x12\n\n\x02id\x18\x01 \x01(\t\x12!\n\x04item\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKey\x12)\n\tcandidate\x18\x03 \x01(\x0b\x32\x16.berth.v1.CandidateRef\x12\x35\n\x08requests\x18\x04 \x03(\x0b\x32#.berth.v1.Reservation.RequestsEntry\x12)\n\x05state\x18\x05 \x01(\x0e\x32\x1a.berth.v1.ReservationState\x12.\n\nheld_until\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05owner\x18\x07 \x01(\t\x12.\n\ncreated_at\x18\x08 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04kind\x18\t \x01(\t\x12\x13\n\x0b\x64\x65\x63ision_id\x18\x0c \x01(\t\x12\x13\n\x0bwaiting_for\x18\r \x01(\t\x1a/\n\rRequestsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01*\xf3\x01\n\x10ReservationState\x12!\n\x1dRESERVATION_STATE_UNSPECIFIED\x10\x00\x12\x1a\n\x16RESERVATION_STATE_HELD\x10\x01\x12\x1d\n\x19RESERVATION_STATE_BINDING\x10\x02\x12!\n\x1dRESERVATION_STATE_UNCONFIRMED\x10\x03\x12\x1b\n\x17RESERVATION_STATE_BOUND\x10\x04\x12!\n\x1dRESERVATION_STATE_PRE_BINDING\x10\x05\x12\x1e\n\x1aRESERVATION_STATE_STANDING\x10\x06*W\n\x0b\x43onsistency\x12\x1b\n\x17\x43ONSISTENCY_UNSPECIFIED\x10\x00\x12\x16\n\x12\x43ONSISTENCY_LEADER\x10\x01\x12\x13\n\x0f\x43ONSISTENCY_ANY\x10\x02*\x9f\x02\n\x0bVerdictCode\x12\x1c\n\x18VERDICT_CODE_UNSPECIFIED\x10\x00\x12\x15\n\x11VERDICT_CODE_FITS\x10\x01\x12\x17\n\x13VERDICT_CODE_PLACED\x10\x02\x12\x1b\n\x17VERDICT_CODE_NOT_JUDGED\x10\x03\x12\x1e\n\x1aVERDICT_CODE_UNSCHEDULABLE\x10\x04\x12\x18\n\x14VERDICT_CODE_REFUSED\x10\x05\x12\x18\n\x14VERDICT_CODE_INVALID\x10\x06\x12\x1b\n\x17VERDICT_CODE_INELIGIBLE\x10\x07\x12\x17\n\x13VERDICT_CODE_FAILED\x10\x08\x12\x1b\n\x17VERDICT_CODE_WITH_GROUP\x10\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,10 +36,12 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_RESERVATION_REQUESTSENTRY']._loaded_options = None
   _globals['_RESERVATION_REQUESTSENTRY']._serialized_options = b'8\001'
-  _globals['_RESERVATIONSTATE']._serialized_start=1869
-  _globals['_RESERVATIONSTATE']._serialized_end=2112
-  _globals['_CONSISTENCY']._serialized_start=2114
-  _globals['_CONSISTENCY']._serialized_end=2201
+  _globals['_RESERVATIONSTATE']._serialized_start=2113
+  _globals['_RESERVATIONSTATE']._serialized_end=2356
+  _globals['_CONSISTENCY']._serialized_start=2358
+  _globals['_CONSISTENCY']._serialized_end=2445
+  _globals['_VERDICTCODE']._serialized_start=2448
+  _globals['_VERDICTCODE']._serialized_end=2735
   _globals['_OBJECTKEY']._serialized_start=133
   _globals['_OBJECTKEY']._serialized_end=220
   _globals['_ITEM']._serialized_start=223
@@ -52,20 +54,24 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SNAPSHOT']._serialized_end=668
   _globals['_READOPTIONS']._serialized_start=670
   _globals['_READOPTIONS']._serialized_end=793
-  _globals['_REJECTION']._serialized_start=795
-  _globals['_REJECTION']._serialized_end=854
-  _globals['_LACK']._serialized_start=856
-  _globals['_LACK']._serialized_end=909
-  _globals['_REASONCOUNT']._serialized_start=912
-  _globals['_REASONCOUNT']._serialized_end=1066
-  _globals['_DIAGNOSIS']._serialized_start=1068
-  _globals['_DIAGNOSIS']._serialized_end=1191
-  _globals['_PLUGINSCORE']._serialized_start=1193
-  _globals['_PLUGINSCORE']._serialized_end=1289
-  _globals['_SCOREDCANDIDATE']._serialized_start=1292
-  _globals['_SCOREDCANDIDATE']._serialized_end=1446
-  _globals['_RESERVATION']._serialized_start=1449
-  _globals['_RESERVATION']._serialized_end=1866
-  _globals['_RESERVATION_REQUESTSENTRY']._serialized_start=1819
-  _globals['_RESERVATION_REQUESTSENTRY']._serialized_end=1866
+  _globals['_INVALIDFIELD']._serialized_start=795
+  _globals['_INVALIDFIELD']._serialized_end=855
+  _globals['_VERDICT']._serialized_start=857
+  _globals['_VERDICT']._serialized_end=984
+  _globals['_REJECTION']._serialized_start=986
+  _globals['_REJECTION']._serialized_end=1076
+  _globals['_LACK']._serialized_start=1078
+  _globals['_LACK']._serialized_end=1131
+  _globals['_REASONCOUNT']._serialized_start=1134
+  _globals['_REASONCOUNT']._serialized_end=1310
+  _globals['_DIAGNOSIS']._serialized_start=1312
+  _globals['_DIAGNOSIS']._serialized_end=1435
+  _globals['_PLUGINSCORE']._serialized_start=1437
+  _globals['_PLUGINSCORE']._serialized_end=1533
+  _globals['_SCOREDCANDIDATE']._serialized_start=1536
+  _globals['_SCOREDCANDIDATE']._serialized_end=1690
+  _globals['_RESERVATION']._serialized_start=1693
+  _globals['_RESERVATION']._serialized_end=2110
+  _globals['_RESERVATION_REQUESTSENTRY']._serialized_start=2063
+  _globals['_RESERVATION_REQUESTSENTRY']._serialized_end=2110
 # @@protoc_insertion_point(module_scope)

@@ -84,6 +84,58 @@ CONSISTENCY_ANY: Consistency.ValueType  # 2
 """Any replica that is in sync; see Snapshot.reservations_included."""
 Global___Consistency: _TypeAlias = Consistency  # noqa: Y015
 
+class _VerdictCode:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _VerdictCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_VerdictCode.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    VERDICT_CODE_UNSPECIFIED: _VerdictCode.ValueType  # 0
+    VERDICT_CODE_FITS: _VerdictCode.ValueType  # 1
+    """It would be placed."""
+    VERDICT_CODE_PLACED: _VerdictCode.ValueType  # 2
+    """It is assigned or reserved already."""
+    VERDICT_CODE_NOT_JUDGED: _VerdictCode.ValueType  # 3
+    """It passes the filters, but has a constraint that Berth does not evaluate, so Berth itself would not place it."""
+    VERDICT_CODE_UNSCHEDULABLE: _VerdictCode.ValueType  # 4
+    """No candidate passes the filters, or too few members of the group fit."""
+    VERDICT_CODE_REFUSED: _VerdictCode.ValueType  # 5
+    """The API server would refuse the manifest, because of admission or a ResourceQuota."""
+    VERDICT_CODE_INVALID: _VerdictCode.ValueType  # 6
+    """The spec has an invalid or unsupported value, or the groups do not form a valid tree."""
+    VERDICT_CODE_INELIGIBLE: _VerdictCode.ValueType  # 7
+    """It has ended, is terminating or cancelled, or is a group that lacks members."""
+    VERDICT_CODE_FAILED: _VerdictCode.ValueType  # 8
+    """The evaluation did not finish, because a plugin failed or a limit was reached."""
+    VERDICT_CODE_WITH_GROUP: _VerdictCode.ValueType  # 9
+    """The item is placed only with its group. PlanGroup with the item as `member` has the verdict."""
+
+class VerdictCode(_VerdictCode, metaclass=_VerdictCodeEnumTypeWrapper):
+    """Whether an item or a group would be placed. It says nothing about when, or by which scheduler: scheduling gates, retry
+    delays and `schedulerName` matter only in a call that reserves, and for the gated members of a group.
+    """
+
+VERDICT_CODE_UNSPECIFIED: VerdictCode.ValueType  # 0
+VERDICT_CODE_FITS: VerdictCode.ValueType  # 1
+"""It would be placed."""
+VERDICT_CODE_PLACED: VerdictCode.ValueType  # 2
+"""It is assigned or reserved already."""
+VERDICT_CODE_NOT_JUDGED: VerdictCode.ValueType  # 3
+"""It passes the filters, but has a constraint that Berth does not evaluate, so Berth itself would not place it."""
+VERDICT_CODE_UNSCHEDULABLE: VerdictCode.ValueType  # 4
+"""No candidate passes the filters, or too few members of the group fit."""
+VERDICT_CODE_REFUSED: VerdictCode.ValueType  # 5
+"""The API server would refuse the manifest, because of admission or a ResourceQuota."""
+VERDICT_CODE_INVALID: VerdictCode.ValueType  # 6
+"""The spec has an invalid or unsupported value, or the groups do not form a valid tree."""
+VERDICT_CODE_INELIGIBLE: VerdictCode.ValueType  # 7
+"""It has ended, is terminating or cancelled, or is a group that lacks members."""
+VERDICT_CODE_FAILED: VerdictCode.ValueType  # 8
+"""The evaluation did not finish, because a plugin failed or a limit was reached."""
+VERDICT_CODE_WITH_GROUP: VerdictCode.ValueType  # 9
+"""The item is placed only with its group. PlanGroup with the item as `member` has the verdict."""
+Global___VerdictCode: _TypeAlias = VerdictCode  # noqa: Y015
+
 @_typing.final
 class ObjectKey(_message.Message):
     """Names one object of the cluster."""
@@ -292,6 +344,71 @@ class ReadOptions(_message.Message):
 Global___ReadOptions: _TypeAlias = ReadOptions  # noqa: Y015
 
 @_typing.final
+class InvalidField(_message.Message):
+    """A field of an item whose value is invalid, or is not supported by this version."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ITEM_FIELD_NUMBER: _builtins.int
+    FIELD_FIELD_NUMBER: _builtins.int
+    PROBLEM_FIELD_NUMBER: _builtins.int
+    item: _builtins.str
+    """The name of the item."""
+    field: _builtins.str
+    """The path of the field in the Pod or Run, such as spec.tolerations[0].operator."""
+    problem: _builtins.str
+    """What is wrong with the value."""
+    def __init__(
+        self,
+        *,
+        item: _builtins.str = ...,
+        field: _builtins.str = ...,
+        problem: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["field", b"field", "item", b"item", "problem", b"problem"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___InvalidField: _TypeAlias = InvalidField  # noqa: Y015
+
+@_typing.final
+class Verdict(_message.Message):
+    """The answer to "would it be placed?". Every call gives the same verdict for the same item on the same state."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CODE_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    INVALID_FIELDS_FIELD_NUMBER: _builtins.int
+    code: Global___VerdictCode.ValueType
+    reason: _builtins.str
+    """The cause as one word, such as InsufficientResources or ExceededQuota. Empty if the code is FITS."""
+    message: _builtins.str
+    """The cause as text. It names no candidate other than the item's own."""
+    @_builtins.property
+    def invalid_fields(self) -> _containers.RepeatedCompositeFieldContainer[Global___InvalidField]:
+        """The first invalid field of the item, or of up to 10 members of a group. A group can fit without such members."""
+
+    def __init__(
+        self,
+        *,
+        code: Global___VerdictCode.ValueType = ...,
+        reason: _builtins.str = ...,
+        message: _builtins.str = ...,
+        invalid_fields: _abc.Iterable[Global___InvalidField] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "invalid_fields", b"invalid_fields", "message", b"message", "reason", b"reason"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Verdict: _TypeAlias = Verdict  # noqa: Y015
+
+@_typing.final
 class Rejection(_message.Message):
     """Why a filter rejects one candidate."""
 
@@ -300,21 +417,27 @@ class Rejection(_message.Message):
     PLUGIN_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
     DETAIL_FIELD_NUMBER: _builtins.int
+    LACKS_FIELD_NUMBER: _builtins.int
     plugin: _builtins.str
     reason: _builtins.str
     """A reason from a closed list, so it is safe as a metric label."""
     detail: _builtins.str
     """Human-readable details, with names and numbers."""
+    @_builtins.property
+    def lacks(self) -> _containers.RepeatedCompositeFieldContainer[Global___Lack]:
+        """The resources that the candidate has too little of, if that is the reason."""
+
     def __init__(
         self,
         *,
         plugin: _builtins.str = ...,
         reason: _builtins.str = ...,
         detail: _builtins.str = ...,
+        lacks: _abc.Iterable[Global___Lack] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "plugin", b"plugin", "reason", b"reason"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "lacks", b"lacks", "plugin", b"plugin", "reason", b"reason"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -359,11 +482,14 @@ class ReasonCount(_message.Message):
     NEAREST_MISS_FIELD_NUMBER: _builtins.int
     NEAREST_FIELD_NUMBER: _builtins.int
     LACKS_FIELD_NUMBER: _builtins.int
+    MISSING_KIND_FIELD_NUMBER: _builtins.int
     plugin: _builtins.str
     reason: _builtins.str
     count: _builtins.int
     nearest_miss: _builtins.str
     """What the rejected candidate that is closest to fitting lacks, such as `memory: needs 64Gi, free 16Gi`."""
+    missing_kind: _builtins.str
+    """The kind of object that does not exist, if `reason` does not say it: a ResourceClaimTemplate or a StorageClass."""
     @_builtins.property
     def nearest(self) -> Global___CandidateRef: ...
     @_builtins.property
@@ -379,10 +505,11 @@ class ReasonCount(_message.Message):
         nearest_miss: _builtins.str = ...,
         nearest: Global___CandidateRef | None = ...,
         lacks: _abc.Iterable[Global___Lack] | None = ...,
+        missing_kind: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["nearest", b"nearest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "lacks", b"lacks", "nearest", b"nearest", "nearest_miss", b"nearest_miss", "plugin", b"plugin", "reason", b"reason"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "lacks", b"lacks", "missing_kind", b"missing_kind", "nearest", b"nearest", "nearest_miss", b"nearest_miss", "plugin", b"plugin", "reason", b"reason"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

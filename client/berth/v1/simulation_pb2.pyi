@@ -368,6 +368,10 @@ class SimulationResult(_message.Message):
     CAVEATS_FIELD_NUMBER: _builtins.int
     PER_NODE_FIELD_NUMBER: _builtins.int
     PREEMPTION_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    NAMESPACE_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
     title: _builtins.str
     """A human-readable name for the step, such as `Run data/train`."""
     fits: _builtins.bool
@@ -387,6 +391,10 @@ class SimulationResult(_message.Message):
     """The number of Runs and Pods that were placed."""
     per_node: _builtins.bool
     """True for a DaemonSet. `requested` is then the number of Nodes that it selects."""
+    kind: _builtins.str
+    """The parts of `title`: the kind of the item, of its controller or of the root group, its namespace and its name."""
+    namespace: _builtins.str
+    name: _builtins.str
     @_builtins.property
     def placements(self) -> _containers.RepeatedCompositeFieldContainer[Global___CandidateCount]:
         """In name order. Empty for callers who may not list candidates."""
@@ -411,6 +419,10 @@ class SimulationResult(_message.Message):
     def preemption(self) -> _preemption_pb2.PreviewPreemptionResponse:
         """With `preempt`, the evictions for all copies of this step. Unset if they all fit without preemption."""
 
+    @_builtins.property
+    def verdict(self) -> _resources_pb2.Verdict:
+        """The verdict on the first copy that was not placed, or on the last copy if the step fits."""
+
     def __init__(
         self,
         *,
@@ -429,10 +441,14 @@ class SimulationResult(_message.Message):
         caveats: _abc.Iterable[_builtins.str] | None = ...,
         per_node: _builtins.bool = ...,
         preemption: _preemption_pb2.PreviewPreemptionResponse | None = ...,
+        verdict: _resources_pb2.Verdict | None = ...,
+        kind: _builtins.str = ...,
+        namespace: _builtins.str = ...,
+        name: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "group", b"group", "preemption", b"preemption"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "group", b"group", "preemption", b"preemption", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["caveats", b"caveats", "diagnosis", b"diagnosis", "fits", b"fits", "group", b"group", "items_placed", b"items_placed", "items_requested", b"items_requested", "message", b"message", "per_node", b"per_node", "placed", b"placed", "placements", b"placements", "preemption", b"preemption", "reason", b"reason", "requested", b"requested", "title", b"title", "would_fit_if", b"would_fit_if"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["caveats", b"caveats", "diagnosis", b"diagnosis", "fits", b"fits", "group", b"group", "items_placed", b"items_placed", "items_requested", b"items_requested", "kind", b"kind", "message", b"message", "name", b"name", "namespace", b"namespace", "per_node", b"per_node", "placed", b"placed", "placements", b"placements", "preemption", b"preemption", "reason", b"reason", "requested", b"requested", "title", b"title", "verdict", b"verdict", "would_fit_if", b"would_fit_if"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -479,6 +495,7 @@ class SimulateResponse(_message.Message):
     EVICTED_FIELD_NUMBER: _builtins.int
     ADDED_FIELD_NUMBER: _builtins.int
     COPIES_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
     fits: _builtins.bool
     """True if every step and every evicted item fits. With `fill_copies`, one copy is enough."""
     copies: _builtins.int
@@ -499,6 +516,10 @@ class SimulateResponse(_message.Message):
     def added(self) -> _containers.RepeatedCompositeFieldContainer[Global___AddedCandidates]:
         """One for each `add`, in order."""
 
+    @_builtins.property
+    def verdict(self) -> _resources_pb2.Verdict:
+        """The verdict of the first step that does not fit, if `fits` is false."""
+
     def __init__(
         self,
         *,
@@ -508,10 +529,11 @@ class SimulateResponse(_message.Message):
         evicted: _abc.Iterable[Global___SimulationResult] | None = ...,
         added: _abc.Iterable[Global___AddedCandidates] | None = ...,
         copies: _builtins.int = ...,
+        verdict: _resources_pb2.Verdict | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["added", b"added", "copies", b"copies", "evicted", b"evicted", "fits", b"fits", "results", b"results", "snapshot", b"snapshot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["added", b"added", "copies", b"copies", "evicted", b"evicted", "fits", b"fits", "results", b"results", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

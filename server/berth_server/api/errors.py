@@ -82,6 +82,13 @@ def invalid_field(field: str, description: str) -> PlacementError:
     return PlacementError(Reason.INVALID_FIELD, f"{field}: {description}.", violations=violations)
 
 
+def not_watched(field: str, kind: str, description: str) -> PlacementError:
+    """Return the INVALID_FIELD error for a request about a kind of object that this server does not watch."""
+    error = invalid_field(field, description)
+    error.metadata["not_watched"] = kind
+    return error
+
+
 def plugin_failed(plugin: str, message: str) -> PlacementError:
     """Return the error for a custom plugin that raised an exception or returned an invalid answer."""
     return PlacementError(Reason.INTERNAL, message, metadata={"plugin": plugin})

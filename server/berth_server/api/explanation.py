@@ -9,6 +9,7 @@ from datetime import datetime
 
 from berth_server.api.requests import ExistingItem, ItemRef, ReadOptions
 from berth_server.api.results import PendingItem, PlanResult, ReasonCount, Rejection, ScoredCandidate
+from berth_server.api.verdict import PLACED, Verdict
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.selectors import EVERYTHING, Selector
 
@@ -137,3 +138,4 @@ class ExplainPendingResult:
     causes: Sequence[PendingCause]
     pending: int
     selected: int
+    verdict: Verdict = PLACED

@@ -11,6 +11,7 @@ from enum import Enum
 
 from berth_server.api.requests import ExistingItem
 from berth_server.api.results import BindResult, Diagnosis, Failure, ReservationInfo, SnapshotInfo
+from berth_server.api.verdict import FITS, Verdict
 from berth_server.framework.contracts import Lack
 from berth_server.objects.candidate import CandidateRef, PoolKey
 from berth_server.objects.group import Group
@@ -120,6 +121,7 @@ class GroupResult:
     members: Sequence[MemberResult] = ()
     children: "Sequence[GroupResult]" = ()
     nearest_miss: NearestMiss | None = None
+    search: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +137,9 @@ class PlanGroupResult:
     """The details for each group. None if the tree was not evaluated or details were not requested."""
     pools: Sequence[PoolKey] = ()
     """The pools in which the members were evaluated."""
+    verdict: Verdict = FITS
+    left_out: Verdict | None = None
+    """The verdict on the member that the request names, if the tree fits without it."""
 
 
 @dataclass(frozen=True, slots=True)

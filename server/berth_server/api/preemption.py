@@ -10,6 +10,7 @@ from typing import Final
 
 from berth_server.api.requests import GroupRef, InlineGroup, ItemRef, ReadOptions
 from berth_server.api.results import SnapshotInfo
+from berth_server.api.verdict import FITS, Verdict
 
 MAX_LISTED: Final = 5000
 """The most entries in each list of victims, awaited items and budgets in a response."""
@@ -98,3 +99,5 @@ class PreviewResult:
     unplaced: int = 0
     caveats: Sequence[str] = ()
     notes: Sequence[str] = ()
+    verdict: Verdict = FITS
+    """The verdict once the victims are gone."""

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from berth_server.api.errors import Reason
 from berth_server.api.requests import ExistingItem
+from berth_server.api.verdict import FITS, Verdict
 from berth_server.framework.contracts import Lack
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
 from berth_server.objects.candidate import CandidateRef, PoolKey
@@ -41,6 +42,7 @@ class Rejection:
     plugin: str
     reason: str
     detail: str = ""
+    lacks: Sequence[Lack] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +57,7 @@ class ReasonCount:
     """The rejected candidate that comes closest to fitting, if known."""
     lacks: Sequence[Lack] = ()
     """The resources that `nearest` has too little of."""
+    missing_kind: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +90,7 @@ class FilterResult:
     diagnosis: Diagnosis
     rows: Sequence[FilterRow]
     next_page_token: str = ""
+    verdict: Verdict = FITS
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +128,7 @@ class ScoreResult:
     chosen: CandidateRef | None
     rows: Sequence[ScoredCandidate]
     unknown_candidates: Sequence[str] = ()
+    verdict: Verdict = FITS
 
 
 class ReservationState(Enum):
@@ -200,6 +205,7 @@ class PlanResult:
     diagnosis: Diagnosis
     result: PlanOutcome
     best: Sequence[ScoredCandidate] = ()
+    verdict: Verdict = FITS
 
     @property
     def reservation_id(self) -> str:
@@ -337,6 +343,7 @@ class CandidateSummary:
     node: str
     overcommitted: bool
     restriction: str = ""
+    labels: Mapping[str, str] | None = None
 
 
 @dataclass(frozen=True, slots=True)

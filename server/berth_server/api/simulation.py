@@ -7,13 +7,16 @@ An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.preemption import PreviewResult
 from berth_server.api.requests import ExistingItem, GroupRef, HypotheticalItem, InlineGroup, ItemRef, ReadOptions
 from berth_server.api.results import Diagnosis, SnapshotInfo
+from berth_server.api.verdict import FITS, Verdict, worst
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
 
 MAX_PLACED: Final = 50_000
 """The maximum number of items that one simulation places."""
@@ -133,20 +136,38 @@ class SimulateRequest:
         return 0 if self.fill else self.copies or 1
 
 
+class StepName(NamedTuple):
+    """What a step places: an item, the controller of evicted items, or the root of a tree."""
+
+    kind: str
+    namespace: str = ""
+    name: str = ""
+
+    @classmethod
+    def of(cls, thing: Item | Group) -> "StepName":
+        """Return the name of an item or a group."""
+        return cls(thing.kind, thing.namespace, thing.name)
+
+    @property
+    def title(self) -> str:
+        """The name for messages: `Run data/train-1`. A tree that could not be assembled has only a kind."""
+        return f"{self.kind} {self.namespace}/{self.name}" if self.name else self.kind
+
+
 @dataclass(frozen=True, slots=True)
 class StepResult:
     """The result of one step."""
 
     step: Step
-    title: str
+    name: StepName
     pools: Sequence[PoolKey] = ()
     """The pools whose candidates the result describes."""
     placed: int = 0
     """The number of copies that were placed."""
     placements: Mapping[str, int] = field(default_factory=dict)
     """The number of items placed on each candidate, by name."""
-    reason: str = ""
-    message: str = ""
+    last: Verdict = FITS
+    """The verdict on the last copy that was tried."""
     diagnosis: Diagnosis | None = None
     group: PlanGroupResult | None = None
     items: int = 0
@@ -161,6 +182,11 @@ class StepResult:
     def fits(self) -> bool:
         """Whether the step succeeded. A `fill` step must place one copy; other steps must place all of them."""
         return self.placed > 0 if self.step.fill else self.placed == self.step.requested
+
+    @property
+    def verdict(self) -> Verdict:
+        """The verdict on the step. A `fill` step always ends with a copy that does not fit."""
+        return FITS if self.fits and self.last.is_negative else self.last
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,3 +210,9 @@ class SimulateResult:
     added: Sequence[Added] = ()
     copies: int = 0
     """How many times all steps fitted, if the request repeats them."""
+
+    @property
+    def verdict(self) -> Verdict:
+        """The worst verdict of all steps. With `fill`, the last round fails even if the simulation fits."""
+        verdict = worst(result.verdict for result in (*self.results, *self.evicted))
+        return FITS if self.fits and verdict.is_negative else verdict

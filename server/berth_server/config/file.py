@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import Any, Final
 
+from berth.durations import parse_duration
 from berth_server.config.faults import ConfigError
 from berth_server.config.groups import OFF, PARTIAL_TIMEOUT, VERSIONS, GroupsConfig
 from berth_server.config.kinds import MAX_NAME, MAX_NAMES, MODES, RUN_MODES, PodsConfig, RunMode, mode_of, names_of
@@ -15,7 +16,6 @@ from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.queue import QueueConfig
 from berth_server.config.settings import FILE_SETTINGS
 from berth_server.config.strict_yaml import load_yaml
-from berth_server.objects.duration import parse_duration
 
 DEFAULT_PROFILE: Final = "default"
 MAX_WEIGHT: Final = 1_000_000

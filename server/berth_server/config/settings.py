@@ -6,9 +6,9 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, Final, Literal
 
+from berth.durations import parse_duration
 from berth_server.config.addresses import ListenAddress, TcpAddress, parse_listen_address, parse_tcp_address
 from berth_server.config.options import choice, file_key_of, option, options_of, parse_path, parse_text
-from berth_server.objects.duration import parse_duration
 from berth_server.objects.timestamps import parse_time
 
 KUBERNETES: Final = "kubernetes"

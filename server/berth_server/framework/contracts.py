@@ -50,6 +50,8 @@ class Nearest:
     """The explanation, if the rejection is not about capacity."""
     lacks: tuple[Lack, ...] = ()
     """The missing capacity. `placement.cycle.nearest_miss` formats it."""
+    missing_kind: str = ""
+    """The kind of object that does not exist, if the reason does not say it."""
 
 
 class Plugin(Protocol):
@@ -98,6 +100,15 @@ class Filter(Plugin, Protocol):
 
     def nearest(self, prepared: Prepared, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the nearest miss among `rows`, which were all rejected with `code`."""
+        ...
+
+
+@runtime_checkable
+class CapacityFilter(Protocol):
+    """A filter that compares requests with free capacity."""
+
+    def lacks(self, prepared: Prepared, view: View, row: int, code: int) -> tuple[Lack, ...]:
+        """Return the resources that a rejected row has too little of."""
         ...
 
 

@@ -17,6 +17,7 @@ from berth_server.framework.contracts import (
     Codes,
     CustomFilter,
     Filter,
+    Lack,
     Nearest,
     PluginError,
     Prepared,
@@ -153,6 +154,12 @@ class Cycle:
         """Explain why `row` was rejected with `code`."""
         plugin, local, prepared = self._of_code(code)
         return plugin.detail(prepared, self.view, row, local)
+
+    def lacks(self, row: int, code: int) -> tuple[Lack, ...]:
+        """Return the resources that `row` has too little of, if it was rejected for that with `code`."""
+        plugin, local, prepared = self._of_code(code)
+        counting = self.profile.capacity_filters.get(plugin.NAME)
+        return () if counting is None else counting.lacks(prepared, self.view, row, local)
 
     def nearest(self, rows: Rows, code: int) -> Nearest | None:
         """Return the nearest miss among `rows`, which were all rejected with `code`."""

@@ -32,6 +32,8 @@ class Ineligible:
     detail: str = ""
     retry_at: float = 0.0
     """`until` on the monotonic clock, which the queue uses."""
+    scheduler: str = ""
+    """The name of the other scheduler that is responsible for the item, if that is the reason."""
 
 
 @dataclass(frozen=True, slots=True)

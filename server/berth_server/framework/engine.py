@@ -43,12 +43,14 @@ class Engine:
 
     def signature(self, item: Item, view: View) -> tuple[Hashable, ...]:
         """Return the parts of the item that the filters read on this view. Equal signatures give equal results."""
-        return tuple(
+        read_by_filters = (
             guarded(plugin.NAME, plugin.class_key, item)
             if alike is None
             else guarded(plugin.NAME, alike.signature, item, view)
             for plugin, alike in self._alike
         )
+        # Which nominations apply depends on the item's priority and UID, which no plugin reads.
+        return *read_by_filters, frozenset(nominee.uid for _, nominee in view.nominees)
 
     def decide(self, cycle: Cycle) -> Choice:
         """Choose a row for the cycle's item, with the class cache if possible."""

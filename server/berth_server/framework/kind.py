@@ -9,13 +9,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import ClassVar, Protocol
 
-from berth_server.framework.admission import Admitted
 from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
 from berth_server.framework.metadata import KeptMetadata
 from berth_server.framework.profile import Factory
+from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.faults import Fault
 from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related, RelatedKey
@@ -122,13 +123,14 @@ class KindEligibility(Protocol):
         """
         ...
 
-    def fault(self, item: Item) -> tuple[str, str] | None:
-        """Return the reason and detail of an error in the item's spec, or None if the spec is usable."""
+    def fault(self, item: Item) -> Fault | None:
+        """Return the first error in the item's spec, or None if the spec is usable."""
         ...
 
     def unevaluable(self, item: Item) -> tuple[str, str] | None:
-        """Return why the item cannot be evaluated (a spec error or a missing pool name), or None if it can."""
-        return self.fault(item)
+        """Return the reason and detail why the filters cannot run on the item, or None if they can."""
+        fault = self.fault(item)
+        return None if fault is None else (fault.reason, fault.message)
 
     def nominated(self, item: Item) -> str:
         """Return the name of the item's nominated candidate, or "". A feasible nominee wins regardless of scores."""
@@ -266,10 +268,6 @@ class KindMessages(Protocol):
         """Name the item's constraint for which `rows` are rejected. None leaves the wording to the filter."""
         return None
 
-    def format_quantity(self, resource: str, units: int) -> str:
-        """Format an amount of a resource: `16Gi`."""
-        ...
-
     def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:
         """Return the error metadata that identifies the pool."""
         ...
@@ -281,6 +279,10 @@ class KindSimulation(Protocol):
     def admit(self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
         """Predict what the API server would do with the manifest of an item, a group or a related object."""
         return Admitted(manifest)
+
+    def pinned(self, manifest: bytes) -> bytes:
+        """Return the manifest of an item that names its candidate as that of a pending item which can only go there."""
+        return manifest
 
     def applied(self, new: Related, before: Related) -> Related:
         """Return a related object as it would be after a new manifest is applied over it."""
@@ -322,7 +324,7 @@ class KindSimulation(Protocol):
         ...
 
     def units(self, resource: str, quantity: str) -> int | None:
-        """Parse a quantity into units (the inverse of `format_quantity`). Return None if it is invalid."""
+        """Parse a quantity into units (the inverse of `berth.amounts.of_item`). Return None if it is invalid."""
         ...
 
 

@@ -11,7 +11,16 @@ from typing import Final
 
 from berth_server.config.file import PluginConfig
 from berth_server.framework.binding import Reserve
-from berth_server.framework.contracts import ArgumentError, Custom, CustomFilter, Filter, Plugin, QueueOrder, Score
+from berth_server.framework.contracts import (
+    ArgumentError,
+    CapacityFilter,
+    Custom,
+    CustomFilter,
+    Filter,
+    Plugin,
+    QueueOrder,
+    Score,
+)
 from berth_server.framework.fast_paths import (
     ArgmaxScore,
     Fixed,
@@ -59,6 +68,8 @@ class Profile:
     """The filters that can predict the effect of an item's copies, by name."""
     row_filters: Mapping[str, RowFilter]
     """The filters that can evaluate a single row, by name."""
+    capacity_filters: Mapping[str, CapacityFilter]
+    """The filters that can say which resources a row lacks, by name."""
     row_scores: Mapping[str, RowScore]
     """The scores that can evaluate a single row, by name."""
     row_leaders: Mapping[str, RowArgmaxScore]
@@ -171,6 +182,7 @@ def build(
         skippable={plugin.NAME: plugin for plugin in filters if isinstance(plugin, Skippable)},
         repeatable={plugin.NAME: plugin for plugin in filters if isinstance(plugin, Repeatable)},
         row_filters={plugin.NAME: plugin for plugin in filters if isinstance(plugin, RowFilter)},
+        capacity_filters={plugin.NAME: plugin for plugin in filters if isinstance(plugin, CapacityFilter)},
         row_scores={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowScore)},
         row_leaders={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowArgmaxScore)},
         reservers=tuple(plugin for plugin in filters if isinstance(plugin, Reserve)),

@@ -315,7 +315,7 @@ class Inspector:
             attempt=item.attempt,
             created_at=instant(item.arrival) if item.arrival else None,
             message=item.message,
-            fault="" if fault is None else fault[0],
+            fault="" if fault is None else fault.reason,
             priority=item.priority,
         )
 
@@ -330,6 +330,7 @@ class Inspector:
             restriction=kind.restriction(candidate),
             resources={name: (amount, min(use.get(name, 0), MAX_UNITS)) for name, amount in sorted(capacity.items())},
             node=candidate.node,
+            labels=candidate.labels,
             overcommitted=any(use.get(name, 0) > amount for name, amount in capacity.items()),
         )
 

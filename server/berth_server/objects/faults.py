@@ -31,6 +31,12 @@ class Fault:
     reason: str
     path: str = field(metadata=PSEUDONYM)
     message: str = field(metadata=PSEUDONYM)
+    """`path: problem`."""
+
+    @property
+    def problem(self) -> str:
+        """What is wrong with the value."""
+        return self.message.removeprefix(f"{self.path}: ")
 
 
 class UnsupportedField(Fault):

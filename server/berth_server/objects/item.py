@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, Final, TypeVar, dataclass_transform
 
+from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.group import Group
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
@@ -97,11 +98,21 @@ class Item:
     """Set once the eviction of the item's whole group has been announced. See `placement.preemption.marks`."""
     draft_group: Group | None = field(default=None, metadata=OMITTED)
     """The PodGroup of a member in a request's manifests, if it has claims. The state may not have that group."""
+    admitted: Admitted | None = field(default=None, compare=False, metadata=OMITTED)
+    """What the API server would do with an item that exists only as a manifest. None for an item of the cluster."""
 
     @property
     def title(self) -> str:
         """The name for messages: `Run data/train-1`."""
         return f"{self.kind} {self.namespace}/{self.name}"
+
+    @property
+    def template(self) -> Hashable:
+        """A cheap key that only items with the same spec, labels and requests share, as those of one controller do.
+
+        It compares identities, so it is valid only while the items are alive, and equal items may still differ in it.
+        """
+        return id(self.spec), id(self.labels), self.requests
 
     @property
     def assigned(self) -> bool:

@@ -26,8 +26,6 @@ _QUANTITY: Final = re.compile(
 _DECIMAL: Final = {"n": -9, "u": -6, "m": -3, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}
 _BINARY: Final = {"Ki": 10, "Mi": 20, "Gi": 30, "Ti": 40, "Pi": 50, "Ei": 60}
 
-_UNITS: Final = (("Ei", 2**60), ("Pi", 2**50), ("Ti", 2**40), ("Gi", 2**30), ("Mi", 2**20))
-
 
 def parse_quantity(text: str) -> int | Fraction | None:
     """Return the exact value of a quantity (an int if it is whole), or None if it is invalid.
@@ -73,11 +71,3 @@ def _scaled(mantissa: int, exponent: int) -> int | Fraction:
         return mantissa * power
     value = Fraction(mantissa, power)
     return value.numerator if value.denominator == 1 else value
-
-
-def amount(value: int) -> str:
-    """Format an amount exactly, using the largest suffix from Mi to Ei that divides it: 16Gi, not 17179869184."""
-    for suffix, unit in _UNITS:
-        if value and not value % unit:
-            return f"{value // unit}{suffix}"
-    return str(value)

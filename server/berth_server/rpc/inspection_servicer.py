@@ -113,7 +113,8 @@ class InspectionServicer(InspectionServiceServicer):
     ) -> pb.ListCandidatesResponse:
         """List the known Runtime Pods or Nodes."""
         page = decode_inspection.candidates_page(request)
-        return encode_inspection.candidates_response(await self._inspection.list_candidates(**page._asdict()))
+        listed = await self._inspection.list_candidates(**page._asdict())
+        return encode_inspection.candidates_response(listed, with_labels=request.include_labels)
 
     async def ListReservations(  # noqa: N802 - named in the proto
         self,

@@ -69,7 +69,7 @@ class ClusterState:
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
         self.indexes = Indexes(self.related)
-        self.deleted: set[str] = set()  # see View.deleted
+        self.removed: dict[str, Item | Group] = {}  # only a Fork has any; see View.removed
         self._around = SharedState(
             self.occupancy,
             self.candidates,
@@ -82,7 +82,7 @@ class ClusterState:
             self.standings,
             self.indexes,
             self.groups,
-            self.deleted,
+            self.removed,
         )
         self._events: list[StateEvent] = []
 

@@ -86,6 +86,7 @@ class Fork(ClusterState):
 
     def place(self, item: Item, candidate: str, assumed: Assumptions = ()) -> None:
         """Put a known or new item on the candidate of that UID."""
+        item = replace(item, admitted=None)  # it exists from now on
         self._know(item)
         self._stop_standing(item.uid)
         self.hold(item, candidate, assumed=assumed)
@@ -113,8 +114,8 @@ class Fork(ClusterState):
         """Remove an item, or a candidate with all that runs on it. A Runtime Pod is both."""
         self.unhold(uid)
         self._assume(uid, ())
-        self.deleted.add(uid)
         if (item := self.items.pop(uid, None)) is not None:
+            self.removed[uid] = item
             self.generation += 1
             self.groups.follow(item, None)
             self.occupancy.vacate(uid)
@@ -131,7 +132,8 @@ class Fork(ClusterState):
 
     def remove_group(self, uid: str) -> None:
         """Remove a group. Its members are not changed."""
-        self.deleted.add(uid)
+        if (group := self.groups.get(uid)) is not None:
+            self.removed[uid] = group
         super().remove_group(uid)
 
     def close(self) -> None:

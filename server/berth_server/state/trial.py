@@ -69,7 +69,8 @@ class Trial:
         "_use",
     )
 
-    def __init__(self, state: ClusterState) -> None:
+    def __init__(self, state: ClusterState, without: Iterable[str] = ()) -> None:
+        """The trial starts without the items that have these UIDs; see `remove`."""
         self._state = state
         self._generation = state.generation
         self._placed, self._removed = _Layer(1), _Layer(-1)
@@ -81,6 +82,8 @@ class Trial:
         self._evicted: dict[str, Item] = {}
         self._uids: set[str] = set()
         self._use: dict[PoolKey, _Use] = {}
+        for uid in without:
+            self.remove(uid)
 
     def place(self, item: Item, candidate: str, assumed: Assumptions = ()) -> None:
         """Place an item on the candidate with that UID, replacing its earlier placement in this trial.

@@ -115,9 +115,15 @@ class View:
         return self.used is self.columns.used and self.nominated is None and not self.is_owner
 
     @property
-    def removed(self) -> Mapping[str, Item]:
-        """The assigned items that a trial treats as gone, by UID. `used`, `counts` and `terms` already omit them."""
-        return _NONE_REMOVED if self._overlay is None else self._overlay.evicted
+    def removed(self) -> Mapping[str, Item | Group]:
+        """The items and groups that a trial or a simulation treats as gone, by UID.
+
+        `used`, `counts` and `terms` already omit them. Related objects, such as claims and VolumeAttachments, still
+        name them, so a plugin that reads those must release what these held.
+        """
+        in_fork = self._around.removed
+        in_trial = _NONE_REMOVED if self._overlay is None else self._overlay.evicted
+        return {**in_fork, **in_trial} if in_fork and in_trial else in_fork or in_trial
 
     def free(self) -> Int64s:
         """Return the capacity that is neither used nor held for nominated items, as int64[R, N]."""
@@ -171,11 +177,6 @@ class View:
             wanted = [*wanted, *self._added(bears, set(wanted))]
         counted = ((term, self._count(Having(term), namespace)) for namespace, term in wanted)
         return [(term, counts) for term, counts in counted if np.count_nonzero(counts)]
-
-    @property
-    def deleted(self) -> AbstractSet[str]:
-        """The UIDs of the items and groups that a simulation has deleted. Related objects may still name them."""
-        return self._around.deleted
 
     def group(self, namespace: str, name: str) -> Group | None:
         """Return the PodGroup with that name, or None."""

@@ -1,10 +1,10 @@
 """What a view reads besides its pool: the live parts of the state, and the changes of a trial."""
 
 from collections.abc import Hashable, Mapping
-from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.assumed import Assumed
@@ -34,7 +34,7 @@ class SharedState:
     standings: Standings
     indexes: Indexes
     groups: Groups
-    deleted: AbstractSet[str]
+    removed: Mapping[str, Item | Group]
 
 
 @dataclass(frozen=True, slots=True)

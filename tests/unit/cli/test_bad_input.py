@@ -53,16 +53,10 @@ def test_wrong_command_lines(arguments: list[str], want: str) -> None:
         pytest.param(
             ["score", "-f", "-"],
             "kind: Run\n---\nkind: Run",
-            "error: -: has 2 objects; give one, or use",
+            "error: -: has 2 objects to place; give one, or use",
             id="two-objects",
         ),
         pytest.param(["why", "-f", "none.yaml"], "", "error: none.yaml: No such file or directory", id="no-file"),
-        pytest.param(
-            ["score", "-f", "-"],
-            "kind: Job2",
-            "Error from server (INVALID_FIELD): item.manifest.kind",
-            id="kind-of-manifest",
-        ),
         pytest.param(
             ["filter", "a", "--profile", "x"], "", "Error from server (INVALID_FIELD): read.profile", id="profile"
         ),

@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth.cli.amounts import rounded
+from berth.amounts import rounded
 from berth.cli.table import some
 
 

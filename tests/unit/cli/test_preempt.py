@@ -212,7 +212,7 @@ def test_a_budget_that_several_workloads_break_is_listed_once(tmp_path):
     ("names", "table", "summary"),
     [
         ([], "  3 in namespaces that you may not list", "  Victims: 3 in namespaces that you may not list"),
-        (["a\x1b"], "  2 more in namespaces that you may not list", "  Victims: ns/a\x1b and 2 more"),
+        (["a\x1b"], "  2 more in namespaces that you may not list", "  Victims: ns/a  and 2 more"),
     ],
     ids=["all-hidden", "some-hidden"],
 )

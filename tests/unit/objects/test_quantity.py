@@ -13,7 +13,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from berth_server.objects.quantity import MAX_REQUEST, amount, parse_quantity, whole_units
+from berth_server.objects.quantity import MAX_REQUEST, parse_quantity, whole_units
 
 TABLE = Path(__file__).parents[2] / "golden" / "quantities" / "quantities.jsonl"
 ROWS: list[dict[str, Any]] = [json.loads(line) for line in TABLE.read_text(encoding="utf-8").splitlines()]
@@ -191,20 +191,3 @@ def test_any_text_has_an_answer(text: str) -> None:
         assert len(text) <= 64
         assert any(letter.isdigit() for letter in text)
         assert not set(text) & set(" _\n\t")
-
-
-@pytest.mark.parametrize(
-    ("value", "want_text"),
-    [
-        pytest.param(0, "0", id="zero"),
-        pytest.param(7, "7", id="small"),
-        pytest.param(4096, "4096", id="kibi-is-left-a-count"),
-        pytest.param(2**20, "1Mi", id="mebi"),
-        pytest.param(17_179_869_184, "16Gi", id="gibi"),
-        pytest.param(17_179_869_185, "17179869185", id="never-rounded"),
-        pytest.param(3 * 2**40, "3Ti", id="tebi"),
-    ],
-)
-def test_amounts_are_exact(value: int, want_text: str) -> None:
-    """A suffix is used only if it divides the value evenly."""
-    assert amount(value) == want_text

@@ -4,13 +4,13 @@ import asyncio
 
 import pytest
 
+from berth.cli.lines import Count, Line, bullets, indented
 from berth.cli.session import Session
 from berth.cli.settings import Settings
 from berth.ui import cluster_map, labels
 from berth.ui.cluster_map import Domain, Inventory, Tile, map_of
 from berth.ui.outline import Block, outline
 from berth.ui.source import Source
-from berth.v1 import history_pb2 as history_pb
 from berth.v1 import inspection_service_pb2 as pb
 from berth.v1 import resources_pb2 as resources_pb
 
@@ -57,10 +57,14 @@ def test_pages_hold_every_domain_once():
     assert [[domain.value for domain in page] for page in pages] == [names[:-1], names[-1:]]
 
 
-def test_lines_are_nested_by_indentation():
-    lines = ["a", "  12  Full   x: 1  y", "   3  Stale", "", "b", "  c", "    - d", "  e"]
-    counts = [(12, "Full", "x: 1  y"), (3, "Stale", "")]
-    assert outline(lines) == [Block("a", counts=counts), Block("b", [Block("c", [Block("d")]), Block("e")])]
+def test_lines_are_nested_by_their_depth_and_not_by_their_text():
+    count = Count(12, "Full", "x: 1  y")
+    rows = indented([Line("12  Full", counted=count), "3  Stale"])
+    lines = ["a", *rows, "", Line("b", "remedy"), *indented(["  c", *bullets(["- d"])])]
+    assert outline(lines) == [
+        Block("a", [Block("3  Stale")], [count]),
+        Block("b", [Block("  c", [Block("- d")])], role="remedy"),
+    ]
 
 
 class Server:
@@ -77,12 +81,14 @@ class Server:
         self.now, self.reads = self.now + 1, self.reads + 1
         return self.reads
 
-    async def dump(self):
-        await self.ask()
-        rows = ",\n".join(f'[{{"kind":"Node","name":"{each}","labels":{{"k":"}}]"}}}},{{}}]' for each in self.nodes)
-        for char in f'{{"related":[\n[1]],\n"candidates":[\n{rows}],\n"groups":[],\n':
-            yield history_pb.DumpResponse(chunk=char)
-        pytest.fail("the rest of the dump must not be read")
+    async def list_candidates(self, *, page_token, **_):
+        """Each page has one Node."""
+        number = int(page_token or 0)
+        if not number:
+            await self.ask()
+        node = {"candidate": {"name": self.nodes[number]}, "labels": {"k": "v"}}
+        following = str(number + 1) if number + 1 < len(self.nodes) else ""
+        return pb.ListCandidatesResponse(candidates=[node], next_page_token=following)
 
 
 @pytest.mark.parametrize(("objects", "pause"), [(100_000, 30), (5_000, 10), (10, 2)])
@@ -110,7 +116,7 @@ async def test_a_failed_read_is_not_kept():
 
 async def test_labels_are_read_again_for_a_new_node_after_a_pause():
     server = Server()
-    assert (await labels.node_labels(server.source)).of == {"a": {"k": "}]"}}
+    assert (await labels.node_labels(server.source)).of == {"a": {"k": "v"}}
     server.nodes.append("b")
     assert list((await labels.node_labels(server.source, ["b"])).of) == ["a"]
     server.now += 201

@@ -143,7 +143,7 @@ async def test_the_map_needs_only_the_right_to_list_candidates(serve, monkeypatc
     for call in ("dump", "filter", "list_reservations", "explain_pending"):
         monkeypatch.setattr(site.source.client, call, refuse)
     text = await site.text("/")
-    for phrase in ("All Nodes", "worker-6", "Grouping by label is off", "Not shown: reservations"):
+    for phrase in ("rack-b1", "worker-6", "Not shown: reservations"):
         assert phrase in text
     assert "Namespace Labels Apply Permission denied You may not" in await site.text("/waiting", 403)
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from berth import listing
 from berth.cli import columns, group_text, groups, previews
-from berth.cli.failures import optional
+from berth.cli.failures import is_not_watched, optional
 from berth.errors import InvalidArgumentError
 from berth.ui.cluster_map import Map, map_of
 from berth.ui.labels import node_labels
@@ -40,7 +40,7 @@ async def show_all(source: Source, query: Query) -> Page:
         try:
             return await first(listing.groups(source.client, namespace=query["namespace"]), _MAX_GROUPS)
         except InvalidArgumentError as error:
-            if "does not watch" in error.message:
+            if is_not_watched(error):
                 return None
             raise
 

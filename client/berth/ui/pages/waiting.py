@@ -59,7 +59,7 @@ async def _read(
         namespace=namespace, label_selector=selector, max_names=_MANY if only else _FEW
     )
     causes = [each for each in answer.causes if only in ("", _key(each))]
-    notes = list(dict.fromkeys(note for each in causes for note in each.example.notes if note.startswith("The dump")))
+    notes = list(answer.notes)
     ages, now = {}, await source.now()
     for kind, rows in (("Pod", listing.pods), ("Run", listing.runs)):
         if names := sorted({key.name for each in causes if each.kind == kind for key in each.items})[:_MANY]:

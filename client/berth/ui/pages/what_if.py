@@ -17,7 +17,7 @@ from berth.cli.candidate_specs import CandidateSpec
 from berth.cli.failures import CliError, optional
 from berth.cli.inputs import default_kinds
 from berth.cli.scenario import Scenario
-from berth.cli.verdict import Verdict, is_runs
+from berth.cli.simulation_report import SimulationReport, is_runs
 from berth.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from berth.ui.cluster_map import Map, Tile, map_of
 from berth.ui.outline import outline
@@ -62,7 +62,7 @@ def link(form: Query) -> str:
 async def show(source: Source, query: Query) -> Page:
     """Show the form, and its result if it was filled in. The manifest is `manifest`, or compressed in `m`."""
     form = {name: query.get(name, "").strip() for name in _FIELDS} | {"manifest": query.get("manifest", "")}
-    values: dict[str, Any] = {"form": form, "problem": "", "verdict": None, "example": link({"manifest": _EXAMPLE})}
+    values: dict[str, Any] = {"form": form, "problem": "", "report": None, "example": link({"manifest": _EXAMPLE})}
     try:
         if "m" in query:
             form["manifest"] = _unpacked(query["m"])
@@ -90,15 +90,15 @@ async def _simulated(source: Source, form: Query) -> dict[str, Any]:
     drain = [candidate_specs.candidate(f"node/{name}") for name in form["drain"].replace(",", " ").split()]
     if not found.entries and not drain:
         raise CliError("There is nothing to place. Paste a workload, or name a Node to drain.")
-    verdict = await Scenario(session, found, add=_added(form), drain=drain).ask(source.client, "")
-    results, notes = verdict.results(), list(found.warnings)
+    report = await Scenario(session, found, add=_added(form), drain=drain).ask(source.client, "")
+    results, notes = report.results(), list(found.warnings)
     if found.skipped:
         notes.append(f"Skipped, because they need no capacity: {', '.join(sorted(found.skipped))}.")
     maps = []
     with optional(notes, "the map"):
-        maps = await _maps(source, verdict, drain)
+        maps = await _maps(source, report, drain)
     blocks = [(each, outline(simulation_text.lines(each, wide=False, remedies=True))) for each in results]
-    return {"verdict": verdict, "summary": verdict.summary(), "results": blocks, "maps": maps, "notes": notes}
+    return {"report": report, "summary": report.summary(), "results": blocks, "maps": maps, "notes": notes}
 
 
 def _application(manifest: str, namespace: str) -> application.Application:
@@ -123,11 +123,11 @@ def _added(form: Query) -> list[CandidateSpec]:
     return [CandidateSpec(is_node=True, name=form["like"], count=count, capacity={})]
 
 
-async def _maps(source: Source, verdict: Verdict, drain: list[CandidateSpec]) -> list[Map]:
+async def _maps(source: Source, report: SimulationReport, drain: list[CandidateSpec]) -> list[Map]:
     """Return a map of the Nodes, and one of the Runtime Pods of each namespace that gets Runs."""
-    pools: dict[tuple[str, str], list[SimulationResult]] = {("Pod", ""): []} if drain or verdict.answer.added else {}
-    for each in verdict.results():
-        namespace = each.group.root.namespace or each.title.partition(" ")[2].partition("/")[0]
+    pools: dict[tuple[str, str], list[SimulationResult]] = {("Pod", ""): []} if drain or report.answer.added else {}
+    for each in report.results():
+        namespace = each.group.root.namespace or each.namespace
         pools.setdefault(("Run", namespace) if is_runs(each) else ("Pod", ""), []).append(each)
     maps = []
     for (kind, namespace), results in pools.items():
@@ -136,7 +136,7 @@ async def _maps(source: Source, verdict: Verdict, drain: list[CandidateSpec]) ->
         keys = (each.group.root.topology_key for each in results if each.group.root.topology_key)
         layout = map_of(inventory, next(lacking, ""), next(keys, ""))
         if kind == "Pod":
-            _change(layout, verdict, {each.name for each in drain})
+            _change(layout, report, {each.name for each in drain})
         placed = Counter[str]()
         for result in results:
             placed.update({each.candidate: each.count for each in result.placements})
@@ -146,9 +146,9 @@ async def _maps(source: Source, verdict: Verdict, drain: list[CandidateSpec]) ->
     return maps
 
 
-def _change(layout: Map, verdict: Verdict, drained: set[str]) -> None:
+def _change(layout: Map, report: SimulationReport, drained: set[str]) -> None:
     """Mark the drained Nodes, and put each new Node into the domain of the Node that it copies."""
-    added = {each.like: each.count for each in verdict.answer.added}
+    added = {each.like: each.count for each in report.answer.added}
     for domain in layout.domains:
         for tile in list(domain.tiles):
             tile.change = "drained" if tile.name in drained else ""

@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from berth.cli.amounts import rounded
+from berth.amounts import rounded
 from berth.cli.table import GAP, Table, cut, some
 from berth_server.api import results
 from berth_server.api.decisions import Decision, DecisionsRequest

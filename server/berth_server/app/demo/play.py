@@ -14,12 +14,12 @@ from typing import Final
 
 import msgspec
 
+from berth.durations import parse_duration
 from berth_server.api.ports import GoneError, NotFoundError, ObjectRef
 from berth_server.kinds.run.objects import RUNTIMED_READY, Run
 from berth_server.kube.memory.store import JSON, EmbeddedStore
 from berth_server.objects.clock import Clock
 from berth_server.objects.conditions import OwnCondition, with_own
-from berth_server.objects.duration import parse_duration
 from berth_server.objects.resources import Pod, Resource
 from berth_server.objects.timestamps import format_time, parse_time
 

@@ -31,7 +31,7 @@ from berth_server.groups.algorithm.shapes import IncomparableError, shapes_of
 from berth_server.groups.algorithm.sharing import fill_sharing
 from berth_server.groups.algorithm.shortfall import failed, leaf_outcome, short
 from berth_server.groups.algorithm.surplus import merged, remainder
-from berth_server.groups.model.outcome import NOBODY, Outcome, Placed, Region, Tried, Verdict
+from berth_server.groups.model.outcome import NOBODY, Outcome, OutcomeCode, Placed, Region, Tried
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves, seats
 
 NOWHERE: Final = "no feasible placements found"
@@ -54,20 +54,20 @@ async def evaluate(
     evaluation = _Evaluation(context, explain, skip=skip)
     try:
         outcome = await evaluation.root(root)
-        if search and outcome.verdict is Verdict.UNSCHEDULABLE:
+        if search and outcome.verdict is OutcomeCode.UNSCHEDULABLE:
             found = await search_for(context, root, evaluation.possible.get(id(root)))
             if isinstance(found, Outcome):
                 outcome = merged(found, await evaluation.group(remainder(found), (), keep=False))
             else:
                 outcome = replace(outcome, search=found)
     except (PinnedError, PluginError) as error:
-        return Outcome(root, Verdict.ERROR, message=str(error))
+        return Outcome(root, OutcomeCode.ERROR, message=str(error))
     finally:
         context.trial.undo(mark)
     outcome = replace(outcome, skipped=evaluation.has_skipped)
     if outcome.fits and not outcome.placed:
         # Only the root fails for placing no member. A child that needs no more members must not fail its parent.
-        return _without_places(outcome, Verdict.UNSCHEDULABLE, NOBODY)
+        return _without_places(outcome, OutcomeCode.UNSCHEDULABLE, NOBODY)
     return outcome
 
 
@@ -216,7 +216,7 @@ class _Evaluation:
         if so_far is not Prospect.ENOUGH:
             return _short_of_groups(group, region, children, left)
         placed: tuple[Placed, ...] = tuple(each for child in children for each in child.placed)
-        return Outcome(group, Verdict.FITS, region, found=len(placed), placed=placed, children=tuple(children))
+        return Outcome(group, OutcomeCode.FITS, region, found=len(placed), placed=placed, children=tuple(children))
 
 
 def _tried(outcomes: list[Outcome], points: Mapping[int, int]) -> tuple[Tried, ...]:
@@ -235,7 +235,7 @@ def _tried(outcomes: list[Outcome], points: Mapping[int, int]) -> tuple[Tried, .
     )
 
 
-def _without_places(outcome: Outcome, verdict: Verdict, message: str) -> Outcome:
+def _without_places(outcome: Outcome, verdict: OutcomeCode, message: str) -> Outcome:
     """Turn the outcome of a group that fits into a failure without placements, and do the same for its children."""
     children = tuple(_without_places(each, verdict, message) if each.fits else each for each in outcome.children)
     return replace(outcome, verdict=verdict, message=message, placed=(), children=children)
@@ -250,7 +250,9 @@ def _short_of_groups(group: Composite, region: Region, children: list[Outcome], 
         message,
         region,
         found=sum(each.found for each in children),
-        children=tuple(_without_places(each, Verdict.UNSCHEDULABLE, below) if each.fits else each for each in children),
+        children=tuple(
+            _without_places(each, OutcomeCode.UNSCHEDULABLE, below) if each.fits else each for each in children
+        ),
     )
     first = next((each for each in children if not each.fits), None)
     if first is None:

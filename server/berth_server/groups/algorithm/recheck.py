@@ -11,6 +11,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from berth_server.framework.recheck import recheck, unjudged
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.algorithm.counting import filter_after
 from berth_server.groups.algorithm.shapes import Shapes
@@ -87,16 +88,20 @@ def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]
     (region, *others), placed = {region for region, _ in members}, [each for _, each in members]
     shapes = Shapes(context, placed[0].item)
     if not others and shapes.extend(each.item for each in placed) and len(shapes.distinct) == 1:
+        # The members are alike and independent of each other, so one pass over their rows checks them all.
+        kind, view = context.kinds.of(placed[0].item), context.trial.view(placed[0].item)
+        if any(unjudged(kind, each.item, view) for each in placed):
+            return False
         counts = Counter(shapes.view.columns.row_of_uid.get(each.candidate, -1) for each in placed)
         if not counts.keys() <= set(context.rows(shapes.view, region).tolist()):
             return False
         return not filter_after(shapes, np.array(list(counts)), np.array(list(counts.values())) - 1).any()
     for region, each in members:
         cycle = context.cycle(each.item)
-        row = cycle.view.columns.row_of_uid.get(each.candidate)
-        if row is None or row not in context.rows(cycle.view, region) or cycle.filter_one(row):
+        if recheck(context.kinds.of(each.item), cycle, each.candidate) is not None:
             return False
-        if cycle.reserve(row) != each.assumed:
+        row = cycle.view.columns.row_of_uid[each.candidate]
+        if row not in context.rows(cycle.view, region) or cycle.reserve(row) != each.assumed:
             return False
         context.trial.place(each.item, each.candidate, each.assumed)
     return True

@@ -16,7 +16,7 @@ from berth_server.groups.algorithm.bounds import classify, copies, passing, poss
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.algorithm.feasibility import is_finished, is_unresolvable
 from berth_server.groups.algorithm.shortfall import failed
-from berth_server.groups.model.outcome import Outcome, Placed, Region, Search, Verdict
+from berth_server.groups.model.outcome import Outcome, OutcomeCode, Placed, Region, Search
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.item import Item
 
@@ -200,4 +200,4 @@ def _outcome(layout: _Layout, placed: Sequence[Placed]) -> Outcome:
     chosen = {id(child.group): _outcome(child, placed) for child in layout.children}
     below = () if isinstance(layout.group, Leaf) else layout.group.children
     children = tuple(chosen.get(id(child)) or failed(child, "left out to fit its parent's minimum") for child in below)
-    return Outcome(layout.group, Verdict.FITS, layout.region, found=len(placed), placed=placed, children=children)
+    return Outcome(layout.group, OutcomeCode.FITS, layout.region, found=len(placed), placed=placed, children=children)

@@ -1,7 +1,7 @@
 """Builds the outcomes and messages of groups that miss their minimum, in the wording of kube-scheduler 1.38."""
 
 from berth_server.groups.algorithm.feasibility import is_unresolvable
-from berth_server.groups.model.outcome import Outcome, Refused, Region, Verdict
+from berth_server.groups.model.outcome import Outcome, OutcomeCode, Refused, Region
 from berth_server.groups.model.tree import Leaf, Tree
 
 
@@ -23,7 +23,7 @@ def failed(
     children: tuple[Outcome, ...] = (),
 ) -> Outcome:
     """Return the outcome of a group that does not fit. It is UNRESOLVABLE if more capacity would not help."""
-    verdict = Verdict.UNRESOLVABLE if is_unresolvable(group) else Verdict.UNSCHEDULABLE
+    verdict = OutcomeCode.UNRESOLVABLE if is_unresolvable(group) else OutcomeCode.UNSCHEDULABLE
     return Outcome(group, verdict, region, message, found, refused=refused, children=children)
 
 
@@ -36,6 +36,6 @@ def leaf_outcome(
     """
     scheduled = leaf.minimum - leaf.needed + found
     if scheduled >= leaf.minimum:
-        return Outcome(leaf, Verdict.FITS, region, found=found, refused=refused)
+        return Outcome(leaf, OutcomeCode.FITS, region, found=found, refused=refused)
     message = short(leaf.minimum, scheduled, unschedulable, len(leaf.pending) - found - unschedulable)
     return failed(leaf, message, region, found=found, refused=refused)

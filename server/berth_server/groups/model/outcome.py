@@ -18,7 +18,7 @@ Region = tuple[tuple[str, str], ...]
 """(label key, value) pairs that select the candidates with all these labels. An empty tuple selects every candidate."""
 
 
-class Verdict(Enum):
+class OutcomeCode(Enum):
     """Whether a group can be placed."""
 
     FITS = "Fits"
@@ -60,7 +60,7 @@ class Tried:
     """The result of trying a group in one domain."""
 
     region: Region
-    verdict: Verdict
+    verdict: OutcomeCode
     placed: int
     """The number of members that fit."""
     message: str
@@ -79,7 +79,7 @@ class Outcome:
     """The result of evaluating one group."""
 
     group: Tree
-    verdict: Verdict
+    verdict: OutcomeCode
     region: Region = ()
     """The chosen region, or the first one tried if none is feasible."""
     message: str = ""
@@ -103,4 +103,4 @@ class Outcome:
     @property
     def fits(self) -> bool:
         """Whether the group's minimum can be placed."""
-        return self.verdict is Verdict.FITS
+        return self.verdict is OutcomeCode.FITS

@@ -81,7 +81,7 @@ class Occupants:
 
     def likeness(self, row: int) -> Hashable:
         """Return a value that is equal for rows whose items come from the same templates and groups."""
-        return frozenset((id(each.spec), id(each.labels), each.group) for each in self._items[row])
+        return frozenset((item.template, item.group) for item in self._items[row])
 
     def _outdate(self, rows: Iterable[int]) -> None:
         for row in rows:

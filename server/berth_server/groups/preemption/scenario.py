@@ -4,13 +4,14 @@ A scenario starts from the cluster without the preemptor's own nominations and w
 priority. It leaves the context's trial changed, so the caller must discard the trial afterwards.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Container, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Container, Hashable, Iterable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
 import numpy as np
 
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.recheck import refilter
 from berth_server.groups.algorithm.context import CHUNK, PlacementContext
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.preemption.units import Unit, Units
@@ -29,8 +30,8 @@ class Scenario:
         self._placed: list[Placed] = []
         self._asked: tuple[Item, int, Cycle] | None = None
         """The last cycle of `passes`, with the state's generation. Any change of the trial drops it."""
-        self._movable: dict[tuple[int, int, str], list[str]] = {}
-        self._blocking: dict[tuple[int, int], dict[str, dict[str | None, set[Unit]]]] = {}
+        self._movable: dict[Hashable, list[str]] = {}
+        self._blocking: dict[Hashable, dict[str, dict[str | None, set[Unit]]]] = {}
 
     async def show(self, victims: Collection[Unit], placed: Sequence[Placed] = ()) -> None:
         """Make the trial show exactly these victims as gone, and these members as placed."""
@@ -60,7 +61,7 @@ class Scenario:
         generation = self.units.state.generation
         if self._asked is None or self._asked[0] is not member.item or self._asked[1] != generation:
             self._asked = member.item, generation, self.context.cycle(member.item)
-        return _passes(self._asked[2], member.candidate, waived)
+        return refilter(self._asked[2], member.candidate, waived) is None
 
     async def holds(self, victims: Collection[Unit], placed: Sequence[Placed]) -> bool:
         """Whether all members, placed in order, pass all filters."""
@@ -68,7 +69,7 @@ class Scenario:
         for each in placed:
             await self.context.pause()
             cycle = self.context.cycle(each.item)
-            if not _passes(cycle, each.candidate):
+            if refilter(cycle, each.candidate) is not None:
                 return False
             self._place(each, cycle)
         return True
@@ -99,12 +100,12 @@ class Scenario:
 
     def is_simple(self, placed: Iterable[Placed]) -> bool:
         """Whether only capacity can reject these members, as the trial is now."""
-        templates = {(id(each.item.spec), id(each.item.labels)): each.item for each in placed}.values()
+        templates = {each.item.template: each.item for each in placed}.values()
         return all(not item.terms and self.context.cycle(item).cycle_state.row_local for item in templates)
 
     async def blockers(self, item: Item, candidate: str) -> set[Unit]:
         """Return the units that may keep an item off a candidate through topology, wherever they run."""
-        key = (id(item.spec), id(item.labels))
+        key = item.template
         state, blocking_keys = self.units.state, self.units.rules.blocking_keys
         if key not in self._blocking:
             found = self._blocking[key] = {}
@@ -134,7 +135,7 @@ class Scenario:
 
     def _alternatives(self, item: Item) -> list[str]:
         """Return up to two candidates that can take an item like this one."""
-        key = (id(item.spec), id(item.labels), item.namespace)
+        key = item.template, item.namespace
         if key not in self._movable:
             new = replace(item, uid="", assigned_name="", assigned_uid="", nominated="")
             cycle = Cycle(self.context.profile_of(item), new, self.units.state.view(new))
@@ -149,7 +150,7 @@ class Scenario:
     def place(self, each: Placed) -> None:
         """Place one more member, until the next `show`."""
         cycle = self.context.cycle(each.item)
-        self._place(each, cycle if cycle.profile.reservers and _passes(cycle, each.candidate) else None)
+        self._place(each, cycle if cycle.profile.reservers and not refilter(cycle, each.candidate) else None)
 
     def _place(self, each: Placed, passed: Cycle | None) -> None:
         """Place a member. If it has `passed` the filters, it also takes its volumes and devices."""
@@ -211,8 +212,3 @@ class _Slack:
                         left[resource] += sign * amount
                         enough = enough and left[resource] >= 0
         return enough
-
-
-def _passes(cycle: Cycle, candidate: str, waived: Container[int] = ()) -> bool:
-    row = cycle.view.columns.row_of_uid.get(candidate)
-    return row is not None and not cycle.filter_one(row, waived)

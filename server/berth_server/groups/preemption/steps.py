@@ -92,7 +92,7 @@ async def shapes_of(
     by_class: dict[Hashable, Shape] = {}
     found = {}
     for item in members:
-        template = (id(item.spec), id(item.labels), item.requests)
+        template = item.template
         if template not in by_template:
             await context.pause()
             cycle = context.cycle(item)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import zip_longest
 from typing import Final
 
-from berth_server.groups.model.outcome import NOBODY, Outcome, Verdict
+from berth_server.groups.model.outcome import NOBODY, Outcome, OutcomeCode
 from berth_server.groups.model.tree import Composite, Tree
 from berth_server.objects.conditions import SCHEDULER_ERROR
 
@@ -65,7 +65,7 @@ def _failures(tree: Tree, outcome: Outcome | None, above: _Failed | None) -> Ite
 
 
 def _own(outcome: Outcome) -> GroupFailure:
-    reason = SCHEDULER_ERROR if outcome.verdict is Verdict.ERROR else UNSCHEDULABLE
+    reason = SCHEDULER_ERROR if outcome.verdict is OutcomeCode.ERROR else UNSCHEDULABLE
     return GroupFailure(reason, outcome.message[:_MAX_MESSAGE])
 
 

@@ -4,19 +4,17 @@ It evaluates the item itself and does not use the queue, so it works for the ite
 """
 
 import re
-from collections.abc import Hashable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Final
-
-import numpy as np
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.ports import Service
 from berth_server.api.requests import ExistingItem, PlanGroupRequest, ReadOptions
 from berth_server.api.results import ReasonCount
+from berth_server.api.verdict import FITS, Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
-from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
 from berth_server.framework.kind import Kind
 from berth_server.inspection.explain.nearest import nearest_candidate
@@ -24,10 +22,10 @@ from berth_server.inspection.explain.reason import WaitReason
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.diagnosis import summarize
+from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.placement.groups.verdict import left_out
 
 _WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
-_SCHEDULED_BY: Final = "scheduled by "
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +38,7 @@ class Cause:
         unschedulable: Whether the item does not fit, alone or with its group.
         detail: A more exact phrase, which may be true of this item only. Empty if `summary` says it all.
         message: The numbers of rejected candidates. Set whenever `summary` may describe candidates.
+        verdict: The verdict on this item, or on its group.
     """
 
     reasons: tuple[str, ...]
@@ -47,6 +46,16 @@ class Cause:
     unschedulable: bool = False
     detail: str = field(default="", compare=False)
     message: str = field(default="", compare=False)
+    verdict: Verdict = field(default=FITS, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class _GroupAnswer:
+    """Why a tree is not placed, or None if it fits. `left_out` has the members without which it fits."""
+
+    cause: Cause | None
+    verdict: Verdict
+    left_out: Mapping[tuple[str, str], Verdict] = field(default_factory=dict)
 
 
 class CauseFinder:
@@ -58,67 +67,102 @@ class CauseFinder:
         self._read = read
         self._now = now
         self._classes: dict[Hashable, Cause | None] = {}
-        self._groups: dict[tuple[str, str], Cause | None] = {}
+        self._groups: dict[tuple[str, str], _GroupAnswer | None] = {}
 
     async def of(self, item: Item) -> Cause:
         """Return the cause of an item that is pending."""
-        kind, clock = self._reader.kind(item), self._reader.clock
-        match kind.settled(item) or kind.delayed(item, wall=clock.wall(), monotonic=clock.monotonic()):
-            case AlreadyAssigned():
-                return Cause((WaitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")
-            case Invalid(violations=violations):
-                return Cause((violations[0].reason,), violations[0].message)
-            case Ineligible(why=IneligibleReason.RETRY_DELAY as why):
-                return Cause((why.value,), "waiting for the retry delay to end")
-            case Ineligible(why=why, detail=detail):
-                return Cause((why.value,), detail)
+        evaluation = self._evaluation(item)
+        if obstacle := evaluation.obstacle():
+            return replace(_settled(evaluation.kind, item), verdict=obstacle)
+        await self._reader.warm_up(item)
+        cause = await self._of_member(item) if item.group else self._alone(item)
+        # A gate or a delay comes first, but the item must still fit afterwards.
+        return replace(self._postponed(evaluation.kind, item) or cause, verdict=cause.verdict)
+
+    def _evaluation(self, item: Item) -> Evaluation:
+        return Evaluation(self._reader, self._reader.new_cycle(item, self._read.profile))
+
+    def _postponed(self, kind: Kind, item: Item) -> Cause | None:
+        clock = self._reader.clock
+        if kind.delayed(item, wall=clock.wall(), monotonic=clock.monotonic()):
+            return Cause((IneligibleReason.RETRY_DELAY.value,), "waiting for the retry delay to end")
         if gates := kind.gates(item):
             return Cause((IneligibleReason.SCHEDULING_GATED.value,), f"held by the scheduling gate {', '.join(gates)}")
-        if item.uid in self._reader.state.holds:
-            return Cause((WaitReason.RESERVED.value,), "reserved, and not bound yet")
-        await self._reader.warm_up(item)
-        # The view is valid only until the next await, so evaluate the group last.
-        rejected, waiting = self._rejected(kind, item), self._waiting(kind, item)
-        return rejected or (await self._of_group(item) if item.group else None) or waiting
+        return None
 
-    def _rejected(self, kind: Kind, item: Item) -> Cause | None:
+    def _alone(self, item: Item) -> Cause:
+        evaluation = self._evaluation(item)
+        return self._rejected(evaluation) or self._waiting(evaluation)
+
+    def _rejected(self, evaluation: Evaluation) -> Cause | None:
+        item = evaluation.item
         engine = self._reader.engine(self._read.profile, item.kind)
         scored = [plugin.class_key(item) for plugin in engine.profile.custom.values()]
-        key = item.pool, engine.signature(item, self._reader.state.view(item)), *scored
+        key = item.pool, engine.signature(item, evaluation.cycle.view), *scored
         if key not in self._classes:
             try:
-                self._classes[key] = _no_fit(kind, self._reader.new_cycle(item, self._read.profile), self._now)
+                self._classes[key] = _no_fit(evaluation, self._now)
             except CustomPluginError as error:
                 self._classes[key] = _failed(error)
         return self._classes[key]
 
-    def _waiting(self, kind: Kind, item: Item) -> Cause:
+    def _waiting(self, evaluation: Evaluation) -> Cause:
         """Return the cause of an item that fits."""
-        match self._reader.ineligibility(item):
-            case Ineligible(why=why, detail=detail) if detail.startswith(_SCHEDULED_BY):
-                return Cause((why.value,), f"fits, but {detail.removeprefix(_SCHEDULED_BY)} has not placed it")
-            case Ineligible(why=why, detail=detail):
-                return Cause((why.value,), f"fits, but {detail}")
-        if blockers := kind.blockers(item, self._reader.state.view(item)):
-            return Cause((IneligibleReason.NOT_JUDGED.value,), f"Berth cannot evaluate {', '.join(blockers)}")
+        item, unjudged = evaluation.item, evaluation.if_unjudged()
+        why = self._reader.ineligibility(item)
+        if isinstance(why, Ineligible):
+            but = f"{why.scheduler} has not placed it" if why.scheduler else why.detail
+            return Cause((why.why.value,), f"fits, but {but}", verdict=unjudged or FITS)
+        if unjudged is not None:
+            blockers = evaluation.kind.blockers(item, evaluation.cycle.view)
+            return Cause((unjudged.reason,), f"Berth cannot evaluate {', '.join(blockers)}", verdict=unjudged)
         return Cause((WaitReason.PENDING_EVALUATION.value,), "fits, and is waiting in the queue")
 
-    async def _of_group(self, item: Item) -> Cause | None:
+    async def _of_member(self, item: Item) -> Cause:
+        """The group's evaluation decides. If the member does not fit even alone, that is the more exact cause."""
+        group = await self._of_group(item)
+        if group is None:
+            return self._alone(item)
+        evaluation = self._evaluation(item)
+        if surplus := group.left_out.get((item.kind, item.name)):
+            summary = f"group {item.namespace}/{item.group} fits, but without this member"
+            cause = Cause((surplus.reason,), summary, unschedulable=True, message=surplus.message)
+            return replace(self._rejected(evaluation) or cause, verdict=surplus)
+        cause = self._waiting(evaluation) if group.cause is None else self._rejected(evaluation) or group.cause
+        return replace(cause, verdict=group.verdict)
+
+    async def _of_group(self, item: Item) -> _GroupAnswer | None:
         key = item.namespace, item.group or ""
         if key not in self._groups:
             request = PlanGroupRequest(ExistingItem(item.kind, item.namespace, item.name), self._read)
             try:
-                self._groups[key] = _group_cause(key, await self._service.plan_group(request))
+                plan = await self._service.plan_group(request)
+                self._groups[key] = _GroupAnswer(_group_cause(key, plan), plan.verdict, left_out(plan))
             except CustomPluginError as error:
-                self._groups[key] = _failed(error)
+                cause = _failed(error)
+                self._groups[key] = _GroupAnswer(cause, cause.verdict)
             except PlacementError:  # the server does not watch groups, or the member was deleted meanwhile
                 self._groups[key] = None
         return self._groups[key]
 
 
+def _settled(kind: Kind, item: Item) -> Cause:
+    """Return the cause of an item whose verdict does not depend on the candidates."""
+    match kind.settled(item):
+        case AlreadyAssigned():
+            return Cause((WaitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")
+        case Invalid(violations=violations):
+            return Cause((violations[0].reason,), violations[0].message)
+        case Ineligible(why=why, detail=detail):
+            return Cause((why.value,), detail)
+    return Cause((WaitReason.RESERVED.value,), "reserved, and not bound yet")
+
+
 def _failed(error: CustomPluginError) -> Cause:
     """Return the cause of the items on which a custom plugin fails."""
-    return Cause((SCHEDULER_ERROR,), str(error), unschedulable=True)
+    # The error names a candidate, which a verdict must not.
+    verdict = Verdict(VerdictCode.FAILED, SCHEDULER_ERROR, f"plugin {error.plugin} fails")
+    return Cause((SCHEDULER_ERROR,), str(error), unschedulable=True, verdict=verdict)
 
 
 def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> Cause | None:
@@ -132,17 +176,16 @@ def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> Cause | None:
     return Cause(reasons, summary, unschedulable=True, message=f"{group}: {reasons[1]}")
 
 
-def _no_fit(kind: Kind, cycle: Cycle, now: int) -> Cause | None:
-    codes = cycle.filter()
-    if not codes.all():
+def _no_fit(evaluation: Evaluation, now: int) -> Cause | None:
+    kind, cycle, verdict = evaluation.kind, evaluation.cycle, evaluation.by_filters()
+    if not verdict.is_negative:
         if cycle.profile.custom:
-            cycle.score(np.flatnonzero(codes == 0))  # an item that fits waits too if a plugin fails to score it
+            _ = evaluation.ranked  # an item that fits waits too if a plugin fails to score it
         return None
-    message = summarize(cycle, np.bincount(codes).tolist(), kind).message
     nearest = nearest_candidate(kind, cycle, now)
     if nearest is None:
         summary = f"needs {kind.describe_member(cycle.item.pool)}, and there is none"
-        return Cause((kind.MESSAGES.none,), summary, unschedulable=True, message=message)
+        return Cause((kind.MESSAGES.none,), summary, unschedulable=True, message=verdict.message, verdict=verdict)
     # The result of a row-local filter comes from the candidate's own labels or taints, which many items run into.
     row_local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
     custom = {
@@ -155,7 +198,9 @@ def _no_fit(kind: Kind, cycle: Cycle, now: int) -> Cause | None:
     ]
     own = [custom.get(each.reason) or _phrase(kind, each, exact=True) for each in nearest.reasons]
     reasons = tuple(each.reason for each in nearest.reasons)
-    return Cause(reasons, _joined(shared), unschedulable=True, detail=_joined(own), message=message)
+    return Cause(
+        reasons, _joined(shared), unschedulable=True, detail=_joined(own), message=verdict.message, verdict=verdict
+    )
 
 
 def _phrase(kind: Kind, found: ReasonCount, *, exact: bool) -> str:

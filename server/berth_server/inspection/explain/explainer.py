@@ -10,6 +10,7 @@ from datetime import datetime
 from berth_server.api.explanation import ExplainRequest, ExplainResult, QueuePlace
 from berth_server.api.requests import ExistingItem
 from berth_server.api.results import Fits, PlanResult, Unschedulable
+from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.eligibility import IneligibleReason, Member
 from berth_server.framework.kind import Kind
@@ -28,6 +29,7 @@ from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
+from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.reservations import Reservations
@@ -62,11 +64,12 @@ class Explainer:
             item = self._reader.find(request.item)
         cycle, kind = self._reader.new_cycle(item, read.profile), self._reader.kind(item)
         now = self.now()
-        plan = dry_run(self._reader, self._reservations, cycle, now=now)
+        evaluation = Evaluation(self._reader, cycle)
+        plan = dry_run(self._reader, self._reservations, evaluation, now=now)
         ineligibility, brake = (
             (self._reader.ineligibility(item), self._breaker.reason_for(item)) if is_known else (None, None)
         )
-        blocked = bool(kind.blockers(item, cycle.view))
+        blocked = evaluation.if_unjudged() is not None
         reason, message = reason_of(kind, item, plan, ineligibility, place, brake, blocked=blocked)
         is_foreign = reason == IneligibleReason.OTHER_SCHEDULER.value
         is_judged = isinstance(plan.result, Fits | Unschedulable)
@@ -89,10 +92,12 @@ class Explainer:
 
     def failed(self, item: Item, error: CustomPluginError) -> ExplainResult:
         """Return the answer for an existing item on which `explain` raised `error`."""
-        plan = answered(self._reader, self._reader.new_cycle(item), EMPTY_DIAGNOSIS, Unschedulable())
+        message = f"{item.title} cannot be evaluated, because plugin {error.plugin} fails."
+        verdict = Verdict(VerdictCode.FAILED, SCHEDULER_ERROR, message)
+        plan = answered(self._reader, self._reader.new_cycle(item), EMPTY_DIAGNOSIS, Unschedulable(), verdict)
         return ExplainResult(
             reason=SCHEDULER_ERROR,
-            message=f"{item.title} cannot be evaluated, because plugin {error.plugin} fails.",
+            message=message,
             plan=plan,
             now=instant(self.now()),
             phase=item.phase or "Pending",

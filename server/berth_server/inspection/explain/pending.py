@@ -15,6 +15,7 @@ from berth_server.api.explanation import (
 )
 from berth_server.api.requests import ExistingItem, ReadOptions
 from berth_server.api.results import PendingItem, PendingState
+from berth_server.api.verdict import worst
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.inspection.explain.causes import Cause, CauseFinder
 from berth_server.inspection.explain.explainer import Explainer
@@ -50,7 +51,8 @@ class PendingExplainer:
             groups[item.pool if cause.unschedulable else item.kind, cause].append((item, cause))
         ranked = sorted(groups.values(), key=lambda each: (not each[0][1].unschedulable, -len(each)))
         causes = [await self._described(each, request) for each in ranked[:MAX_CAUSES]]
-        return ExplainPendingResult([each for each in causes if each is not None], len(found), len(selected))
+        verdict = worst(cause.verdict for _, cause in found)
+        return ExplainPendingResult([cause for cause in causes if cause], len(found), len(selected), verdict)
 
     async def unqueued(self, namespace: str, selector: Selector, start: int, count: int) -> list[PendingItem]:
         """Return `count` of the unassigned items that are neither queued nor reserved, oldest first, from `start`."""

@@ -9,6 +9,7 @@ from enum import Enum
 
 from berth_server.api.explanation import QueuePlace
 from berth_server.api.results import Diagnosis, Fits, PendingState, PlanResult, Unschedulable
+from berth_server.api.verdict import VerdictCode
 from berth_server.framework.eligibility import (
     AlreadyAssigned,
     Ineligibility,
@@ -19,15 +20,17 @@ from berth_server.framework.eligibility import (
 )
 from berth_server.framework.kind import Kind
 from berth_server.objects.item import Item
+from berth_server.placement.cycle import evaluation
+from berth_server.placement.cycle.admission import refusal_of
 from berth_server.placement.cycle.descriptions import not_eligible
 
 
 class WaitReason(Enum):
     """The reasons for an item that fits, is reserved or is assigned."""
 
-    ASSIGNED = "Assigned"
-    RESERVED = "Reserved"
-    MEMBER_OF_GROUP = "MemberOfGroup"
+    ASSIGNED = evaluation.ASSIGNED
+    RESERVED = evaluation.RESERVED
+    MEMBER_OF_GROUP = evaluation.MEMBER_OF_GROUP
     BRAKE = "Brake"
     BACKING_OFF = "BackingOff"
     IN_FLIGHT = "InFlight"
@@ -56,6 +59,8 @@ def reason_of(
         brake: Why the item's workload is paused. Empty if it is not paused; None for a hypothetical item.
         blocked: Whether the item has an unsupported constraint that keeps Berth from placing it.
     """
+    if plan.verdict.code is VerdictCode.REFUSED:
+        return plan.verdict.reason, refusal_of(item.title, plan.verdict)
     result = plan.result
     why = ineligibility if isinstance(ineligibility, Ineligible | Invalid) else result
     match why:

@@ -12,6 +12,7 @@ from typing import Final
 
 import numpy as np
 
+from berth.amounts import of_item
 from berth_server.framework.contracts import Lack
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
@@ -92,7 +93,7 @@ def _for_lacks(state: ClusterState, kind: Kind, cycle: Cycle, row: int, lacks: S
     # Freeing resources helps only if the request is within the candidate's total capacity.
     if all(lack.needs <= capacity.get(lack.resource, 0) for lack in lacks):
         missing = [(lack.resource, lack.needs - lack.free) for lack in lacks]
-        more = " and ".join(f"{kind.format_quantity(resource, units)} more {resource}" for resource, units in missing)
+        more = " and ".join(f"{of_item(kind.NAME, resource, units)} more {resource}" for resource, units in missing)
         one_is_enough = any(_frees(dict(requests), missing) for requests in state.occupancy.ledger.charges(uid))
         yield f"{more} free on {name}" + (f" (one {cycle.item.kind} there uses that much)" if one_is_enough else "")
         another = f"{another.partition(' of ')[0]} like {name}"  # the name implies the pool
@@ -108,4 +109,4 @@ def _frees(requests: dict[str, int], missing: Sequence[tuple[str, int]]) -> bool
 
 
 def _listed(kind: Kind, amounts: Sequence[tuple[str, int]]) -> str:
-    return ", ".join(f"{resource}={kind.format_quantity(resource, units)}" for resource, units in amounts)
+    return ", ".join(f"{resource}={of_item(kind.NAME, resource, units)}" for resource, units in amounts)

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from berth_server.api.group_results import GroupOutcome
 from berth_server.api.preemption import PreemptorPlacement, PreviewOutcome, PreviewResult
 from berth_server.api.requests import (
     ExistingItem,
@@ -15,20 +14,20 @@ from berth_server.api.requests import (
     ItemRef,
     ReadOptions,
 )
-from berth_server.framework.admission import FORBIDDEN
-from berth_server.framework.eligibility import AlreadyAssigned
+from berth_server.api.verdict import FITS, Verdict, VerdictCode
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, seat_of
+from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import leaves
 from berth_server.inspection.preemption.bill import NO_BUDGETS, Bill
 from berth_server.objects.item import Item
 from berth_server.placement.context.steps import ShortSteps
-from berth_server.placement.cycle.descriptions import not_eligible
-from berth_server.placement.cycle.rows import chosen
+from berth_server.placement.cycle.admission import Admission, refusal_of
+from berth_server.placement.cycle.evaluation import ASSIGNED, Evaluation
 from berth_server.placement.groups.inline_group import check_size
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.groups.verdict import if_unjudged
 from berth_server.placement.preemption.planner import NoPreemption, Preemption, PreemptionPlanner
 
 _MANIFEST: Final = "item.manifest"
@@ -50,72 +49,55 @@ class Previewer:
 
     async def preview(self, what: ItemRef | GroupRef | InlineGroup) -> PreviewResult:
         """See ports.Inspection. For manifests, the caveats include a PriorityClass that cannot be resolved."""
-        result, reader = await self._of(what), self._reader
-        manifests = [InlineObject(_MANIFEST, what)] if isinstance(what, HypotheticalItem) else []
-        caveats = dict.fromkeys(result.caveats)
-        for each in what.objects if isinstance(what, InlineGroup) else manifests:
-            await self._steps()
-            for kind in [reader.kinds[each.what.kind]] if each.what.kind in reader.kinds else reader.kinds:
-                admitted = kind.admit(each.what.kind, each.what.manifest, reader.state.related)
-                if admitted.refusal:
-                    message = f"The API server would refuse {result.title}: {admitted.refusal}."
-                    return replace(self._result(result.title, 0), reason=FORBIDDEN, message=message)
-                caveats |= dict.fromkeys(admitted.caveats)
-        return replace(result, caveats=list(caveats))
-
-    async def _of(self, what: ItemRef | GroupRef | InlineGroup) -> PreviewResult:
         self._reader.engines_of(self._read.profile)
         if isinstance(what, ExistingItem | HypotheticalItem):
             item = await self._reader.locate_for_cycle(what, self._read)
             if not item.group:
-                return await self._of_item(item, is_new=isinstance(what, HypotheticalItem))
+                return _with_caveats(await self._of_item(item), item.admitted.caveats if item.admitted else ())
             if isinstance(what, HypotheticalItem):
                 what = InlineGroup(what.namespace, (InlineObject(_MANIFEST, what),))
-        if not isinstance(what, InlineGroup):
-            found = await self._trees.find(what, self._read)
-            ready = await self._trees.assembled_in_steps(found, self._steps)
-            return await self._of_tree(ready, f"{what.kind} {what.namespace}/{what.name}")
-        ready, _ = await self._trees.drafted(what, self._read)
+        ready, draft = await self._trees.resolved(what, self._read, self._steps)
+        title = "Group" if isinstance(what, InlineGroup) else f"{what.kind} {what.namespace}/{what.name}"
         if isinstance(ready, ReadyTree):
-            await check_size(self._trees.context(self._read.profile, self._steps), ready.tree, "inline_group")
-        return await self._of_tree(ready, "Group")
+            title = ready.objects[ready.tree.uid].title
+            if isinstance(what, InlineGroup):
+                await check_size(self._trees.context(self._read.profile, self._steps), ready.tree, "inline_group")
+        if refusal := Admission(self._reader).refusal(draft.new_members, draft.new_groups):
+            return _unevaluated(self._result(title, 0), refusal)
+        return _with_caveats(await self._of_tree(ready, title), draft.caveats())
 
-    async def _of_item(self, item: Item, *, is_new: bool) -> PreviewResult:
-        reader, kind = self._reader, self._reader.kind(item)
-        result = self._result(item.title, item.priority)
-        if (why := kind.settled(item)) is not None:
-            error = not_eligible(item, why)
-            outcome = PreviewOutcome.SCHEDULED if isinstance(why, AlreadyAssigned) else PreviewOutcome.NOT_EVALUATED
-            return replace(result, outcome=outcome, reason=error.metadata["why"], message=error.message)
-        if not is_new and seat_of(reader.state, item) is not None:
-            message = f"{item.title} has a reservation."
-            return replace(result, outcome=PreviewOutcome.SCHEDULED, reason="Reserved", message=message)
-        item = replace(item, uid=item.uid or _NEW)
-        cycle = reader.new_cycle(item, self._read.profile)
-        row = chosen(kind, cycle, reader.engine(self._read.profile, item.kind).decide(cycle).row)
-        if row >= 0:
-            return await self._described(result, [item], [Placed(item, cycle.view.columns.uids[row])], None)
-        plan = await self._planner.for_item(item, profile=self._read.profile, pause=self._steps)
-        return await self._described(result, [item], (), plan)
+    async def _of_item(self, item: Item) -> PreviewResult:
+        reader, profile = self._reader, self._read.profile
+        result, item = self._result(item.title, item.priority), replace(item, uid=item.uid or _NEW)
+        evaluation = Evaluation(reader, reader.new_cycle(item, profile), engine=reader.engine(profile, item.kind))
+        if obstacle := evaluation.obstacle():
+            return _unevaluated(result, obstacle)
+        verdict = evaluation.by_filters()
+        if not verdict.is_negative:
+            placed = Placed(item, evaluation.cycle.view.columns.uids[evaluation.row])
+            return await self._described(replace(result, verdict=verdict), [item], [placed], None)
+        if_evicted = evaluation.if_unjudged() or FITS
+        plan = await self._planner.for_item(item, profile=profile, pause=self._steps)
+        verdict = if_evicted if isinstance(plan, Preemption) else verdict
+        return await self._described(replace(result, verdict=verdict), [item], (), plan)
 
     async def _of_tree(self, ready: ReadyTree | IncompleteTree | InvalidTree, title: str) -> PreviewResult:
         groups = GroupPlanner(self._reader, self._trees)
         if not isinstance(ready, ReadyTree):
-            why = groups.not_evaluated(ready)
-            return replace(self._result(title, 0), reason=why.reason, message=why.message)
-        root = ready.objects[ready.tree.uid]
-        result = self._result(root.title, root.priority)
+            return _unevaluated(self._result(title, 0), groups.not_evaluated(ready).verdict)
+        result = self._result(title, ready.objects[ready.tree.uid].priority)
         outcome = await evaluate(self._trees.context(self._read.profile, self._steps), ready.tree, skip=True)
-        now = groups.briefly(outcome)
-        if now.outcome is GroupOutcome.SCHEDULED:
-            message = f"{root.title} is already scheduled."
-            return replace(result, outcome=PreviewOutcome.SCHEDULED, reason="AlreadyAssigned", message=message)
-        if now.outcome not in (GroupOutcome.FITS, GroupOutcome.UNSCHEDULABLE):
-            return replace(result, reason=now.reason, message=now.message)
+        verdict = await groups.verdict(ready, outcome, self._steps)
+        if verdict.code is VerdictCode.PLACED:
+            return _unevaluated(result, Verdict(VerdictCode.PLACED, ASSIGNED, f"{title} is already scheduled."))
+        if verdict.is_negative and verdict.code is not VerdictCode.UNSCHEDULABLE:
+            return _unevaluated(result, verdict)
         members, plan = [item for leaf in leaves(ready.tree) for item in leaf.pending], None
         if len(outcome.placed) < len(members):
             plan = await self._planner.for_tree(ready, profile=self._read.profile, pause=self._steps, after=outcome)
-        return await self._described(result, members, outcome.placed, plan)
+        if verdict.is_negative and isinstance(plan, Preemption):
+            verdict = await if_unjudged(self._reader, plan.placed, self._steps) or FITS
+        return await self._described(replace(result, verdict=verdict), members, outcome.placed, plan)
 
     def _result(self, title: str, priority: int) -> PreviewResult:
         return PreviewResult(self._reader.snapshot_of_all(), title, PreviewOutcome.NOT_EVALUATED, priority=priority)
@@ -143,7 +125,7 @@ class Previewer:
         result = replace(result, outcome=outcome, placements=placements, unplaced=len(members) - len(placements))
         result = bill.describe(result)
         caveats: dict[str, None] = {}
-        for item in {(id(each.spec), id(each.labels)): each for each in members}.values():
+        for item in {each.template: each for each in members}.values():
             await self._steps()
             caveats |= dict.fromkeys(reader.kind(item).caveats(item, reader.state.view(item)))
             if result.evictions.victims and not self._planner.knows_budgets(item.kind):
@@ -158,3 +140,15 @@ class Previewer:
         if not all(kind(each).is_ours(each) for each in members):
             return ["Another scheduler places it, and may choose other victims."]
         return ["This server evicts nothing, because preemption.enabled is false."] if self._is_off else []
+
+
+def _unevaluated(result: PreviewResult, verdict: Verdict) -> PreviewResult:
+    """Return the preview of something for which no eviction is considered."""
+    outcome = PreviewOutcome.SCHEDULED if verdict.code is VerdictCode.PLACED else PreviewOutcome.NOT_EVALUATED
+    reason = "AlreadyAssigned" if verdict.reason == ASSIGNED else verdict.reason
+    message = refusal_of(result.title, verdict) if verdict.code is VerdictCode.REFUSED else verdict.message
+    return replace(result, outcome=outcome, reason=reason, message=message, verdict=verdict)
+
+
+def _with_caveats(result: PreviewResult, more: Sequence[str]) -> PreviewResult:
+    return replace(result, caveats=list(dict.fromkeys([*result.caveats, *more])))

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from berth_server.api.simulation import MAX_PLACED
+from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.objects.clock import Clock
 from berth_server.placement.context.steps import ShortSteps
 
@@ -11,7 +12,7 @@ LIMIT_REACHED: Final = "LimitReached"
 
 
 class LimitReachedError(Exception):
-    """Aborts the evaluation of a tree. The message names the limit."""
+    """Ends a step. The message names the limit."""
 
 
 @dataclass(slots=True)
@@ -29,8 +30,13 @@ class Budget:
             return f"a simulation places at most {MAX_PLACED} items"
         return "the simulation ran out of time" if self.clock.monotonic() >= self.until else ""
 
-    async def pause_within_limits(self) -> bool:
+    async def check(self) -> bool:
         """Yield to the event loop if that is due. Raises LimitReachedError."""
         if limit := self.limit():
             raise LimitReachedError(limit)
         return await self.pause()
+
+
+def limit_reached(message: str) -> Verdict:
+    """Return the verdict on a copy that was not tried to the end."""
+    return Verdict(VerdictCode.FAILED, LIMIT_REACHED, message)

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 import msgspec
 
 from berth_server.api.requests import HypotheticalItem
-from berth_server.framework.admission import APPLIED
+from berth_server.objects.admission import APPLIED
 from berth_server.objects.followed import Role
 from berth_server.objects.related import Related
 from berth_server.placement.context.reader import Reader

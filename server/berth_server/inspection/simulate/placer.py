@@ -6,34 +6,29 @@ A fork is a private copy of the cluster state. A row is the index of a candidate
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from itertools import count
 
 import numpy as np
 
 from berth_server.api.requests import HypotheticalItem
-from berth_server.api.simulation import Step, StepResult
-from berth_server.framework.admission import Admitted
+from berth_server.api.simulation import Step, StepName, StepResult
+from berth_server.api.verdict import FITS, Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.eligibility import Ineligible, Invalid
 from berth_server.framework.engine import Engine
 from berth_server.groups.model.assembly import seat_of
 from berth_server.groups.model.outcome import Placed
-from berth_server.inspection.explain.reason import WaitReason
 from berth_server.inspection.explain.remedies import remedies
-from berth_server.inspection.simulate.budget import LIMIT_REACHED, Budget, LimitReachedError
+from berth_server.inspection.simulate.budget import Budget, LimitReachedError, limit_reached
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, diagnose, diagnose_rows
-from berth_server.placement.cycle.rows import chosen
+from berth_server.placement.cycle.evaluation import ASSIGNED, Evaluation, unschedulable
 from berth_server.state.fork import Fork
 from berth_server.state.occupancy import presence_of
-
-_STORED = Admitted(b"")
-"""The admission of an item that the cluster has stored already."""
 
 
 class Placer:
@@ -56,27 +51,25 @@ class Placer:
         self._budget = budget
         self._preemptor = preemptor
 
-    async def run(self, step: Step, subject: Item, title: str = "") -> StepResult:
-        """Place what the step asks for, up to the first copy that does not fit. `title` replaces the subject's."""
-        fork, kind, admitted = self._fork, self._reader.kind(subject), _STORED
+    async def run(self, step: Step, subject: Item, name: StepName | None = None) -> StepResult:
+        """Place what the step asks for, up to the first copy that does not fit. `name` replaces the subject's."""
+        fork, kind = self._fork, self._reader.kind(subject)
         if isinstance(step.what, HypotheticalItem):
-            item, admitted = self._creator.item(step.what, step.manifest_field)
+            item = self._creator.item(step.what, step.manifest_field, is_copy=step.copies)
         else:
             item = (None if step.copies else fork.items.get(subject.uid)) or kind.recreated(subject)
-        result = StepResult(step, title or subject.title, [item.pool], items=step.requested, caveats=admitted.caveats)
-        match kind.settled(item):
-            case Ineligible() as why:
-                return replace(result, reason=why.why.value, message=not_eligible(subject, why).message)
-            case Invalid() as why:
-                return replace(result, reason=why.violations[0].reason, message=not_eligible(subject, why).message)
-            case None if seat_of(fork, item) is None:
-                await self._reader.warm_up(item)
-                caveats = tuple(kind.caveats(item, fork.view(item)))
-                result = replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats))
-                return await self._placed(result, item, admitted, None if step.copies or item.uid else subject)
-        seat = fork.candidates.get(seat_of(fork, item) or "")
-        message = f"{item.title} is already placed on {item.assigned_name if seat is None else seat.name}."
-        return replace(result, placed=1, items_placed=1, reason=WaitReason.ASSIGNED.value, message=message)
+        of_admission = () if item.admitted is None else item.admitted.caveats
+        result = StepResult(step, name or StepName.of(subject), [item.pool], items=step.requested, caveats=of_admission)
+        obstacle = self._evaluation(item).obstacle()
+        if obstacle is not None and obstacle.code is VerdictCode.PLACED:
+            return replace(result, placed=1, items_placed=1, last=self._already_placed(item))
+        # A refusal is left to the loop over copies, because a DaemonSet that selects no Node creates nothing.
+        if obstacle is not None and obstacle.code is not VerdictCode.REFUSED:
+            return replace(result, last=obstacle)
+        await self._reader.warm_up(item)
+        caveats = tuple(kind.caveats(item, fork.view(item)))
+        result = replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats))
+        return await self._placed(result, item, None if step.copies or item.uid else subject)
 
     async def place_daemon(self, daemon: Item, candidates: Sequence[str]) -> None:
         """Put a copy of a DaemonSet's item on each added candidate, with the volumes and devices that it can get."""
@@ -90,107 +83,110 @@ class Placer:
             else:
                 fork.place_copy(presence, uid)
 
-    async def _placed(self, result: StepResult, item: Item, admitted: Admitted, removed: Item | None) -> StepResult:
-        """Place the copies. A custom plugin that fails ends only this step, and the earlier copies stay."""
+    def _evaluation(self, item: Item) -> Evaluation:
+        engine = self._engines[item.kind]
+        cycle = engine.cycle(item, self._fork.view(item))
+        return Evaluation(self._reader, cycle, engine=engine, admission=self._creator.admission)
+
+    def _already_placed(self, item: Item) -> Verdict:
+        candidate = self._fork.candidates.get(seat_of(self._fork, item) or "")
+        name = item.assigned_name if candidate is None else candidate.name
+        return Verdict(VerdictCode.PLACED, ASSIGNED, f"{item.title} is already placed on {name}.")
+
+    async def _placed(self, result: StepResult, item: Item, removed: Item | None) -> StepResult:
+        """Place the copies. A limit, or a custom plugin that fails, ends only this step. The earlier copies stay."""
         placements = Counter[str]()
         try:
             if result.step.per_candidate:
-                result = await self._on_each(result, item, admitted, placements)
+                rows = self._daemon_rows(result.step, item)
+                result = replace(result, step=replace(result.step, count=len(rows)), items=len(rows))
+                result = await self._on_each(result, item, rows, placements)
             else:
-                result = await self._copies(result, item, admitted, removed, placements)
+                result = await self._copies(result, item, removed, placements)
         except CustomPluginError as error:
-            result = replace(result, reason=SCHEDULER_ERROR, message=str(error))
+            result = replace(result, last=Verdict(VerdictCode.FAILED, SCHEDULER_ERROR, str(error)))
+        except LimitReachedError as error:
+            result = replace(result, last=limit_reached(str(error)))
         return replace(result, placed=placements.total(), items_placed=placements.total(), placements=placements)
 
     async def _copies(
-        self, result: StepResult, item: Item, admitted: Admitted, removed: Item | None, placements: Counter[str]
+        self, result: StepResult, item: Item, removed: Item | None, placements: Counter[str]
     ) -> StepResult:
         """If `item` replaces one that was `removed`, it gets that identity, so that later steps find it."""
-        fork, step, kind, engine = self._fork, result.step, self._reader.kind(item), self._engines[item.kind]
-        placed = 0
-        while step.fill or placed < step.requested:
-            if placed:
-                item, admitted = self._next(step, item, admitted)
-            if stop := await self._obstacle(item, admitted):
-                result = replace(result, reason=stop[0], message=stop[1])
-                break
-            cycle = engine.cycle(item, fork.view(item))
-            row = chosen(kind, cycle, engine.decide(cycle).row)
-            try:
-                found = _on(cycle, row) if row >= 0 else await self._preempted(result, item)
-            except LimitReachedError as error:
-                result = replace(result, reason=LIMIT_REACHED, message=str(error))
-                break
-            if found is None:
-                result = self._rejected(result, item)
-                break
-            placements[fork.candidates[found.candidate].name] += 1
-            placed += 1
-            self._place(found, admitted, removed)
-        return result
-
-    async def _preempted(self, result: StepResult, item: Item) -> Placed | None:
-        return None if self._preemptor is None else await self._preemptor.for_item(result, item)
+        step, verdict = result.step, FITS
+        for number in count() if step.fill else range(step.requested):
+            if number:
+                item = self._next(step, item)
+            await self._budget.check()
+            evaluation = self._evaluation(item)
+            if obstacle := evaluation.obstacle():
+                return replace(result, last=obstacle)
+            # A drained member is placed by itself, so its group is not asked.
+            verdict = evaluation.by_filters()
+            if verdict.is_negative:
+                placed = None if self._preemptor is None else await self._preemptor.for_item(result, item)
+                if placed is None:
+                    return self._rejected(result, item)
+                verdict = self._evaluation(item).if_unjudged() or FITS
+            else:
+                placed = _on(evaluation.cycle, evaluation.row)
+            placements[self._fork.candidates[placed.candidate].name] += 1
+            self._place(placed, removed)
+        return replace(result, last=verdict)
 
     def _rejected(self, result: StepResult, item: Item) -> StepResult:
         """Say why an item fits nowhere."""
-        kind, cycle = self._reader.kind(item), self._engines[item.kind].cycle(item, self._fork.view(item))
-        diagnosis = diagnose(cycle, cycle.filter(), kind)
+        evaluation = self._evaluation(item)
+        kind, cycle = evaluation.kind, evaluation.cycle
+        diagnosis = diagnose(cycle, evaluation.codes, kind)
         if self._preemptor is not None:
             diagnosis = replace(diagnosis, caveats=tuple(kind.caveats(item, cycle.view)))  # preemption was evaluated
-        reason = diagnosis.reasons[0].reason if diagnosis.reasons else kind.MESSAGES.none
-        result = replace(result, reason=reason, message=diagnosis.message, diagnosis=diagnosis)
-        return replace(result, would_fit_if=remedies(self._fork, kind, cycle))
+        would_fit_if = remedies(self._fork, kind, cycle)
+        return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis, would_fit_if=would_fit_if)
+
+    def _daemon_rows(self, step: Step, item: Item) -> Sequence[int]:
+        """The controller selects candidates before admission adds the selector and tolerations of a RuntimeClass."""
+        if isinstance(step.what, HypotheticalItem):
+            item = self._reader.translate(step.what, step.manifest_field)
+        return self._reader.kind(item).daemon_candidates(item, self._fork.view(item))
 
     async def _on_each(
-        self, result: StepResult, item: Item, admitted: Admitted, placements: Counter[str]
+        self, result: StepResult, item: Item, rows: Sequence[int], placements: Counter[str]
     ) -> StepResult:
-        """Place one copy on each candidate that a DaemonSet selects."""
-        fork, kind, engine = self._fork, self._reader.kind(item), self._engines[item.kind]
-        # The controller selects the candidates before admission adds the selector and tolerations of a RuntimeClass.
-        what, field = result.step.what, result.step.manifest_field
-        template = self._creator.template(what, field) if isinstance(what, HypotheticalItem) else item
-        rows = kind.daemon_candidates(template, fork.view(template))
-        result = replace(result, step=replace(result.step, count=len(rows)), items=len(rows))
+        """Place one copy on each of the rows that a DaemonSet selects."""
         failed = []
         for row in rows:
-            if stop := await self._obstacle(item, admitted):
-                result = replace(result, reason=stop[0], message=stop[1])
-                break
-            cycle = engine.cycle(item, fork.view(item))
-            if cycle.filter()[row]:
+            await self._budget.check()
+            evaluation = self._evaluation(item)
+            if obstacle := evaluation.obstacle():
+                return replace(result, last=obstacle)
+            if evaluation.codes[row]:
                 failed.append(row)
                 continue
-            placements[cycle.view.columns.names[row]] = 1
-            self._place(_on(cycle, row), admitted)
-            item, admitted = self._next(result.step, item, admitted)
-        if failed and not result.reason:
-            cycle, at = engine.cycle(item, fork.view(item)), np.array(failed)
-            diagnosis = diagnose_rows(cycle, at, cycle.filter()[at], kind)
-            diagnosis = replace(diagnosis, caveats=tuple(kind.caveats(item, cycle.view)))
-            reason = diagnosis.reasons[0].reason if diagnosis.reasons else kind.MESSAGES.none
-            result = replace(result, reason=reason, message=diagnosis.message, diagnosis=diagnosis)
-        return result
+            placements[evaluation.cycle.view.columns.names[row]] = 1
+            self._place(_on(evaluation.cycle, row))
+            item = self._next(result.step, item)
+        evaluation = self._evaluation(item)
+        if not failed:
+            return replace(result, last=evaluation.if_unjudged() or FITS)
+        kind, cycle, failed_rows = evaluation.kind, evaluation.cycle, np.array(failed)
+        diagnosis = diagnose_rows(cycle, failed_rows, evaluation.codes[failed_rows], kind)
+        diagnosis = replace(diagnosis, caveats=tuple(kind.caveats(item, cycle.view)))
+        return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis)
 
-    def _next(self, step: Step, item: Item, admitted: Admitted) -> tuple[Item, Admitted]:
+    def _next(self, step: Step, item: Item) -> Item:
         if isinstance(step.what, HypotheticalItem) and step.what.numbered is not None:
             return self._creator.item(step.what, step.manifest_field)
-        return item, admitted
+        return item
 
-    async def _obstacle(self, item: Item, admitted: Admitted) -> tuple[str, str] | None:
-        """Return the reason and the message if another copy must not be tried."""
-        await self._budget.pause()
-        limit = self._budget.limit()
-        return (LIMIT_REACHED, limit) if limit else self._creator.refusal(item.kind, admitted)
-
-    def _place(self, placed: Placed, admitted: Admitted, removed: Item | None = None) -> None:
+    def _place(self, placed: Placed, removed: Item | None = None) -> None:
         if removed is not None and removed.holds_capacity:
             self._fork.move(replace(removed, terms=placed.item.terms), placed.candidate, placed.assumed)
         elif uid := (removed or placed.item).uid:
             self._fork.place(replace(placed.item, uid=uid), placed.candidate, placed.assumed)
         else:
             self._fork.place_copy(presence_of(placed.item), placed.candidate, placed.assumed)
-        self._creator.quotas.charge(admitted.charges)
+        self._creator.admission.charge([placed.item])
         self._budget.placed += 1
 
 

@@ -17,7 +17,7 @@ from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.algorithm.filling import Explain
 from berth_server.groups.model.assembly import ReadyTree
-from berth_server.groups.model.outcome import Outcome, Placed, Verdict
+from berth_server.groups.model.outcome import Outcome, OutcomeCode, Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.inspection.preemption.bill import NO_BUDGETS, Bill
 from berth_server.inspection.simulate.budget import Budget
@@ -50,7 +50,7 @@ class Preemptor:
     async def for_item(self, step: StepResult, item: Item) -> Placed | None:
         """Evict for an item that does not fit. Return its placement, or None if nothing was evicted."""
         named = replace(item, uid=item.uid or "simulation:preemptor")
-        plan = await self._planner.for_item(named, pause=self._budget.pause_within_limits)
+        plan = await self._planner.for_item(named, pause=self._budget.check)
         if not self._is_possible(step, item.priority, plan):
             return None
         assert isinstance(plan, Preemption)
@@ -61,11 +61,11 @@ class Preemptor:
 
     async def for_tree(self, step: StepResult, ready: ReadyTree, before: Outcome, explain: Explain) -> Outcome:
         """Evict for the members that `before` does not place. Return the outcome of the whole tree afterwards."""
-        if before.verdict in (Verdict.ERROR, Verdict.UNRESOLVABLE):
+        if before.verdict in (OutcomeCode.ERROR, OutcomeCode.UNRESOLVABLE):
             return before
         if len(before.placed) == sum(len(leaf.pending) for leaf in leaves(ready.tree)):
             return before
-        plan = await self._planner.for_tree(ready, pause=self._budget.pause_within_limits, after=before)
+        plan = await self._planner.for_tree(ready, pause=self._budget.check, after=before)
         if not self._is_possible(step, ready.objects[ready.tree.uid].priority, plan):
             return before
         assert isinstance(plan, Preemption)
@@ -84,7 +84,8 @@ class Preemptor:
         if bill is None:
             return step
         outcome = PreviewOutcome.FITS if step.fits and step.group is not None else PreviewOutcome.UNSCHEDULABLE
-        found = bill.describe(PreviewResult(snapshot, step.title, outcome, priority=self._priorities[key]))
+        found = bill.describe(PreviewResult(snapshot, step.name.title, outcome, priority=self._priorities[key]))
+        found = replace(found, verdict=step.verdict)
         if found.evictions.victims and not all(self._planner.knows_budgets(pool.kind) for pool in step.pools):
             step = replace(step, caveats=(*step.caveats, NO_BUDGETS))
         return replace(step, preemption=found)
@@ -96,11 +97,9 @@ class Preemptor:
         return bill.refusal is None
 
     def _without(self, plan: Preemption) -> PlacementContext:
-        """Return a context without the victims. Unlike a deletion from the fork, it also frees their devices."""
-        trial = Trial(self._fork)
-        for item in (*plan.items, *plan.awaited):
-            trial.remove(item.uid)
-        return PlacementContext(self._fork, self._engines, self._reader.kinds, trial, self._budget.pause_within_limits)
+        """Return a context without the victims, which stay in the fork until the placement is certain."""
+        trial = Trial(self._fork, without=(item.uid for item in (*plan.items, *plan.awaited)))
+        return PlacementContext(self._fork, self._engines, self._reader.kinds, trial, self._budget.check)
 
     async def _evict(self, step: StepResult, plan: Preemption) -> None:
         await self._bills[_key(step)].add(self._fork, plan, self._budget.pause)
@@ -111,7 +110,7 @@ class Preemptor:
 
 def _key(step: StepResult) -> str:
     """Identify a step. The items that a drain evicts have no field, and are identified by their title."""
-    return step.step.field or step.title
+    return step.step.field or step.name.title
 
 
 def _with_members(tree: Tree, change: Callable[[Item], Item]) -> Tree:

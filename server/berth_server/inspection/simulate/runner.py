@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from berth_server.api.requests import ExistingItem, InlineGroup, ReadOptions
 from berth_server.api.results import SnapshotInfo
-from berth_server.api.simulation import SimulateRequest, SimulateResult, Step, StepResult
+from berth_server.api.simulation import SimulateRequest, SimulateResult, Step, StepName, StepResult
 from berth_server.framework.engine import Engine
 from berth_server.groups.model.assembly import IncompleteTree
 from berth_server.inspection.simulate.budget import Budget
@@ -79,10 +79,11 @@ class Runner:
 
     async def _evicted(self, items: Sequence[Item]) -> list[StepResult]:
         """Place the evicted items, highest priority and oldest first. Return one result for each owner."""
-        merged: dict[str, StepResult] = {}
+        merged: dict[StepName, StepResult] = {}
         for item in sorted(items, key=lambda each: (-each.priority, each.arrival, each.namespace, each.name)):
             step = Step("", ExistingItem(item.kind, item.namespace, item.name))
-            owner = item.owners[0].replace("/", f" {item.namespace}/", 1) if item.owners else item.title
+            kind, _, name = item.owners[0].partition("/") if item.owners else (item.kind, "", item.name)
+            owner = StepName(kind, item.namespace, name)
             await self._budget.pause()
             result = replace(await self._items.run(step, item, owner), caveats=_caveats_of_eviction(item))
             merged[owner] = _merged(merged[owner], result) if owner in merged else result

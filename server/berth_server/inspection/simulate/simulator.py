@@ -107,8 +107,6 @@ class Simulator:
         reader, field = self._reader, step.manifest_field
         reader.check_kind(what.kind, field)
         item = reader.hypothetical(what, field)
-        if item.assigned:
-            raise invalid_field(field, f"{item.title} is assigned to {item.assigned_name}: remove the assignment")
         if not item.group:
             return step, replace(item, uid="")
         if step.fill or step.requested > MAX_MEMBERS:

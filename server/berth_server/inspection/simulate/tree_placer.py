@@ -1,39 +1,34 @@
 """Places trees of groups on the fork of a simulation, with the same evaluation as real scheduling."""
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 
 from berth_server.api.errors import invalid_field
 from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.requests import MAX_MEMBERS, InlineGroup, ReadOptions
 from berth_server.api.results import SnapshotInfo
-from berth_server.api.simulation import Step, StepResult
-from berth_server.framework.admission import Admitted
+from berth_server.api.simulation import Step, StepName, StepResult
+from berth_server.api.verdict import FITS, Verdict
 from berth_server.framework.engine import Engine
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import leaves
-from berth_server.inspection.simulate.budget import LIMIT_REACHED, Budget, LimitReachedError
+from berth_server.inspection.simulate.budget import Budget, LimitReachedError, limit_reached
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.objects.assumptions import of_copy
 from berth_server.objects.group import Group
-from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.describer import MAX_DOMAINS
-from berth_server.placement.groups.inline_group import check_size, shown_uid
+from berth_server.placement.groups.inline_group import Draft, check_size
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.cluster import ClusterState
 from berth_server.state.fork import Fork
 from berth_server.state.occupancy import presence_of
 from berth_server.state.trial import Trial
-
-_Members = Sequence[tuple[Item, Admitted]]
-"""Each member that is given as a manifest, with its admission."""
 
 
 class TreePlacer:
@@ -69,72 +64,73 @@ class TreePlacer:
 
     async def run(self, step: Step, subject: Group | IncompleteTree | InlineGroup) -> StepResult:
         """Place what the step asks for, up to the first copy that does not fit."""
-        ready, state, members = await self._assembled(subject)
-        caveats = tuple(dict.fromkeys(caveat for _, each in members for caveat in each.caveats))
+        ready, draft = await self._assembled(subject)
+        caveats = draft.caveats()
         if not isinstance(ready, ReadyTree):
-            title = subject.title if isinstance(subject, Group) else "Group"
-            result = StepResult(step, title, items=len(members) * step.requested, caveats=caveats)
-            return self._with_plan(result, self._planner.not_evaluated(ready))
-        title = ready.objects[ready.tree.uid].title
+            name = StepName.of(subject) if isinstance(subject, Group) else StepName("Group")
+            result = StepResult(step, name, items=len(draft.new_members) * step.requested, caveats=caveats)
+            plan = replace(self._planner.not_evaluated(ready), snapshot=self._snapshot)
+            return replace(result, group=plan, last=self._refusal(draft) or plan.verdict)
+        name = StepName.of(ready.objects[ready.tree.uid])
         if step.copies and any(self._fork.groups.get(uid) is not None for uid in ready.objects):
-            raise invalid_field(f"{step.field}.count", f"{title} exists: give its copies another name")
+            raise invalid_field(f"{step.field}.count", f"{name.title} exists: give its copies another name")
         pending = [item for leaf in leaves(ready.tree) for item in leaf.pending]
-        unplaced = len(members) - sum(len(leaf.seats) for leaf in leaves(ready.tree))
-        pools, items = sorted({item.pool for item in pending}), max(len(pending), unplaced) * step.requested
-        return await self._copies(StepResult(step, title, pools, items=items, caveats=caveats), ready, state, members)
+        pools, items = sorted({item.pool for item in pending}), max(len(pending), len(draft.new_members))
+        result = StepResult(step, name, pools, items=items * step.requested, caveats=caveats)
+        return await self._copies(result, ready, draft)
 
     async def _assembled(
         self, subject: Group | IncompleteTree | InlineGroup
-    ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, ClusterState, _Members]:
-        if not isinstance(subject, InlineGroup):
-            return await self._trees.assembled_in_steps(subject, self._budget.pause), self._fork, ()
-        inline, members = self._creator.tree(subject)
-        ready, state = await self._trees.drafted(inline, self._read)
-        return ready, state, _charged_if_new(members, state)
+    ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, Draft]:
+        if isinstance(subject, InlineGroup):
+            return await self._trees.resolved(self._creator.tree(subject), self._read, self._budget.pause)
+        return await self._trees.assembled_in_steps(subject, self._budget.pause), Draft(self._fork, subject)
 
-    async def _copies(self, result: StepResult, ready: ReadyTree, state: ClusterState, members: _Members) -> StepResult:
+    async def _copies(self, result: StepResult, ready: ReadyTree, draft: Draft) -> StepResult:
         fork, step, budget = self._fork, result.step, self._budget
-        placed, placements, outcome, stop = 0, Counter[str](), None, None
-        while (step.fill or placed < step.requested) and not (stop := self._obstacle(members)):
-            if placed and isinstance(step.what, InlineGroup) and any(e.what.has_claims for e in step.what.objects):
-                again, state, members = await self._assembled(step.what)  # each copy needs claims of its own
-                ready = again if isinstance(again, ReadyTree) else ready
-            context = PlacementContext(fork, self._engines, self._reader.kinds, Trial(fork), budget.pause_within_limits)
-            try:
-                if outcome is None and isinstance(step.what, InlineGroup):
+        inline = step.what if isinstance(step.what, InlineGroup) else None
+        placed, placements, outcome, verdict = 0, Counter[str](), None, FITS
+        try:
+            while step.fill or placed < step.requested:
+                await budget.check()
+                if placed and inline is not None and any(given.what.has_claims for given in inline.objects):
+                    again, draft = await self._assembled(inline)  # each copy needs claims of its own
+                    ready = again if isinstance(again, ReadyTree) else ready
+                if refusal := self._refusal(draft):
+                    verdict = refusal
+                    break
+                context = PlacementContext(fork, self._engines, self._reader.kinds, Trial(fork), budget.check)
+                if outcome is None and inline is not None:
                     await check_size(context, ready.tree, step.field)
                 outcome = await self._decide(context, result, ready)
-            except LimitReachedError as error:
-                stop = LIMIT_REACHED, str(error)
-                break
-            placed += self._planner.briefly(outcome).outcome.is_success
-            if not outcome.placed:
-                break
-            await self._keep(ready, outcome, as_copy=step.copies)
-            self._creator.quotas.charge(charge for _, each in members for charge in each.charges)
-            placements.update(fork.candidates[each.candidate].name for each in outcome.placed)
-        result = replace(result, placed=placed, items_placed=placements.total(), placements=placements)
-        if outcome is not None:
-            # Bound the members and domains in the response, regardless of the number of trees.
-            in_full = self._described < MAX_MEMBERS and self._domains < MAX_DOMAINS
-            self._domains += _domains_in(outcome)
-            self._described += sum(state.groups.size(group) for group in ready.objects.values())
-            plan = self._planner.evaluated(ready, outcome, state) if in_full else self._planner.briefly(outcome)
-            result = self._with_plan(result, plan)
-        return replace(result, reason=stop[0], message=stop[1]) if stop else result
+                verdict = await self._planner.verdict(ready, outcome, budget.pause)
+                placed += not verdict.is_negative
+                if not outcome.placed:
+                    break
+                await self._keep(ready, outcome, as_copy=step.copies)
+                self._creator.admission.charge(draft.new_members)
+                placements.update(fork.candidates[member.candidate].name for member in outcome.placed)
+        except LimitReachedError as error:
+            verdict = limit_reached(str(error))
+        result = replace(result, placed=placed, items_placed=placements.total(), placements=placements, last=verdict)
+        return result if outcome is None else replace(result, group=self._described_plan(ready, outcome, draft))
+
+    def _refusal(self, draft: Draft) -> Verdict | None:
+        """A quota must admit all members, also those that would not be placed."""
+        return self._creator.admission.refusal(draft.new_members, draft.new_groups)
+
+    def _described_plan(self, ready: ReadyTree, outcome: Outcome, draft: Draft) -> PlanGroupResult:
+        # Bound the members and domains in the response, regardless of the number of trees.
+        in_full = self._described < MAX_MEMBERS and self._domains < MAX_DOMAINS
+        self._domains += _domains_in(outcome)
+        self._described += sum(draft.state.groups.size(group) for group in ready.objects.values())
+        planner = self._planner
+        plan = planner.evaluated(ready, outcome, draft.state) if in_full else planner.briefly(ready, outcome)
+        return replace(plan, snapshot=self._snapshot)
 
     async def _decide(self, context: PlacementContext, result: StepResult, ready: ReadyTree) -> Outcome:
         outcome, explain = await evaluate(context, ready.tree, self._planner.explain), self._planner.explain
         return outcome if self._preemptor is None else await self._preemptor.for_tree(result, ready, outcome, explain)
-
-    def _obstacle(self, members: _Members) -> tuple[str, str] | None:
-        """Return the reason and the message if another copy must not be tried. A quota must admit all members."""
-        if limit := self._budget.limit():
-            return LIMIT_REACHED, limit
-        for kind in dict.fromkeys(item.kind for item, _ in members):
-            if refusal := self._creator.refusal(kind, *(each for item, each in members if item.kind == kind)):
-                return refusal
-        return None
 
     async def _keep(self, ready: ReadyTree, outcome: Outcome, *, as_copy: bool) -> None:
         """Apply a decision to the fork. Unless `as_copy` is set, add the groups too, so later steps can join them."""
@@ -148,21 +144,6 @@ class TreePlacer:
             else:
                 self._fork.place(each.item, each.candidate, each.assumed)
         self._budget.placed += len(outcome.placed)
-
-    def _with_plan(self, result: StepResult, plan: PlanGroupResult) -> StepResult:
-        group = replace(plan, snapshot=self._snapshot)
-        return replace(result, group=group, reason=plan.reason, message=plan.message if plan.reason else "")
-
-
-def _charged_if_new(members: _Members, draft: ClusterState) -> _Members:
-    """Drop the quota charges of the members that the cluster has stored, because its quotas count them already."""
-    if not any(admitted.charges for _, admitted in members):
-        return members
-    new, found = Counter(item.requests for item in draft.items.values() if not shown_uid(item.uid)), []
-    for item, admitted in members:
-        new[item.requests] -= 1
-        found.append((item, admitted if new[item.requests] >= 0 else replace(admitted, charges=())))
-    return found
 
 
 def _domains_in(outcome: Outcome) -> int:

@@ -112,6 +112,7 @@ def _not_ours(item: Item, claims: Ownership) -> Ineligible | None:
         detail = f"it names scheduler {routing.scheduler}, and this server only reads Pods (see kinds.pod)"
     elif routing.scheduler not in claims.schedulers:
         detail = f"scheduled by {routing.scheduler}"
+        return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail, scheduler=routing.scheduler)
     elif routing.is_runtime and not claims.runtime_pods:
         detail = "this server does not schedule Pods with the label runtime (see kinds.pod in its configuration)"
     else:

@@ -8,9 +8,8 @@ from typing import Final
 import msgspec
 import numpy as np
 
-from berth_server.framework.admission import Admitted
 from berth_server.kinds.pod.admission.policies import ResourceQuota, with_usage
-from berth_server.kinds.pod.admission.values import fill
+from berth_server.kinds.pod.admission.values import at, entries, fill
 from berth_server.kinds.pod.candidate import NodeFacts, facts_of
 from berth_server.kinds.pod.devices.stored import replica_slices
 from berth_server.kinds.pod.objects import POD
@@ -23,6 +22,7 @@ from berth_server.kinds.pod.terms import HOSTNAME
 from berth_server.kinds.pod.volumes.capacity import replica_reports
 from berth_server.kinds.pod.volumes.facts import CLAIM, CSI_NODE, UNSUBMITTED, default_class
 from berth_server.kinds.pod.volumes.objects import StorageClass
+from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.faults import Faults
 from berth_server.objects.item import Item
@@ -30,6 +30,7 @@ from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.view import View
 
 _CONDITION: Final = "node.kubernetes.io/"
+_REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _TRANSIENT: Final = (
     _CONDITION,
     "node.cloudprovider.kubernetes.io/",
@@ -119,3 +120,25 @@ def units(resource: str, quantity: str) -> int | None:
     """See Kind."""
     amount = amounts({resource: quantity}, "", Faults()).get(resource)
     return ceil(amount) if amount is not None and is_counted(resource) else None
+
+
+def pinned(manifest: bytes) -> bytes:
+    """Rewrite a Pod with `spec.nodeName`, so that the filters check what the kubelet of that Node would.
+
+    No scheduler sees such a Pod. The kubelet checks resources, ports, node affinity and NoExecute taints, and ignores
+    NoSchedule taints, the Pod's affinity to other Pods, and topology spread.
+    """
+    pod = msgspec.json.decode(manifest)
+    pod.pop("status", None)
+    spec = pod["spec"]
+    is_named = {"key": "metadata.name", "operator": "In", "values": [spec.pop("nodeName")]}
+    required = at(spec, "affinity", "nodeAffinity", _REQUIRED)
+    terms = [
+        term | {"matchFields": [*entries(term.get("matchFields")), is_named]}
+        for term in entries(required.get("nodeSelectorTerms")) or [{}]
+    ]
+    spec["affinity"] = {"nodeAffinity": {_REQUIRED: {"nodeSelectorTerms": terms}}}
+    spec["tolerations"] = [*entries(spec.get("tolerations")), {"operator": "Exists", "effect": "NoSchedule"}]
+    spec["preemptionPolicy"] = "Never"
+    spec.pop("topologySpreadConstraints", None)
+    return msgspec.json.encode(pod)

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import ClassVar
 
-from berth_server.framework.admission import Admitted
 from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
 from berth_server.framework.kind import Kind, Messages, Seen, Share
@@ -25,11 +24,13 @@ from berth_server.kinds.pod.objects import FOLLOWS, POD, Node, Pod
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.preemption import BUDGETS, PodDisruptionBudget, budget_of, preemption_caveats
 from berth_server.kinds.pod.related import related_of
-from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY, written
+from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
 from berth_server.kinds.pod.spec import needs_of
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.pod.volumes.templates import with_new_claims
+from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import Candidate, PoolKey
+from berth_server.objects.faults import Fault
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related, RelatedKey
@@ -105,10 +106,9 @@ class PodKind(Kind):
         """See Kind."""
         return item.labels, item.group, item.status, item.nominated, item.generation
 
-    def fault(self, item: Item) -> tuple[str, str] | None:
+    def fault(self, item: Item) -> Fault | None:
         """See Kind."""
-        found = needs_of(item).fault
-        return None if found is None else (found.reason, found.message)
+        return needs_of(item).fault
 
     def is_independent(self, item: Item) -> bool:
         """See Kind. A later Pod can invalidate this Pod's required affinity or topology spread.
@@ -206,10 +206,6 @@ class PodKind(Kind):
         """See Kind."""
         return culprit(needs_of(item), view, rows, reason)
 
-    def format_quantity(self, resource: str, units: int) -> str:
-        """See Kind."""
-        return written(resource, units)
-
     def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:  # noqa: ARG002 -- see Kind
         """See Kind."""
         return {"kind": POD}
@@ -219,6 +215,10 @@ class PodKind(Kind):
         if resource in (POD_GROUP, COMPOSITE_POD_GROUP):
             return admit_group(manifest, related)
         return admit(manifest, related) if resource == POD else hypothetical.admit_related(resource, manifest, related)
+
+    def pinned(self, manifest: bytes) -> bytes:
+        """See Kind."""
+        return hypothetical.pinned(manifest)
 
     def applied(self, new: Related, before: Related) -> Related:
         """See Kind."""

@@ -13,7 +13,6 @@ from math import ceil
 from typing import Any, Final, Literal, NamedTuple
 
 from berth_server.kinds.pod.objects import RESIZE_PENDING, Container, ContainerStatus, PodSpec, PodStatus
-from berth_server.objects import quantity
 from berth_server.objects.faults import Faults, shown
 from berth_server.objects.item import Requests
 from berth_server.objects.quantity import MAX_REQUEST, MAX_UNITS, parse_quantity
@@ -96,12 +95,6 @@ def amounts(raw: Any, path: str, faults: Faults) -> Amounts:
         else:
             found[name] = amount
     return found
-
-
-def written(resource: str, units: int) -> str:
-    """Format an amount as a Kubernetes quantity. For cpu, `units` are millicores."""
-    cores, milli = divmod(units, MILLI)
-    return quantity.amount(units) if resource != CPU else f"{units}m" if milli else str(cores)
 
 
 class _ContainerAmounts(NamedTuple):

@@ -17,9 +17,10 @@ from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.kinds.run.spec import RUNS, TOPOLOGY_KEY, parsed
 from berth_server.kinds.run.workspace import workspace_of
 from berth_server.objects.candidate import Candidate, PoolKey
+from berth_server.objects.faults import Fault
 from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item
-from berth_server.objects.quantity import amount, whole_units
+from berth_server.objects.quantity import whole_units
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Node, Pod, Resource
 from berth_server.objects.writes import StatusPatch, Write
@@ -75,17 +76,15 @@ class RunKind(Kind):
         """See Kind."""
         return item.labels, item.group, item.attempt, item.status
 
-    def fault(self, item: Item) -> tuple[str, str] | None:
+    def fault(self, item: Item) -> Fault | None:
         """See Kind."""
-        spec = parsed(item)
-        return None if spec.fault is None else (spec.fault.reason, spec.fault.message)
+        return parsed(item).fault
 
     def unevaluable(self, item: Item) -> tuple[str, str] | None:
         """See Kind."""
-        fault = self.fault(item)
-        if fault is None and not item.pool.name:
+        if self.fault(item) is None and not item.pool.name:
             return IneligibleReason.NO_RUNTIME.value, "spec.runtime is empty"
-        return fault
+        return super().unevaluable(item)
 
     def is_independent(self, item: Item) -> bool:
         """See Kind. A later Run can invalidate this Run's required affinity or anti-affinity.
@@ -131,10 +130,6 @@ class RunKind(Kind):
     def describe_pool(self, pool: PoolKey, name: str) -> str:
         """See Kind."""
         return f"Runtime Pod {name} of runtime {pool.name} in namespace {pool.namespace}"
-
-    def format_quantity(self, resource: str, units: int) -> str:  # noqa: ARG002 -- see Kind
-        """See Kind."""
-        return amount(units)
 
     def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:
         """See Kind."""

@@ -15,9 +15,9 @@ from fractions import Fraction
 from functools import lru_cache
 from typing import Final, TypeVar
 
+from berth.durations import parse_duration
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE
 from berth_server.kinds.run.objects import RunSpec
-from berth_server.objects.duration import parse_duration
 from berth_server.objects.faults import INVALID_AFFINITY, Fault, Faults, shown
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_REQUEST, parse_quantity

@@ -41,9 +41,8 @@ from berth_server.placement.context.refused_candidates import RefusedCandidates
 from berth_server.placement.context.slots import WriteSlots
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.workload import workload_of
-from berth_server.placement.cycle.descriptions import check_owner, check_single, conflict, not_eligible
-from berth_server.placement.cycle.reserve import Reserver, blocked, stale_target
-from berth_server.placement.cycle.rows import rejection_at
+from berth_server.placement.cycle.descriptions import check_owner, check_single, stale_item
+from berth_server.placement.cycle.reserve import Reserver, invalidity
 from berth_server.state.reservations import EXTENDER, End, Reservation, Reservations, State
 
 MAX_BINDS_IN_FLIGHT: Final = 64
@@ -180,28 +179,10 @@ class Binder:
 
     def _recheck(self, reservation: Reservation) -> tuple[End, PlacementError] | None:
         """Evaluate the reservation again. Return why it is no longer valid, or None if it still is."""
-        reader, candidate = self._reader, reservation.candidate
-        item = reader.state.items.get(reservation.item.uid)
-        if item is None or item.attempt != reservation.item.attempt:
-            return End.ITEM_CHANGED, _stale_item(reservation.item)
-        why = reader.member_ineligibility(item) if reservation.group else reader.ineligibility(item)
-        if why is not None:
-            return End.ITEM_CHANGED, not_eligible(item, why)
-        if reservation.checked_generation == reader.state.generation:
-            # Nothing has changed since the filters accepted it.
-            return None
-        cycle = reader.new_cycle(item, reservation.profile)
-        if why := blocked(reader.kind(item), cycle):
-            return End.REJECTED, not_eligible(item, why)
-        row = cycle.view.columns.row_of_uid.get(candidate.uid)
-        if row is None:
-            now = reader.state.candidate_named(item.pool, candidate.name)
-            uid = now.uid if now is not None and now.uid != candidate.uid else ""
-            return End.CANDIDATE_GONE, stale_target(item, candidate.ref, uid, reader.kind(item))
-        if code := cycle.filter_one(row, reservation.waived):
+        invalid = invalidity(self._reader, reservation)
+        if invalid is not None and invalid[1].reason is Reason.RESERVATION_CONFLICT:
             self._telemetry.metrics.reservation_conflicts["bind"].inc()
-            return End.REJECTED, conflict(item, candidate.name, rejection_at(cycle, row, code))
-        return None
+        return invalid
 
     def _abort(self, reservation: Reservation, end: End, result: CycleResult[int]) -> CycleResult[int]:
         """Record a failure on the attempt, then drop the reservation.
@@ -323,15 +304,6 @@ def _unconfirmed(item: Item) -> CycleResult[int]:
     return CycleResult(CycleStatus.RESERVED_BY_OTHER, error)
 
 
-def _stale_item(item: Item) -> PlacementError:
-    return PlacementError(
-        Reason.STALE_ITEM,
-        f"{item.title} was deleted or retried after it was reserved: plan again.",
-        metadata={"namespace": item.namespace, "name": item.name, "uid": item.uid},
-        retry_after=0.0,
-    )
-
-
 def _refusal(item: Item, error: KubeError) -> PlacementError:
     if isinstance(error, ConflictError):
         return PlacementError(
@@ -340,7 +312,7 @@ def _refusal(item: Item, error: KubeError) -> PlacementError:
             metadata={"namespace": item.namespace, "name": item.name, "uid": item.uid},
         )
     if isinstance(error, NotFoundError):
-        return _stale_item(item)
+        return stale_item(item)
     if isinstance(error, FencedError):
         return PlacementError(
             Reason.NO_LEADER,

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from berth_server.api import results
-from berth_server.api.errors import PlacementError, Reason, invalid_field
+from berth_server.api.errors import PlacementError, Reason, invalid_field, not_watched
 from berth_server.api.requests import (
     Consistency,
     ExistingItem,
@@ -20,9 +20,8 @@ from berth_server.api.requests import (
     ItemRef,
     ReadOptions,
 )
-from berth_server.framework.admission import Admitted
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.eligibility import Ineligibility, Member
+from berth_server.framework.eligibility import AlreadyAssigned, Ineligibility, Member
 from berth_server.framework.engine import Engine, Engines
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
@@ -128,22 +127,34 @@ class Reader:
             retry_after=0.0,
         )
 
-    def hypothetical(self, ref: HypotheticalItem, field: str) -> Item:
-        """Build the item that the API server would store for a manifest. Raises PlacementError INVALID_FIELD."""
-        return self.admitted(ref, field)[0]
+    def hypothetical(self, ref: HypotheticalItem, field: str, *, is_copy: bool = False) -> Item:
+        """Build the item that the API server would store for a manifest. Raises PlacementError INVALID_FIELD.
 
-    def admitted(self, ref: HypotheticalItem, field: str) -> tuple[Item, Admitted]:
-        """Like `hypothetical`, but also return the predicted result of admission."""
+        A manifest with the UID of an item of the cluster stands for that item, unless it `is_copy`.
+        """
         self.decode(ref, field)  # admission relies on the shape that decoding checks
-        admitted = self.kinds[ref.kind].admit(ref.kind, ref.manifest, self.state.related)
-        ref = HypotheticalItem(ref.kind, admitted.manifest, ref.namespace)
+        kind = self.kinds[ref.kind]
+        admitted = kind.admit(ref.kind, ref.manifest, self.state.related)
+        item = self.translate(replace(ref, manifest=admitted.manifest), field)
+        stored = self.state.items.get(item.uid)
+        # Access was checked only for the manifest's namespace, so drop a UID that belongs to an item elsewhere.
+        if is_copy or (stored is not None and stored.namespace != item.namespace):
+            item, stored = replace(item, uid=""), None
+        if isinstance(kind.settled(item), AlreadyAssigned) and not (stored and stored.assigned):
+            # Nothing runs there yet: the manifest only asks for that candidate.
+            is_valid = kind.fault(item) is None
+            pinned = replace(ref, manifest=kind.pinned(admitted.manifest))
+            item = replace(self.translate(pinned, field), uid=item.uid) if is_valid else kind.recreated(item)
+        if stored is not None:
+            admitted = replace(admitted, charges=())  # its quotas count it already
+        # The manifest's resourceVersion did not come from this view, so ignore it.
+        return replace(item, version=0, admitted=admitted)
+
+    def translate(self, ref: HypotheticalItem, field: str) -> Item:
+        """Build the item of a manifest as it is, without admission. Raises PlacementError INVALID_FIELD."""
         item = self.kinds[ref.kind].translate(self.decode(ref, field), monotonic=self.clock.monotonic(), before=None)
         assert isinstance(item, Item)
-        if self.state.items.get(item.uid, item).namespace != item.namespace:
-            # Access was checked only for the manifest's namespace, so drop a UID that belongs to an item elsewhere.
-            item = replace(item, uid="")
-        # The manifest's resourceVersion did not come from this view, so ignore it.
-        return replace(item, version=0), admitted
+        return item
 
     def decode(self, ref: HypotheticalItem, field: str) -> Resource:
         """Decode the manifest of a watched kind. Raises PlacementError INVALID_FIELD for `field`."""
@@ -157,7 +168,7 @@ class Reader:
         if kind not in self.kinds:
             known = ", ".join(each.NAME for each in self.kinds)
             description = f"this server does not watch {kind}s, only {known}: see `kinds` in its configuration"
-            raise invalid_field(field, description)
+            raise not_watched(field, kind, description)
 
     def require_leader(self) -> None:
         """Unless this replica is the leader, raise PlacementError NOT_LEADER, or NO_LEADER if none is known."""
@@ -187,11 +198,9 @@ class Reader:
         """Return the item's place in the queue among those of its priority. Smaller goes first."""
         return self.engine("", item.kind).profile.sort_key(item)
 
-    def signature(self, item: Item) -> tuple[Hashable, ...]:
-        """Return the values of the item that the default profile's filters read. Raises PluginError."""
-        view = self.state.view(item)
-        # Which nominations apply depends on the item's priority and UID, which no plugin reads.
-        return *self.engine("", item.kind).signature(item, view), frozenset(other.uid for _, other in view.nominees)
+    def signature(self, item: Item, profile: str = "") -> tuple[Hashable, ...]:
+        """Return the values of the item that the profile's filters read now. Raises PluginError."""
+        return self.engine(profile, item.kind).signature(item, self.state.view(item))
 
     def new_cycle(self, item: Item, profile: str = "", trial: Trial | None = None) -> Cycle:
         """Start a cycle for `item`. The cycle is valid until the next await, and runs PreFilter on first use.

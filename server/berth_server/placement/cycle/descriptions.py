@@ -106,3 +106,13 @@ def conflict(item: Item, candidate: str, rejection: results.Rejection) -> Placem
         },
         retry_after=0.0,
     )
+
+
+def stale_item(item: Item) -> PlacementError:
+    """Return the error for an item that is no longer the one that was reserved."""
+    return PlacementError(
+        Reason.STALE_ITEM,
+        f"{item.title} was deleted or retried after it was reserved: plan again.",
+        metadata={"namespace": item.namespace, "name": item.name, "uid": item.uid},
+        retry_after=0.0,
+    )

@@ -5,6 +5,7 @@ A row is a candidate's index in the pool, and a code is the number of a rejectio
 
 from collections.abc import Sequence
 
+from berth.amounts import of_item, shortage
 from berth_server.api.results import ReasonCount
 from berth_server.framework.contracts import Lack
 from berth_server.framework.cycle import Cycle
@@ -27,7 +28,7 @@ def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int 
     if now is not None and found.lacks and (ties := _ties(cycle, rows, found.lacks)) > 1:
         text += f" on {ties} {kind.MESSAGES.candidates}"
     nearest = CandidateRef(view.columns.names[found.row], view.columns.uids[found.row]) if found.row >= 0 else None
-    return ReasonCount(plugin, reason, len(rows), text, nearest, found.lacks)
+    return ReasonCount(plugin, reason, len(rows), text, nearest, found.lacks, found.missing_kind)
 
 
 def group_miss_text(
@@ -44,19 +45,18 @@ def group_miss_text(
 
 
 def _needs(kind: Kind, lack: Lack) -> str:
-    needs, free = (kind.format_quantity(lack.resource, units) for units in (lack.needs, lack.free))
-    return f"{lack.resource}: needs {needs}, free {free}"
+    return shortage(kind.NAME, lack.resource, lack.needs, lack.free)
 
 
 def _held(kind: Kind, view: View, row: int, lack: Lack) -> str:
     index = view.columns.resources.get(lack.resource)
     if view.nominated is None or index is None or not (units := view.nominated.item(index, row)):
         return ""
-    return f" ({kind.format_quantity(lack.resource, units)} held for nominated {kind.MESSAGES.items})"
+    return f" ({of_item(kind.NAME, lack.resource, units)} held for nominated {kind.MESSAGES.items})"
 
 
 def _free(kind: Kind, total: Lack, request: int) -> str:
-    free, needs, one = (kind.format_quantity(total.resource, units) for units in (total.free, total.needs, request))
+    free, needs, one = (of_item(kind.NAME, total.resource, units) for units in (total.free, total.needs, request))
     if total.free < total.needs:
         return f"{total.resource} {free} of {needs} free"
     return f"{total.resource} {free} free but not in pieces of {one}"

@@ -5,11 +5,12 @@ The cycle has no await, so the decision and its reservation are atomic. PostFilt
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.api import results
 from berth_server.api.errors import PlacementError, plugin_failed
 from berth_server.api.requests import PlanRequest, existing
+from berth_server.api.verdict import FITS, PLACED
 from berth_server.framework.contracts import CustomPluginError, PluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import (
@@ -19,6 +20,7 @@ from berth_server.framework.eligibility import (
     Invalid,
     Member,
 )
+from berth_server.framework.recheck import unjudged
 from berth_server.objects.item import Item
 from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempt, Attempts
@@ -30,11 +32,12 @@ from berth_server.placement.context.refused_candidates import RefusedCandidates
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.warm_ups import WarmUps
+from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import check_owner, group_not_found, not_eligible, reservation_info
-from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, summarize
+from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
-from berth_server.placement.cycle.reserve import Reserver, blocked
-from berth_server.placement.cycle.rows import chosen
+from berth_server.placement.cycle.evaluation import Evaluation, unschedulable, verdict_of_settled
+from berth_server.placement.cycle.reserve import Reserver
 from berth_server.state.reservations import Reservation, Reservations
 from berth_server.state.trial import Trial
 
@@ -52,6 +55,13 @@ _OF_INELIGIBLE: Final = {
 }
 
 
+class _Batch(NamedTuple):
+    """What the earlier dry runs of a batch have placed, and have used of their quotas."""
+
+    trial: Trial
+    admission: Admission
+
+
 @dataclass(eq=False)
 class Planner:
     """Implements Plan and PlanBatch. Each item is decided atomically."""
@@ -66,12 +76,11 @@ class Planner:
     _post_filter: PostFilter | None
     _warm_ups: WarmUps
 
-    async def plan(self, request: PlanRequest, trial: Trial | None = None) -> results.PlanResult:
-        """See ports.Service. A dry run accounts for the items in `trial`, and adds its own item if it fits."""
+    async def plan(self, request: PlanRequest, batch: _Batch | None = None) -> results.PlanResult:
+        """See ports.Service."""
         reader = self._reader
         if request.dry_run:
-            item = await reader.locate_for_cycle(request.item, request.read)
-            return dry_run(reader, self._reservations, reader.new_cycle(item, request.read.profile, trial), trial)
+            return await self._dry_run(request, batch)
         existing(request.item)
         locate = reader.locate if request.attempt_id else reader.locate_for_cycle
         item = await locate(request.item, request.read)
@@ -82,6 +91,20 @@ class Planner:
             if attempt is not None and result.status is CycleStatus.UNSCHEDULABLE:
                 result = await self._post_filtered(item, request, attempt, result)
             return self._attempts.record(request.attempt_id, result).unwrap()
+
+    async def _dry_run(self, request: PlanRequest, batch: _Batch | None) -> results.PlanResult:
+        """Account for the earlier dry runs of the batch, and add this item to them."""
+        reader, (trial, admission) = self._reader, batch or (None, None)
+        item = await reader.locate_for_cycle(request.item, request.read)
+        cycle = reader.new_cycle(item, request.read.profile, trial)
+        plan = dry_run(reader, self._reservations, Evaluation(reader, cycle, admission=admission))
+        # A reserved item already uses capacity, so it is not placed again.
+        fits = plan.result if isinstance(plan.result, results.Fits) and plan.result.reservation is None else None
+        if batch is not None and fits is not None and not plan.verdict.is_negative:
+            row = cycle.view.columns.row_of_uid[fits.candidate.uid]
+            batch.trial.place(item, fits.candidate.uid, cycle.reserve(row))
+            batch.admission.charge([item])
+        return plan
 
     async def _post_filtered(self, item: Item, request: PlanRequest, attempt: Attempt, result: _Result) -> _Result:
         if self._post_filter is None:
@@ -96,13 +119,13 @@ class Planner:
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool
     ) -> Sequence[results.PlanResult | results.Failure]:
         """See ports.Service."""
-        trial = None if independent else Trial(self._reader.state)
+        earlier = None if independent else _Batch(Trial(self._reader.state), Admission(self._reader))
         planned: list[results.PlanResult | results.Failure] = []
         pause = ShortSteps(self._reader.clock)
         for request in batch:
             await pause()
             try:
-                planned.append(request if isinstance(request, results.Failure) else await self.plan(request, trial))
+                planned.append(request if isinstance(request, results.Failure) else await self.plan(request, earlier))
             except (PlacementError, CustomPluginError) as error:
                 failure = error if isinstance(error, PlacementError) else plugin_failed(error.plugin, str(error))
                 planned.append(results.Failure(failure.reason, failure.message, failure.metadata))
@@ -117,7 +140,7 @@ class Planner:
             return self._ineligible(cycle, why)
         if held := self._reservations.of_item(item.uid):
             return self._already_reserved(cycle, held, request)
-        if why := blocked(self._reader.kind(item), cycle):
+        if why := unjudged(self._reader.kind(item), item, cycle.view):
             return self._ineligible(cycle, why)
 
         # 3. PreFilter, Filter and Score.
@@ -144,7 +167,8 @@ class Planner:
             error = not_eligible(cycle.item, why)
             # The driver plans a member alone only while its PodGroup does not exist.
             return CycleResult(CycleStatus.HELD, error, ("MemberOfGroup",), group_not_found(self._reader, cycle.item))
-        answer = answered(self._reader, cycle, EMPTY_DIAGNOSIS, why)
+        verdict = verdict_of_settled(self._reader.kind(cycle.item), cycle.item, why)
+        answer = answered(self._reader, cycle, EMPTY_DIAGNOSIS, why, verdict)
         if isinstance(why, Ineligible):
             return CycleResult(_OF_INELIGIBLE[why.why], answer, (why.why.value,), why.detail, why.retry_at)
         if isinstance(why, Invalid):
@@ -159,18 +183,19 @@ class Planner:
         if request.attempt_id:
             self._reservations.adopt(held, request.attempt_id)
         outcome = results.AlreadyReserved(reservation_info(self._reader.clock, held))
-        return CycleResult(CycleStatus.RESERVED, answered(self._reader, cycle, EMPTY_DIAGNOSIS, outcome))
+        return CycleResult(CycleStatus.RESERVED, answered(self._reader, cycle, EMPTY_DIAGNOSIS, outcome, PLACED))
 
     def _filter_and_score(self, cycle: Cycle, profile: str) -> tuple[int, results.Diagnosis]:
         """Return the chosen candidate's index (-1 if none is feasible) and a diagnosis that counts the rejections."""
         reader, metrics = self._reader, self._telemetry.metrics
-        kind, began = reader.kind(cycle.item), reader.clock.monotonic()
-        choice = reader.engine(profile, cycle.item.kind).decide(cycle)
+        evaluation = Evaluation(reader, cycle, engine=reader.engine(profile, cycle.item.kind))
+        began = reader.clock.monotonic()
+        row = evaluation.row
         metrics.cycle_duration["decide"].observe(reader.clock.monotonic() - began)
-        diagnosis = summarize(cycle, choice.counts, kind)
+        diagnosis = evaluation.summary()
         for reason in diagnosis.reasons:
             metrics.filter_rejections[reason.plugin, reason.reason].inc(reason.count)
-        return -1 if choice.row < 0 else self._unless_refused(cycle, chosen(kind, cycle, choice.row)), diagnosis
+        return -1 if row < 0 else self._unless_refused(cycle, row), diagnosis
 
     def _unless_refused(self, cycle: Cycle, best: int) -> int:
         """Return `best`, or the next best row if binds to `best` keep being refused and another row is feasible."""
@@ -187,7 +212,8 @@ class Planner:
         item, recorded = cycle.item, decision_results.of_cycle(cycle, -1, diagnosis)
         decision_id = self._decisions.record(item, recorded, owner, cycle.profile.name)
         reasons = tuple(each.reason for each in diagnosis.reasons) or (self._reader.kind(item).MESSAGES.none,)
-        answer = answered(self._reader, cycle, diagnosis, results.Unschedulable())
+        verdict = unschedulable(self._reader.kind(item), diagnosis)
+        answer = answered(self._reader, cycle, diagnosis, results.Unschedulable(), verdict)
         return CycleResult(CycleStatus.UNSCHEDULABLE, answer, reasons, diagnosis.message, decision_id=decision_id)
 
     def _reserve(self, cycle: Cycle, row: int, diagnosis: results.Diagnosis, request: PlanRequest) -> _Result:
@@ -197,4 +223,4 @@ class Planner:
             return CycleResult(result.status, held)
         self._telemetry.tracer.annotate("decision_id", held.decision_id)
         outcome = results.Reserved(reservation_info(self._reader.clock, held))
-        return CycleResult(result.status, answered(self._reader, cycle, diagnosis, outcome))
+        return CycleResult(result.status, answered(self._reader, cycle, diagnosis, outcome, FITS))

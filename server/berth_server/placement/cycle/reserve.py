@@ -10,8 +10,9 @@ from berth_server.api.decisions import Basis
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import PlanRequest, ReadOptions, ReleaseRequest, ReserveRequest
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.eligibility import Ineligible, IneligibleReason
+from berth_server.framework.eligibility import Ineligible
 from berth_server.framework.kind import Kind
+from berth_server.framework.recheck import CandidateGone, Rejected, recheck, unjudged
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.item import Item
 from berth_server.placement.context import decision_results
@@ -26,6 +27,7 @@ from berth_server.placement.cycle.descriptions import (
     conflict,
     not_eligible,
     reservation_info,
+    stale_item,
 )
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.quota import check_quota
@@ -68,7 +70,7 @@ class Reserver:
         """Create or renew a reservation, using a fresh cycle. On PlacementError, nothing new is reserved."""
         item = cycle.item
         self._attempts.of(request.attempt_id, item.uid)
-        why = self._reader.ineligibility(item) or blocked(self._reader.kind(item), cycle)
+        why = self._reader.ineligibility(item) or unjudged(self._reader.kind(item), item, cycle.view)
         if why is not None:
             raise not_eligible(item, why)
         held = self._reservations.of_item(item.uid)
@@ -129,10 +131,27 @@ class Reserver:
         return held
 
 
-def blocked(kind: Kind, cycle: Cycle) -> Ineligible | None:
-    """Return NOT_JUDGED if the item has constraints that Berth cannot evaluate, otherwise None."""
-    blockers = kind.blockers(cycle.item, cycle.view)
-    return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not evaluated: {', '.join(blockers)}") if blockers else None
+def invalidity(reader: Reader, reservation: Reservation) -> tuple[End, PlacementError] | None:
+    """Return how a reservation must end because it is no longer valid, and the error, or None if it is valid."""
+    item, candidate = reader.state.items.get(reservation.item.uid), reservation.candidate
+    if item is None or item.attempt != reservation.item.attempt:
+        return End.ITEM_CHANGED, stale_item(reservation.item)
+    why = reader.member_ineligibility(item) if reservation.group else reader.ineligibility(item)
+    if why is not None:
+        return End.ITEM_CHANGED, not_eligible(item, why)
+    if reservation.checked_generation == reader.state.generation:
+        return None  # nothing has changed since the filters accepted it
+    kind, cycle = reader.kind(item), reader.new_cycle(item, reservation.profile)
+    match recheck(kind, cycle, candidate.uid, reservation.waived):
+        case Ineligible() as why:
+            return End.REJECTED, not_eligible(item, why)
+        case CandidateGone():
+            namesake = reader.state.candidate_named(item.pool, candidate.name)
+            uid = namesake.uid if namesake is not None and namesake.uid != candidate.uid else ""
+            return End.CANDIDATE_GONE, stale_target(item, candidate.ref, uid, kind)
+        case Rejected(row, code):
+            return End.REJECTED, conflict(item, candidate.name, rejection_at(cycle, row, code))
+    return None
 
 
 def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:

@@ -26,7 +26,7 @@ def candidate_at(cycle: Cycle, row: int) -> CandidateRef:
 def rejection_at(cycle: Cycle, row: int, code: int) -> results.Rejection:
     """Return the readable form of rejection `code` for `row`."""
     plugin, reason = cycle.profile.reasons[code - 1]
-    return results.Rejection(plugin, reason, cycle.detail(row, code))
+    return results.Rejection(plugin, reason, cycle.detail(row, code), cycle.lacks(row, code))
 
 
 def best_rows(cycle: Cycle, ranked: Ranked, limit: int) -> list[results.ScoredCandidate]:

@@ -68,9 +68,7 @@ class ReservationGuard:
         found: Mask = Cycle(self._conflicts, item, view).filter(rows) != 0
         if found.any():
             if held.without is None:
-                held.without = Trial(self._state)
-                for each in held.reservations:
-                    held.without.remove(each.item.uid)
+                held.without = Trial(self._state, without=(each.item.uid for each in held.reservations))
             found &= Cycle(self._conflicts, item, held.without.view(item)).filter(rows) == 0
         return found
 

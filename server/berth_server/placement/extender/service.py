@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from typing import Final
 
 from berth_server.api.errors import invalid_field
@@ -55,11 +56,9 @@ class ExtenderService:
 
     def preempt(self, manifest: bytes, victims: Mapping[str, Sequence[str]]) -> Sequence[str]:
         """See ports.Extender."""
-        item, trial = self._item(manifest), Trial(self._service.state)
+        item = self._item(manifest)
         # One trial serves all candidates: the victims of one free nothing on another.
-        for uids in victims.values():
-            for uid in uids:
-                trial.remove(uid)
+        trial = Trial(self._service.state, without=chain.from_iterable(victims.values()))
         names = list(victims)
         rejected = self._checks.rejections(item, names, trial)
         if item.uid and rejected and len(rejected) == len(names):
@@ -78,9 +77,7 @@ class ExtenderService:
         """Translate the manifest. The API server has admitted it, so it needs no defaults."""
         reader = self._reader
         reader.check_view(_FROM_LEADER)
-        resource = reader.decode(HypotheticalItem(self._kind, manifest), self._kind)
-        if not resource.metadata.name:
+        item = reader.translate(HypotheticalItem(self._kind, manifest), self._kind)
+        if not item.name:
             raise invalid_field(f"{self._kind}.metadata.name", "is required")
-        item = reader.kinds[self._kind].translate(resource, monotonic=reader.clock.monotonic(), before=None)
-        assert isinstance(item, Item)
         return item

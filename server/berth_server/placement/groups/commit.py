@@ -124,13 +124,11 @@ class GroupCommitter:
         return True
 
     def _fit(self, members: Sequence[_Member], profile: str) -> bool:
-        one_of_pool = {each.item.pool: each.item for _, each in members}
-        views = {pool: self._reader.state.view(item) for pool, item in one_of_pool.items()}
         for _, each in members:
             now = self._reader.state.items.get(each.item.uid)
             if now is None or now.uid in self._reader.state.holds or not is_same(now, each.item):
                 return False
-            if self._reader.member_ineligibility(now) or self._reader.kind(now).blockers(now, views[each.item.pool]):
+            if self._reader.member_ineligibility(now):
                 return False
         try:
             return still_fit(self._trees.context(profile), members)

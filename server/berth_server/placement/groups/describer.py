@@ -16,7 +16,7 @@ from berth_server.api.group_results import (
 )
 from berth_server.api.results import Diagnosis
 from berth_server.groups.model.assembly import ReadyTree, counted_seat, is_leaving
-from berth_server.groups.model.outcome import NOBODY, Outcome, Tried, Verdict
+from berth_server.groups.model.outcome import NOBODY, Outcome, OutcomeCode, Tried
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from berth_server.objects.candidate import CandidateRef, PoolKey
 from berth_server.objects.item import Item
@@ -35,17 +35,17 @@ MAX_DOMAINS: Final = 5000
 The response is built and encoded without yielding to the event loop, so its size must be bounded.
 """
 _OUTCOME: Final = {
-    Verdict.FITS: GroupOutcome.FITS,
-    Verdict.UNSCHEDULABLE: GroupOutcome.UNSCHEDULABLE,
-    Verdict.UNRESOLVABLE: GroupOutcome.UNRESOLVABLE,
-    Verdict.ERROR: GroupOutcome.SCHEDULER_ERROR,
+    OutcomeCode.FITS: GroupOutcome.FITS,
+    OutcomeCode.UNSCHEDULABLE: GroupOutcome.UNSCHEDULABLE,
+    OutcomeCode.UNRESOLVABLE: GroupOutcome.UNRESOLVABLE,
+    OutcomeCode.ERROR: GroupOutcome.SCHEDULER_ERROR,
 }
 _NOT_TRIED: Final = "not tried: the group can no longer reach its minimum"
 _SURPLUS: Final = "it is tried after its group's minimum is placed"
 _WOULD_FIT: Final = "it would fit, but not its whole group"
 
 
-def verdict_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
+def outcome_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
     """Return the API outcome and message for one group."""
     if outcome.message == NOBODY and not any(leaf.pending for leaf in leaves(outcome.group)):
         return GroupOutcome.SCHEDULED, ""
@@ -83,7 +83,7 @@ class GroupDescriber:
             return GroupResult(
                 ref, GroupOutcome.NOT_TRIED, counts, topology_key=tree.key, members=members, children=children
             )
-        came, message = verdict_of(outcome)
+        came, message = outcome_of(outcome)
         tried = outcome.tried if self._listed < MAX_DOMAINS else ()
         self._listed += len(tried)
         return GroupResult(
@@ -95,6 +95,7 @@ class GroupDescriber:
             domain=dict(outcome.region).get(tree.key, "") if came.is_success else "",
             domains=[_domain(each, self._misses.of_domain(tree, each)) for each in tried],
             nearest_miss=self._misses.of_group(outcome),
+            search=outcome.search.value,
             members=members,
             children=() if isinstance(tree, Leaf) else self._children(tree, outcome),
         )

@@ -18,8 +18,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.cycle.reserve import blocked
-from berth_server.placement.cycle.rows import rejection_at
+from berth_server.placement.cycle.reserve import invalidity
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
@@ -87,18 +86,8 @@ class GroupHolds:
             raise PlacementError(Reason.RESERVATION_CONFLICT, message, metadata=about(root), retry_after=0.0) from None
 
     def _check_member(self, held: Reservation) -> None:
-        item = self._reader.state.items.get(held.item.uid)
-        if item is None or self._reader.member_ineligibility(item) is not None:
-            raise _OutdatedError(f"{held.item.title} can't be placed any more")
-        cycle = self._reader.new_cycle(item, held.profile)
-        if why := blocked(self._reader.kind(item), cycle):
-            raise _OutdatedError(f"{item.title} has a constraint that is {why.detail}")
-        row = cycle.view.columns.row_of_uid.get(held.candidate.uid)
-        if row is None:
-            raise _OutdatedError(f"{held.candidate.name} is gone")
-        if code := cycle.filter_one(row, held.waived):
-            reason = rejection_at(cycle, row, code).reason
-            raise _OutdatedError(f"{item.title} no longer fits on {held.candidate.name} ({reason})")
+        if (invalid := invalidity(self._reader, held)) is not None:
+            raise _OutdatedError(_why_invalid(held, *invalid))
 
     def _check_tree(self, ready: ReadyTree | IncompleteTree | InvalidTree, held: Sequence[Reservation]) -> None:
         if not self._is_whole(held[0]):
@@ -132,6 +121,14 @@ class GroupHolds:
 
     def _is_whole(self, member: Reservation) -> bool:
         return member in self._reservations.of_group(member.group)
+
+
+def _why_invalid(held: Reservation, end: End, error: PlacementError) -> str:
+    if end is End.CANDIDATE_GONE:
+        return f"{held.candidate.name} is gone"
+    if error.reason is Reason.RESERVATION_CONFLICT:
+        return f"{held.item.title} no longer fits on {held.candidate.name} ({error.metadata['reason']})"
+    return f"{held.item.title} can't be placed any more" if end is End.ITEM_CHANGED else error.message.removesuffix(".")
 
 
 def about(group: Group) -> dict[str, str]:

@@ -4,18 +4,19 @@ The manifests are overlaid on the cluster. They can form a new tree, add members
 or pending member of the same name. A member that is already assigned or reserved is not replaced.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from berth_server.api.errors import invalid_field
+from berth_server.api.errors import invalid_field, not_watched
 from berth_server.api.requests import InlineGroup, InlineObject
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree, InvalidTree, root_of, seat_of
 from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.groups.model.tree import Leaf, Tree
+from berth_server.objects.admission import Admitted
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -43,6 +44,14 @@ class Draft:
     state: ClusterState
     """A read-only state with only this tree's groups and items. Everything else is shared with the real state."""
     root: Group | IncompleteTree | InvalidTree
+    new_groups: Sequence[Admitted] = ()
+    new_members: Sequence[Item] = ()
+    """The members that come from the manifests."""
+
+    def caveats(self) -> list[str]:
+        """Return what could not be predicted about the admission of the manifests."""
+        admissions = (*self.new_groups, *(item.admitted for item in self.new_members if item.admitted is not None))
+        return list(dict.fromkeys(caveat for admitted in admissions for caveat in admitted.caveats))
 
 
 def shown_uid(uid: str) -> str:
@@ -55,6 +64,7 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
     groups: dict[_Name, Group] = {}
     members: dict[_Name, Item] = {}
     fields: dict[_Name, str] = {}  # for each group, the first manifest that defines or names it
+    new_groups: list[Admitted] = []
     pause, now = ShortSteps(reader.clock), reader.clock.wall()
     jobs = await pods_of_jobs(reader.state, inline, pause)
     generated: dict[str, str] = {}  # for each existing Job, the real name of its PodGroup
@@ -62,7 +72,8 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
         await pause()
         pods = jobs.get(each.job, [])
         if each.what.kind in (POD_GROUP, COMPOSITE_POD_GROUP):
-            group = _group(reader, each)
+            group, admissions = _group(reader, each)
+            new_groups += admissions
             if pods:
                 generated[each.job] = pods[0].group or ""
                 group = replace(group, name=generated[each.job])
@@ -81,7 +92,8 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
     state.items = _items(reader.state, state.groups, members)
     for item in state.items.values():
         state.groups.follow(None, item)
-    return Draft(state, _root(state, inline.namespace, fields))
+    new_members = [item for item in state.items.values() if item.admitted is not None]
+    return Draft(state, _root(state, inline.namespace, fields), new_groups, new_members)
 
 
 async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
@@ -102,22 +114,23 @@ async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
         left += [] if isinstance(tree, Leaf) else [(child, places) for child in tree.children]
 
 
-def _group(reader: Reader, given: InlineObject) -> Group:
+def _group(reader: Reader, given: InlineObject) -> tuple[Group, list[Admitted]]:
     kind = given.what.kind
     if kind not in reader.kinds.followed:
-        raise invalid_field(given.field, f"this server does not watch {kind}s: see `groups` in its configuration")
+        raise not_watched(given.field, kind, f"this server does not watch {kind}s: see `groups` in its configuration")
     reader.decode(given.what, given.field)  # admission relies on the shape that decoding checks
-    manifest = given.what.manifest
-    for each in reader.kinds:
-        manifest = each.admit(kind, manifest, reader.state.related).manifest
+    manifest, admissions = given.what.manifest, []
+    for item_kind in reader.kinds:
+        admissions.append(item_kind.admit(kind, manifest, reader.state.related))
+        manifest = admissions[-1].manifest
     resource = reader.decode(replace(given.what, manifest=manifest), given.field)
     assert isinstance(resource, GroupResource)
-    return group_of(resource)
+    return group_of(resource), admissions
 
 
 def _member(reader: Reader, given: InlineObject) -> Item:
     reader.check_kind(given.what.kind, given.field)
-    item = reader.hypothetical(given.what, given.field)
+    item = reader.hypothetical(given.what, given.field, is_copy=given.copies is not None)
     if not item.group:
         link = "spec.schedulingGroup.podGroupName of a Pod, or the annotation berth.dev/pod-group-name of a Run"
         raise invalid_field(given.field, f"{item.title} names no PodGroup: set {link}")
@@ -175,7 +188,9 @@ def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> d
             if new is None or seat_of(real, there) is not None:
                 found[there.kind, there.name] = there
             else:
-                found[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival)
+                # Its quotas count the stored member already.
+                admitted = new.admitted and replace(new.admitted, charges=())
+                found[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival, admitted=admitted)
     for name, item in found.items() if any(each.claims for each in groups) else ():
         found[name] = replace(item, draft_group=groups.named(POD_GROUP, item.namespace, item.group or ""))
     if real.nominations:

@@ -14,7 +14,7 @@ from berth_server.framework.contracts import Codes, Lack
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
-from berth_server.groups.model.outcome import Outcome, Refused, Tried, Verdict
+from berth_server.groups.model.outcome import Outcome, OutcomeCode, Refused, Tried
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.placement.cycle.diagnosis import diagnose_rows, summarize
@@ -63,7 +63,9 @@ class NearestMisses:
 
     def of_group(self, outcome: Outcome) -> NearestMiss | None:
         """Return the miss of the domain that lacks the fewest members, or None if capacity is not the problem."""
-        if outcome.verdict is not Verdict.UNSCHEDULABLE or any(each.verdict is Verdict.FITS for each in outcome.tried):
+        if outcome.verdict is not OutcomeCode.UNSCHEDULABLE or any(
+            each.verdict is OutcomeCode.FITS for each in outcome.tried
+        ):
             return None
         if outcome.tried and isinstance(outcome.group, Leaf):
             fullest_first = sorted(outcome.tried, key=lambda each: -each.placed)
@@ -76,7 +78,7 @@ class NearestMisses:
 
     def of_domain(self, group: Tree, tried: Tried) -> NearestMiss | None:
         """Return what the group lacks in one domain, or None if capacity is not the problem."""
-        if tried.verdict is not Verdict.UNSCHEDULABLE:
+        if tried.verdict is not OutcomeCode.UNSCHEDULABLE:
             return None
         key, value = tried.region[-1]
         level = key.rpartition("/")[2]

@@ -8,19 +8,20 @@ the decision is no longer valid, the tree is evaluated again, up to TRIES times 
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from weakref import WeakValueDictionary
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.group_results import GroupOutcome, PlanGroupResult, ReserveGroupResult
 from berth_server.api.requests import ReserveGroupRequest
+from berth_server.api.verdict import PLACED
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.eligibility import IneligibleReason
-from berth_server.groups.algorithm.context import Pause, chunks
+from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.algorithm.recheck import caused_by_later
 from berth_server.groups.model.assembly import IncompleteTree, ReadyTree
-from berth_server.groups.model.outcome import Outcome, Verdict
+from berth_server.groups.model.outcome import Outcome, OutcomeCode
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.group import Group
 from berth_server.observability.tracing import Tracer
@@ -36,11 +37,8 @@ from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.groups.verdict import if_unjudged
 from berth_server.state.reservations import Reservation, Reservations
-
-if TYPE_CHECKING:
-    from berth_server.objects.candidate import PoolKey
-    from berth_server.state.view import View
 
 _Result = CycleResult[ReserveGroupResult]
 TRIES: Final = 4
@@ -93,7 +91,7 @@ class GroupPlacer:
         if not isinstance(ready, ReadyTree) or self._foreign_member(ready):
             return False
         outcome = await evaluate(self._trees.context("", pause), ready.tree, skip=True)
-        return outcome.fits and not await self._blocked(outcome, pause)
+        return outcome.fits and not await if_unjudged(self._reader, outcome.placed, pause)
 
     async def _cycle(self, found: Group | IncompleteTree, request: ReserveGroupRequest) -> _Result:
         reader, pause = self._reader, self._attempts.steps(request.attempt_id)
@@ -120,10 +118,10 @@ class GroupPlacer:
         rejections = Rejections(reader.kinds, self._planner.explain if request.explained else None)
         context = self._trees.context(request.read.profile, pause)
         outcome = await evaluate(context, ready.tree, rejections, skip=not request.explained)
-        if blocked := await self._blocked(outcome, pause):
-            return self._not_judged(ready, blocked)
+        if unjudged := await if_unjudged(reader, outcome.placed, pause):
+            return self._not_judged(ready, unjudged.message)
         self._attempts.of(request.attempt_id)
-        plan = self._planner.evaluated(ready, outcome) if request.explained else self._planner.briefly(outcome)
+        plan = self._planner.evaluated(ready, outcome) if request.explained else self._planner.briefly(ready, outcome)
         decision = GroupDecision(request, ready, outcome, generation, began)
 
         # 4. Without a placement, the tree waits. PostFilter may preempt for it.
@@ -169,7 +167,8 @@ class GroupPlacer:
         await self._holds.confirm(root, held, "reserve")
         for reservation in held:
             self._reservations.renew(reservation, self._reader.clock.monotonic() + request.hold)
-        plan = PlanGroupResult(self._reader.snapshot_of_all(), GroupOutcome.FITS, message=f"{root.title} is reserved")
+        snapshot, message = self._reader.snapshot_of_all(), f"{root.title} is reserved"
+        plan = PlanGroupResult(snapshot, GroupOutcome.FITS, message=message, verdict=PLACED)
         return CycleResult(CycleStatus.NOTHING, replace(self._held_by(plan, held, request), renewed=True))
 
     def _foreign_member(self, ready: ReadyTree) -> PlacementError | None:
@@ -179,20 +178,8 @@ class GroupPlacer:
                 return not_eligible(item, why)
         return None
 
-    async def _blocked(self, outcome: Outcome, pause: Pause) -> str:
-        """Return a message about the first placed member with constraints that Berth cannot evaluate, or ""."""
-        for some in chunks(outcome.placed):
-            await pause()
-            views: dict[PoolKey, View] = {}
-            for item in (each.item for each in some):
-                if item.pool not in views:
-                    views[item.pool] = self._reader.state.view(item)
-                if blockers := self._reader.kind(item).blockers(item, views[item.pool]):
-                    return f"{item.title} has constraints that Berth does not evaluate: {', '.join(blockers)}"
-        return ""
-
     def _not_judged(self, ready: ReadyTree, message: str) -> _Result:
-        self._decided(ready, Outcome(ready.tree, Verdict.UNSCHEDULABLE, message=message))
+        self._decided(ready, Outcome(ready.tree, OutcomeCode.UNSCHEDULABLE, message=message))
         why = IneligibleReason.NOT_JUDGED.value
         error = PlacementError(Reason.NOT_ELIGIBLE, f"{message}. Its group is not placed.", metadata={"why": why})
         return CycleResult(CycleStatus.NOT_JUDGED, error, (why,), message, size=_size(ready))
@@ -204,13 +191,13 @@ class GroupPlacer:
         if plan.outcome is not GroupOutcome.SCHEDULED:
             decision_id = self._committer.record(decision)
         status, reasons, message = CycleStatus.SELECTION_ERROR, tuple[str, ...](), outcome.message
-        if outcome.verdict is Verdict.UNSCHEDULABLE:
+        if outcome.verdict is OutcomeCode.UNSCHEDULABLE:
             status, reasons, message = (
                 CycleStatus.UNSCHEDULABLE,
                 rejections.reasons(ready, outcome),
                 rejections.with_first_rejection(message, ready),
             )
-        elif outcome.verdict is Verdict.UNRESOLVABLE:
+        elif outcome.verdict is OutcomeCode.UNRESOLVABLE:
             # Only a change of the members can help, and every such change reactivates the tree in the queue.
             status, reasons = CycleStatus.HELD, (GroupOutcome.UNRESOLVABLE.value,)
         found, request = PostFilterResult(), decision.request

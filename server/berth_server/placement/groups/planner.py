@@ -6,19 +6,23 @@ If the members belong to another scheduler, the result shows what Berth would do
 from dataclasses import dataclass, replace
 
 from berth_server.api.group_results import GroupOutcome, PlanGroupResult
-from berth_server.api.requests import InlineGroup, PlanGroupRequest
+from berth_server.api.requests import ExistingItem, GroupRef, InlineGroup, PlanGroupRequest
+from berth_server.api.verdict import Verdict
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
+from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import leaves
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
-from berth_server.placement.groups.describer import GroupDescriber, verdict_of
-from berth_server.placement.groups.inline_group import check_size
+from berth_server.placement.cycle.admission import Admission
+from berth_server.placement.groups.describer import GroupDescriber, outcome_of
+from berth_server.placement.groups.inline_group import Draft, check_size
 from berth_server.placement.groups.nearest_miss import Refusal, refusal_of
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.groups.verdict import if_unjudged, left_out, verdict_of_tree
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows
 
@@ -34,44 +38,58 @@ class GroupPlanner:
         """See ports.Service."""
         read = request.read
         self._reader.engines_of(read.profile)
-        if isinstance(request.what, InlineGroup):
-            ready, state = await self._trees.drafted(request.what, read)
-        else:
-            found = await self._trees.find(request.what, read)
-            ready, state = (
-                await self._trees.assembled_in_steps(found, ShortSteps(self._reader.clock)),
-                self._reader.state,
-            )
+        what, pause = request.what, ShortSteps(self._reader.clock)
+        ready, draft = await self._trees.resolved(what, read, pause)
+        refusal = Admission(self._reader).refusal(draft.new_members, draft.new_groups)
         if not isinstance(ready, ReadyTree):
-            return self.not_evaluated(ready)
-        context = self._trees.context(read.profile, ShortSteps(self._reader.clock))
-        if isinstance(request.what, InlineGroup):
+            plan = self.not_evaluated(ready)
+            return replace(plan, verdict=refusal or plan.verdict)
+        context = self._trees.context(read.profile, pause)
+        if isinstance(what, InlineGroup):
             await check_size(context, ready.tree, "inline_group")
         outcome = await evaluate(context, ready.tree, self.explain)
-        return self.evaluated(ready, outcome, state)
+        plan = self.evaluated(ready, outcome, draft.state)
+        plan = replace(plan, verdict=refusal or await self.verdict(ready, outcome, pause))
+        member = _named_member(what, draft)
+        return plan if member is None else replace(plan, left_out=left_out(plan).get(member))
+
+    async def verdict(self, ready: ReadyTree, outcome: Outcome, pause: Pause) -> Verdict:
+        """Return the verdict on an evaluated tree that the API server would admit."""
+        return await if_unjudged(self._reader, outcome.placed, pause) or self.briefly(ready, outcome).verdict
 
     def not_evaluated(self, why: IncompleteTree | InvalidTree) -> PlanGroupResult:
         """Return the result for an incomplete or invalid tree."""
-        snapshot = self._reader.snapshot_of_all()
         if isinstance(why, InvalidTree):
-            outcome = GroupOutcome.POD_GROUP_ERROR
-            return PlanGroupResult(snapshot, outcome, outcome.value, why.message)
-        return PlanGroupResult(snapshot, GroupOutcome.HELD, why.why.value, why.message)
+            return self._result(None, GroupOutcome.POD_GROUP_ERROR, GroupOutcome.POD_GROUP_ERROR.value, why.message)
+        return self._result(None, GroupOutcome.HELD, why.why.value, why.message)
 
     def evaluated(self, ready: ReadyTree, outcome: Outcome, state: ClusterState | None = None) -> PlanGroupResult:
         """Return the full result of an evaluation that used `explain`. Do not await between the two.
 
-        For an inline group, pass the state that `Trees.drafted` returned.
+        For an inline group, pass the state of its `Draft`.
         """
         root = GroupDescriber(self._reader, ready, state or self._reader.state).describe(outcome)
         pools = sorted({item.pool for leaf in leaves(ready.tree) for item in leaf.pending})
-        return replace(self.briefly(outcome), root=root, pools=pools)
+        return replace(self.briefly(ready, outcome), root=root, pools=pools)
 
-    def briefly(self, outcome: Outcome) -> PlanGroupResult:
+    def briefly(self, ready: ReadyTree, outcome: Outcome) -> PlanGroupResult:
         """Return a result with only the root's outcome."""
-        came, message = verdict_of(outcome)
-        return PlanGroupResult(self._reader.snapshot_of_all(), came, "" if came.is_success else came.value, message)
+        of_root, message = outcome_of(outcome)
+        return self._result(ready, of_root, "" if of_root.is_success else of_root.value, message)
+
+    def _result(self, ready: ReadyTree | None, outcome: GroupOutcome, reason: str, message: str) -> PlanGroupResult:
+        verdict = verdict_of_tree(self._reader, ready, outcome, reason, message)
+        return PlanGroupResult(self._reader.snapshot_of_all(), outcome, reason, message, verdict=verdict)
 
     def explain(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> Refusal:  # noqa: FBT001 -- Explain
         """Return why all `rows` reject a member. Implements `groups.algorithm.filling.Explain`."""
         return refusal_of(self._reader.kind(cycle.item), cycle, rows, codes, first=first)
+
+
+def _named_member(what: GroupRef | ExistingItem | InlineGroup, draft: Draft) -> tuple[str, str] | None:
+    """Return the kind and name of the member that a request is about, or None if it is about a whole tree."""
+    if isinstance(what, ExistingItem):
+        return what.kind, what.name
+    members = draft.new_members
+    is_lone_manifest = isinstance(what, InlineGroup) and len(what.objects) == len(members) == 1
+    return (members[0].kind, members[0].name) if is_lone_manifest else None

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from berth_server.api.errors import PlacementError, Reason, invalid_field
+from berth_server.api.errors import PlacementError, Reason, invalid_field, not_watched
 from berth_server.api.requests import ExistingItem, GroupRef, InlineGroup, ReadOptions
 from berth_server.groups.algorithm.context import Pause, PlacementContext, chunks, never
 from berth_server.groups.model.assembly import (
@@ -20,7 +20,7 @@ from berth_server.groups.model.assembly import (
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.groups.inline_group import draft_of
+from berth_server.placement.groups.inline_group import Draft, draft_of
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
@@ -48,17 +48,17 @@ class Trees:
         missing = f"{item.title} names PodGroup {item.namespace}/{item.group}, which does not exist"
         return group or IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, missing)
 
-    async def drafted(
-        self, inline: InlineGroup, read: ReadOptions
-    ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, ClusterState]:
-        """Assemble the tree of an inline group. Return it with a state that contains its groups and members.
-
-        Raises the same PlacementErrors as `find`.
-        """
+    async def resolved(
+        self, what: GroupRef | ExistingItem | InlineGroup, read: ReadOptions, pause: Pause
+    ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, Draft]:
+        """Assemble the tree that a request names or gives as manifests. Raises the same PlacementErrors as `find`."""
+        if not isinstance(what, InlineGroup):
+            root = await self.find(what, read)
+            return await self.assembled_in_steps(root, pause), Draft(self._reader.state, root)
         self.check_followed()
         self._reader.check_view(read)
-        draft = await draft_of(self._reader, inline)
-        return self._assembled(draft.state, draft.root), draft.state
+        draft = await draft_of(self._reader, what)
+        return self._assembled(draft.state, draft.root), draft
 
     def assembled(self, found: Group | IncompleteTree) -> ReadyTree | IncompleteTree | InvalidTree:
         """Assemble the current tree that a group belongs to."""
@@ -110,7 +110,9 @@ class Trees:
     def check_followed(self) -> None:
         """Raise PlacementError INVALID_FIELD unless this server watches PodGroups."""
         if POD_GROUP not in self._reader.kinds.followed:
-            raise invalid_field("group", "this server does not watch PodGroups: see `groups` in its configuration")
+            raise not_watched(
+                "group", POD_GROUP, "this server does not watch PodGroups: see `groups` in its configuration"
+            )
 
     # --- by name --------------------------------------------------------------------------------------------------
 

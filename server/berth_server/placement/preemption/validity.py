@@ -8,6 +8,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from berth_server.framework.contracts import PluginError
+from berth_server.framework.eligibility import Ineligible
+from berth_server.framework.recheck import recheck
 from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.assembly import ReadyTree, seat_of
 from berth_server.groups.model.outcome import Placed
@@ -41,12 +43,12 @@ async def misfit(reader: Reader, profile: str, placed: Sequence[Placed], gone: I
         await pause()
         try:
             cycle = reader.new_cycle(each.item, profile, trial)
-            row = cycle.view.columns.row_of_uid.get(each.candidate)
-            if row is None or cycle.filter_one(row):
+            why = recheck(reader.kind(each.item), cycle, each.candidate)
+            if isinstance(why, Ineligible):
+                return f"{each.item.title} has constraints that are {why.detail}"
+            if why is not None:
                 return f"{each.item.title} no longer fits where it was to go"
-            if blockers := reader.kind(each.item).blockers(each.item, cycle.view):
-                return f"{each.item.title} has constraints that Berth does not evaluate: {', '.join(blockers)}"
-            trial.place(each.item, each.candidate, cycle.reserve(row))
+            trial.place(each.item, each.candidate, cycle.reserve(cycle.view.columns.row_of_uid[each.candidate]))
         except PluginError as error:
             return str(error)
     return ""

@@ -7,11 +7,13 @@ depend on the sweep, so the sweep can be slow.
 
 from typing import Final
 
+from berth_server.api.verdict import VerdictCode
 from berth_server.framework.contracts import PluginError
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.warm_ups import WarmUps
+from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.queue.pending import PendingQueue
 
 PERIOD_SECONDS: Final = 30.0
@@ -49,10 +51,10 @@ class Sweeper:
     def _fits(self, item: Item) -> bool:
         if item.uid in self._reader.state.holds or not self._warm_ups.try_now(item.namespace, [item]):
             return False
-        cycle = self._reader.new_cycle(item)
-        if self._reader.ineligibility(item) is not None or self._reader.kind(item).blockers(item, cycle.view):
+        if self._reader.ineligibility(item) is not None:
             return False
+        evaluation = Evaluation(self._reader, self._reader.new_cycle(item), engine=self._reader.engine("", item.kind))
         try:
-            return self._reader.engine("", item.kind).decide(cycle).row >= 0
+            return evaluation.verdict().code is VerdictCode.FITS
         except PluginError:
             return False  # the item's next attempt reports the error

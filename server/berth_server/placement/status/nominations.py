@@ -6,6 +6,7 @@ A nomination holds capacity against other items, so the reporter clears one that
 from collections.abc import Iterable
 
 from berth_server.framework.contracts import PluginError
+from berth_server.framework.recheck import recheck
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.state.cluster import ClusterState
@@ -17,12 +18,11 @@ def fits_after_termination(reader: Reader, item: Item) -> bool:
     leaving = _terminating(reader.state, item)
     if not leaving:
         return False
-    trial = Trial(reader.state)
-    for uid in leaving:
-        trial.remove(uid)
-    cycle = reader.new_cycle(item, "", trial)
+    candidate = reader.state.candidate_named(item.pool, item.nominated)
+    assert candidate is not None, "something is terminating there"
+    cycle = reader.new_cycle(item, "", Trial(reader.state, without=leaving))
     try:
-        return not cycle.filter_one(cycle.view.columns.row_of_name[item.nominated])
+        return recheck(reader.kind(item), cycle, candidate.uid) is None
     except PluginError:
         return False
 

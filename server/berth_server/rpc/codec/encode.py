@@ -10,6 +10,7 @@ from typing import Any, Final
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 from berth_server.api import results
+from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
 from berth_server.objects.candidate import CandidateRef
 from berth_server.rpc.codec.times import put_instant, put_span
@@ -30,6 +31,7 @@ _OUTCOME: Final = {
     results.BindOutcome.BOUND: placement_pb.BIND_OUTCOME_BOUND,
     results.BindOutcome.ALREADY_BOUND: placement_pb.BIND_OUTCOME_ALREADY_BOUND,
 }
+_VERDICT: Final = {code: pb.VerdictCode.Value(f"VERDICT_CODE_{code.name}") for code in VerdictCode}
 _WHY: Final = {
     IneligibleReason.TERMINAL: placement_pb.INELIGIBLE_REASON_TERMINAL,
     IneligibleReason.TERMINATING: placement_pb.INELIGIBLE_REASON_TERMINATING,
@@ -56,7 +58,7 @@ def filter_response(answer: results.FilterResult) -> placement_pb.FilterResponse
         into = response.rows.add(feasible=not row.rejections)
         put_candidate(into.candidate, row.candidate)
         for rejection in row.rejections:
-            into.rejections.add(plugin=rejection.plugin, reason=rejection.reason, detail=rejection.detail)
+            put_rejection(into.rejections.add(), rejection)
     return response
 
 
@@ -158,6 +160,16 @@ def _put_head(
     pool.runtime = answer.pool.name
     pool.kind = answer.pool.kind
     put_diagnosis(response.diagnosis, answer.diagnosis)
+    put_verdict(response.verdict, answer.verdict)
+
+
+def put_verdict(into: pb.Verdict, verdict: Verdict) -> None:
+    """Fill a verdict."""
+    into.code = _VERDICT[verdict.code]
+    if verdict.reason:
+        into.reason, into.message = verdict.reason, verdict.message
+    for invalid in verdict.invalid_fields:
+        into.invalid_fields.add(item=invalid.item, field=invalid.field, problem=invalid.problem)
 
 
 def put_snapshot(into: pb.Snapshot, snapshot: results.SnapshotInfo) -> None:
@@ -187,6 +199,7 @@ def add_reasons(add: Callable[..., pb.ReasonCount], reasons: Iterable[results.Re
     """Add rejection reasons to a repeated field."""
     for each in reasons:
         reason = add(plugin=each.plugin, reason=each.reason, count=each.count, nearest_miss=each.nearest_miss)
+        reason.missing_kind = each.missing_kind
         if each.nearest is not None:
             put_candidate(reason.nearest, each.nearest)
         for lack in each.lacks:
@@ -198,11 +211,15 @@ def _add_scored(add: Callable[..., pb.ScoredCandidate], rows: Iterable[results.S
         into = add(total=row.total)
         put_candidate(into.candidate, row.candidate)
         add_scores(into.scores.add, row.scores)
-        rejection = row.rejection
-        if rejection is not None:
-            into.rejection.plugin = rejection.plugin
-            into.rejection.reason = rejection.reason
-            into.rejection.detail = rejection.detail
+        if row.rejection is not None:
+            put_rejection(into.rejection, row.rejection)
+
+
+def put_rejection(into: pb.Rejection, rejection: results.Rejection) -> None:
+    """Fill one filter's rejection of one candidate."""
+    into.plugin, into.reason, into.detail = rejection.plugin, rejection.reason, rejection.detail
+    for lack in rejection.lacks:
+        into.lacks.add(resource=lack.resource, needs=lack.needs, free=lack.free)
 
 
 def add_scores(add: Callable[..., Any], scores: Sequence[results.PluginScore]) -> None:

@@ -2,7 +2,15 @@
 
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.explanation import ExplainPendingResult, ExplainResult, Matrix
-from berth_server.rpc.codec.encode import add_reasons, add_scores, int32, put_candidate, put_plan
+from berth_server.rpc.codec.encode import (
+    add_reasons,
+    add_scores,
+    int32,
+    put_candidate,
+    put_plan,
+    put_rejection,
+    put_verdict,
+)
 from berth_server.rpc.codec.encode_inspection import put_pending
 from berth_server.rpc.codec.times import put_instant
 
@@ -13,6 +21,7 @@ def explain_response(answer: ExplainResult) -> pb.ExplainResponse:
         reason=answer.reason, message=answer.message, phase=answer.phase, would_fit_if=answer.would_fit_if
     )
     put_plan(response.plan, answer.plan)
+    put_verdict(response.verdict, answer.plan.verdict)
     put_instant(response.now, answer.now)
     if answer.created_at is not None:
         put_instant(response.created_at, answer.created_at)
@@ -36,6 +45,7 @@ def explain_response(answer: ExplainResult) -> pb.ExplainResponse:
 def explain_pending_response(answer: ExplainPendingResult) -> pb.ExplainPendingResponse:
     """Encode the causes of the pending items."""
     response = pb.ExplainPendingResponse(pending=int32(answer.pending), selected=int32(answer.selected))
+    put_verdict(response.verdict, answer.verdict)
     for cause in answer.causes:
         into = response.causes.add(
             kind=cause.kind,
@@ -61,4 +71,4 @@ def _put_matrix(into: pb.Matrix, matrix: Matrix) -> None:
         put_candidate(row.candidate, each.scored.candidate)
         add_scores(row.scores.add, each.scored.scores)
         for rejection in each.rejections:
-            row.rejections.add(plugin=rejection.plugin, reason=rejection.reason, detail=rejection.detail)
+            put_rejection(row.rejections.add(), rejection)

@@ -24,6 +24,7 @@ from berth_server.rpc.codec.encode import (
     put_failure,
     put_reservation,
     put_snapshot,
+    put_verdict,
 )
 from berth_server.rpc.codec.times import put_instant, put_span
 
@@ -43,6 +44,7 @@ def plan_group_response(answer: PlanGroupResult) -> pb.PlanGroupResponse:
     """Encode the plan for a tree of groups."""
     response = pb.PlanGroupResponse(outcome=_OUTCOME[answer.outcome], reason=answer.reason, message=answer.message)
     put_snapshot(response.snapshot, answer.snapshot)
+    put_verdict(response.verdict, answer.left_out or answer.verdict)
     if answer.root is not None:
         _put_group(response.root, answer.root)
     return response
@@ -92,7 +94,7 @@ def _put_group(into: pb.GroupResult, answer: GroupResult) -> None:
     group, counts = answer.group, answer.counts
     into.kind, into.namespace, into.name, into.uid = group.kind, group.namespace, group.name, group.uid
     into.outcome = _OUTCOME[answer.outcome]
-    into.message = answer.message
+    into.message, into.search = answer.message, answer.search
     into.minimum = int32(counts.minimum)
     into.scheduled, into.pending, into.placed = counts.scheduled, counts.pending, counts.placed
     into.topology_key = answer.topology_key

@@ -55,7 +55,9 @@ def pods_response(page: results.Page[results.ItemSummary]) -> inspection_pb.List
     return response
 
 
-def candidates_response(page: results.Page[results.CandidateSummary]) -> inspection_pb.ListCandidatesResponse:
+def candidates_response(
+    page: results.Page[results.CandidateSummary], *, with_labels: bool = False
+) -> inspection_pb.ListCandidatesResponse:
     """Encode a page of Runtime Pods or Nodes."""
     response = inspection_pb.ListCandidatesResponse(next_page_token=page.next_page_token)
     for row in page.rows:
@@ -70,6 +72,8 @@ def candidates_response(page: results.Page[results.CandidateSummary]) -> inspect
             kind=row.pool.kind,
         )
         put_candidate(into.candidate, row.candidate)
+        if with_labels and row.labels:
+            into.labels.update(row.labels)
         for name, (capacity, used) in row.resources.items():
             amount = into.resources[name]
             amount.capacity = min(capacity, _MAX_AMOUNT)

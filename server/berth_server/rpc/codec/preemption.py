@@ -5,7 +5,7 @@ from berth_server.api.preemption import MAX_LISTED, PreviewRequest, PreviewResul
 from berth_server.api.requests import GroupRef, InlineGroup, ItemRef
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.rpc.codec import parts
-from berth_server.rpc.codec.encode import int32, put_snapshot
+from berth_server.rpc.codec.encode import int32, put_snapshot, put_verdict
 from berth_server.rpc.codec.inline_group import inline_group
 from berth_server.rpc.codec.violations import Violations
 
@@ -49,6 +49,7 @@ def preview_response(answer: PreviewResult) -> pb.PreviewPreemptionResponse:
         notes=answer.notes,
     )
     put_snapshot(response.snapshot, answer.snapshot)
+    put_verdict(response.verdict, answer.verdict)
     for budget in gone.budgets[:MAX_LISTED]:
         response.broken_budgets.add(
             namespace=budget.namespace, name=budget.name, allowed=int32(budget.allowed), evictions=budget.evictions

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from berth_server.groups.model.outcome import Outcome, Verdict
+from berth_server.groups.model.outcome import Outcome, OutcomeCode
 from berth_server.groups.model.tree import Composite, Leaf, Tree
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
@@ -58,7 +58,7 @@ def test_a_gang_goes_where_its_members_are() -> None:
     state = state_of(*racks(r1=1, r2=4))
     group = Leaf("g", 2, members(2), running(state, "r1"), RACK)
     outcome = evaluated(state, group)
-    assert outcome.verdict is Verdict.UNSCHEDULABLE
+    assert outcome.verdict is OutcomeCode.UNSCHEDULABLE
     assert [each.region for each in outcome.tried] == [((RACK, "r1"),)]
     state.put_candidate(place("q1", {RACK: "r1"}, runs=2), monotonic=0, wall=0)
     assert evaluated(state, group).region == ((RACK, "r1"),)
@@ -78,21 +78,21 @@ def test_members_where_the_constraint_cannot_hold(labels: tuple[str | None, str 
     pods = [place(f"p{number}", {} if rack is None else {RACK: rack}, runs=5) for number, rack in enumerate(labels)]
     state = state_of(*pods, place("p2", {RACK: "r1"}, runs=5))
     outcome = evaluated(state, Leaf("g", 2, members(2), running(state, "p0", "p1"), RACK))
-    assert (outcome.verdict, outcome.placed) == (Verdict.ERROR, ())
+    assert (outcome.verdict, outcome.placed) == (OutcomeCode.ERROR, ())
     assert "scheduled member" in outcome.message
 
 
 def test_a_member_whose_candidate_is_gone() -> None:
     """The member's domain is unknown, so the result is an error."""
     state = state_of(*racks(r1=5))
-    assert evaluated(state, Leaf("g", 2, members(2), ("ns/gone",), RACK)).verdict is Verdict.ERROR
+    assert evaluated(state, Leaf("g", 2, members(2), ("ns/gone",), RACK)).verdict is OutcomeCode.ERROR
 
 
 def test_candidates_without_the_label_are_in_no_domain() -> None:
     """Vector 8: an empty label value counts as no label, as in kube-scheduler 1.38."""
     state = state_of(place("p0", {}, runs=9), place("p1", {RACK: ""}, runs=9))
     outcome = evaluated(state, Leaf("g", 1, members(1), key=RACK))
-    assert (outcome.verdict, outcome.message) == (Verdict.UNSCHEDULABLE, "no feasible placements found")
+    assert (outcome.verdict, outcome.message) == (OutcomeCode.UNSCHEDULABLE, "no feasible placements found")
 
 
 @pytest.mark.parametrize(
@@ -149,14 +149,14 @@ def test_zones_and_racks() -> None:
     assert [[each.region[-1][1] for each in child.tried] for child in outcome.children] == [["b1", "b2"]] * 2
     assert len(where(outcome)) == 9
     zone_a = outcome.tried[0]
-    assert (zone_a.verdict, zone_a.blocker, zone_a.placed) == (Verdict.UNSCHEDULABLE, "workers", 6)
+    assert (zone_a.verdict, zone_a.blocker, zone_a.placed) == (OutcomeCode.UNSCHEDULABLE, "workers", 6)
 
 
 def test_siblings_see_each_other() -> None:
     """The driver goes to the only rack that fits eight, so the workers fail. Placement is greedy, as documented."""
     state = state_of(place("p1", {"zone": "a", RACK: "r1"}, runs=8))
     outcome = evaluated(state, tree())
-    assert (outcome.verdict, outcome.placed) == (Verdict.UNSCHEDULABLE, ())
+    assert (outcome.verdict, outcome.placed) == (OutcomeCode.UNSCHEDULABLE, ())
 
 
 def test_a_child_that_may_fail() -> None:
@@ -164,7 +164,7 @@ def test_a_child_that_may_fail() -> None:
     state = state_of(place("p1", {}, runs=3))
     outcome = evaluated(state, Composite("c", 1, (Leaf("big", 9, members(9, "b")), Leaf("small", 2, members(2, "s")))))
     assert sorted(where(outcome)) == ["s0", "s1"]
-    assert [child.verdict for child in outcome.children] == [Verdict.UNSCHEDULABLE, Verdict.FITS]
+    assert [child.verdict for child in outcome.children] == [OutcomeCode.UNSCHEDULABLE, OutcomeCode.FITS]
 
 
 def test_a_child_that_fits_below_a_parent_that_does_not() -> None:
@@ -174,7 +174,7 @@ def test_a_child_that_fits_below_a_parent_that_does_not() -> None:
     assert outcome.placed == ()
     small, big = outcome.children
     assert (small.verdict, small.message) == (
-        Verdict.UNSCHEDULABLE,
+        OutcomeCode.UNSCHEDULABLE,
         'ancestor composite pod group "c" is unschedulable',
     )
     assert big.message == (
@@ -195,31 +195,34 @@ def test_a_failed_child_leaves_its_room_to_the_next() -> None:
     [
         pytest.param(
             Leaf("g", 3, members(2)),
-            Verdict.UNRESOLVABLE,
+            OutcomeCode.UNRESOLVABLE,
             "scheduling policy's minimum threshold (3) cannot be satisfied:"
             " 0 scheduled, 0 unschedulable, 2 not-evaluated",
             id="too few members",
         ),
         pytest.param(
             Leaf("g", 2, members(2), key=RACK),
-            Verdict.UNSCHEDULABLE,
+            OutcomeCode.UNSCHEDULABLE,
             "0/2 placements are available, first placement status: scheduling policy's minimum threshold (2) cannot be"
             " satisfied: 1 scheduled, 1 unschedulable, 0 not-evaluated",
             id="no rack",
         ),
         pytest.param(
-            Leaf("g", 1, members(1), key="zone"), Verdict.UNSCHEDULABLE, "no feasible placements found", id="no zone"
+            Leaf("g", 1, members(1), key="zone"),
+            OutcomeCode.UNSCHEDULABLE,
+            "no feasible placements found",
+            id="no zone",
         ),
         pytest.param(
             Composite("c", 1, (Leaf("g", 1, ()),)),
-            Verdict.UNRESOLVABLE,
+            OutcomeCode.UNRESOLVABLE,
             "scheduling policy's minimum threshold (1) cannot be satisfied:"
             " 0 scheduled, 1 unschedulable, 0 not-evaluated",
             id="an empty child",
         ),
     ],
 )
-def test_what_is_said(group: Tree, verdict: Verdict, message: str) -> None:
+def test_what_is_said(group: Tree, verdict: OutcomeCode, message: str) -> None:
     """Messages match kube-scheduler 1.38, and the verdict shows whether more capacity would help."""
     outcome = evaluated(state_of(*racks(r1=1, r2=1)), group)
     assert (outcome.verdict, outcome.message) == (verdict, message)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.groups.model.outcome import Outcome, Verdict
+from berth_server.groups.model.outcome import Outcome, OutcomeCode
 from berth_server.groups.model.tree import Composite, Leaf
 from berth_server.groups.status.failures import SCHEDULER_ERROR, UNSCHEDULABLE, GroupFailure, failures
 
@@ -15,12 +15,12 @@ ERROR_ABOVE = GroupFailure(SCHEDULER_ERROR, 'ancestor composite pod group "root"
 
 
 def fits(group: Leaf | Composite, *children: Outcome) -> Outcome:
-    return Outcome(group, Verdict.FITS, children=children)
+    return Outcome(group, OutcomeCode.FITS, children=children)
 
 
 def full(group: Leaf | Composite, message: str, *children: Outcome) -> Outcome:
     """Return the outcome of an unschedulable group."""
-    return Outcome(group, Verdict.UNSCHEDULABLE, message=message, children=children)
+    return Outcome(group, OutcomeCode.UNSCHEDULABLE, message=message, children=children)
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def full(group: Leaf | Composite, message: str, *children: Outcome) -> Outcome:
             id="those that nobody came to",
         ),
         pytest.param(
-            Outcome(ROOT, Verdict.ERROR, message="a plugin failed"),
+            Outcome(ROOT, OutcomeCode.ERROR, message="a plugin failed"),
             {
                 "root": GroupFailure(SCHEDULER_ERROR, "a plugin failed"),
                 "team": ERROR_ABOVE,
@@ -66,12 +66,12 @@ def full(group: Leaf | Composite, message: str, *children: Outcome) -> Outcome:
             id="an error",
         ),
         pytest.param(
-            Outcome(SPARE, Verdict.UNRESOLVABLE, message="too few members"),
+            Outcome(SPARE, OutcomeCode.UNRESOLVABLE, message="too few members"),
             {"spare": GroupFailure(UNSCHEDULABLE, "too few members")},
             id="room would not help: the same word",
         ),
         pytest.param(
-            Outcome(SPARE, Verdict.ERROR, message="x" * 5000),
+            Outcome(SPARE, OutcomeCode.ERROR, message="x" * 5000),
             {"spare": GroupFailure(SCHEDULER_ERROR, "x" * 1024)},
             id="a text has an end",
         ),

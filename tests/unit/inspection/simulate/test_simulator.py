@@ -183,7 +183,6 @@ async def test_a_follower_answers_if_any_replica_will_do() -> None:
         pytest.param(
             [whatif.step(member_pod("m"), "max")], None, "steps[0].count: must be a number", id="filling-a-group"
         ),
-        pytest.param([pod_json(on="n1")], None, "steps[0].item.manifest: Pod ns/a is assigned", id="node-name"),
         pytest.param([node_json()], None, "steps[0].item.manifest.kind: Node can't be placed", id="other-kind"),
         pytest.param([RUNS], pb.ClusterChange(), "changes[0]: must hold a change", id="unknown-change"),
         pytest.param([RUNS], whatif.without("ns/x"), "there is no Run x", id="unknown-item"),

@@ -40,6 +40,7 @@ FULL = {
 }
 HEAD: dict[str, Any] = {
     "snapshot": SNAPSHOT,
+    "verdict": {"code": "VERDICT_CODE_FITS"},
     "pool": {"namespace": "default", "runtime": "py", "kind": "Run"},
     "diagnosis": {
         "considered": 3,

@@ -15,6 +15,7 @@ from berth_server.api.group_results import (
     PlanGroupResult,
 )
 from berth_server.api.requests import Consistency, ExistingItem, GroupRef, PlanGroupRequest, ReadOptions
+from berth_server.api.verdict import InvalidField, Verdict, VerdictCode
 from berth_server.rpc.codec.decode_groups import plan_group_question
 from berth_server.rpc.codec.encode_groups import plan_group_response
 from testkit.fakes.placement_service import make_diagnosis, make_pod, make_snapshot
@@ -84,7 +85,8 @@ def test_a_tree_that_fits_in_part() -> None:
         Counts(2**40, 1, 2, 0),
         children=[leaf],
     )
-    answer = PlanGroupResult(make_snapshot(), GroupOutcome.UNRESOLVABLE, "Unresolvable", "too few", root)
+    verdict = Verdict(VerdictCode.INVALID, "Unresolvable", "too few", [InvalidField("m", "spec.a", "is wrong")])
+    answer = PlanGroupResult(make_snapshot(), GroupOutcome.UNRESOLVABLE, "Unresolvable", "too few", root, (), verdict)
     found = MessageToDict(plan_group_response(answer), preserving_proto_field_name=True)
     diagnosis = found["root"]["children"][0]["domains"][1].pop("diagnosis")
     assert diagnosis["message"] == "0/3 runtime pods: 3 InsufficientCapacity"
@@ -94,6 +96,12 @@ def test_a_tree_that_fits_in_part() -> None:
         "outcome": "GROUP_OUTCOME_UNRESOLVABLE",
         "reason": "Unresolvable",
         "message": "too few",
+        "verdict": {
+            "code": "VERDICT_CODE_INVALID",
+            "reason": "Unresolvable",
+            "message": "too few",
+            "invalid_fields": [{"item": "m", "field": "spec.a", "problem": "is wrong"}],
+        },
         "root": {
             "kind": "CompositePodGroup",
             "namespace": "ml",

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 
 import msgspec
 
-from berth_server.framework.admission import Admitted
 from berth_server.kinds.pod.admission import defaults, limits, quotas
 from berth_server.kinds.pod.admission.policies import (
     JSON,
@@ -17,6 +16,7 @@ from berth_server.kinds.pod.admission.policies import (
 )
 from berth_server.kinds.pod.admission.values import at, entries, fill
 from berth_server.kinds.pod.objects import POD
+from berth_server.objects.admission import Admitted
 from berth_server.objects.priority_classes import SYSTEM_CLASSES, PriorityClasses
 from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
 

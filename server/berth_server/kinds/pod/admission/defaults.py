@@ -3,9 +3,11 @@
 from math import ceil
 from typing import Any, Final
 
+from berth.amounts import of_item
 from berth_server.kinds.pod.admission.policies import JSON
 from berth_server.kinds.pod.admission.values import at, containers, entries, fill, of_containers
-from berth_server.kinds.pod.requests import CPU, MEMORY, Amounts, written
+from berth_server.kinds.pod.objects import POD
+from berth_server.kinds.pod.requests import CPU, MEMORY, Amounts
 
 _GRACE_SECONDS: Final = 300
 _TOLERATED: Final = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
@@ -58,4 +60,4 @@ def add_tolerations(spec: JSON, more: list[JSON]) -> None:
 
 
 def _written(amounts: Amounts) -> JSON:
-    return {name: written(name, ceil(amount)) for name, amount in amounts.items()}
+    return {name: of_item(POD, name, ceil(amount)) for name, amount in amounts.items()}

@@ -3,9 +3,11 @@
 from collections.abc import Iterator, Mapping
 from math import ceil
 
+from berth.amounts import of_item
 from berth_server.kinds.pod.admission.policies import JSON
 from berth_server.kinds.pod.admission.values import at, containers, entries, fill, of_containers, of_pod, parsed
-from berth_server.kinds.pod.requests import CPU, MILLI, Amount, Amounts, written
+from berth_server.kinds.pod.objects import POD
+from berth_server.kinds.pod.requests import CPU, MILLI, Amount, Amounts
 
 
 def apply_defaults(spec: JSON, ranges: Mapping[str, JSON]) -> None:
@@ -81,4 +83,4 @@ def _outside(rule: JSON, requests: Amounts, limits: Amounts) -> Iterator[str]:
 
 
 def _shown(name: str, amount: Amount) -> str:
-    return written(name, ceil(amount))
+    return of_item(POD, name, ceil(amount))

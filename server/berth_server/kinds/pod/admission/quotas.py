@@ -3,10 +3,10 @@
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from berth_server.framework.admission import Charge
 from berth_server.kinds.pod.admission.policies import JSON
 from berth_server.kinds.pod.admission.values import at, containers, entries, of_pod, parsed
 from berth_server.kinds.pod.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, added
+from berth_server.objects.admission import Charge
 
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"

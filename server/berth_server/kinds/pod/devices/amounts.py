@@ -3,6 +3,7 @@
 from fractions import Fraction
 from math import ceil
 
+from berth import amounts
 from berth_server.kinds.pod.devices.objects import Quantity
 from berth_server.objects import quantity
 from berth_server.objects.faults import shown
@@ -21,7 +22,7 @@ def amount_of(raw: Quantity) -> Amount:
 def format_amount(amount: Amount) -> str:
     """Format an amount as a quantity, rounded up to 10^-9 as Kubernetes does."""
     if amount.denominator == 1:
-        return quantity.amount(int(amount))
+        return amounts.amount(int(amount))
     milli = amount * 1000
     return f"{milli}m" if milli.denominator == 1 else f"{ceil(amount * 10**9)}n"
 

@@ -60,7 +60,8 @@ def nearest(demand: Demand, rows: Rows, code: int) -> Nearest:
     """Return the Node that misses the fewest devices. Other reasons have no nearest Node, only an example."""
     row = int(rows[0])
     if demand.refusal is not None or code in (Reason.INVALID, Reason.SELECTOR_LIMIT):
-        return Nearest(-1, detail(demand, row, code))
+        missing_kind = "" if demand.refusal is None else demand.refusal.missing_kind
+        return Nearest(-1, detail(demand, row, code), missing_kind=missing_kind)
     if code == Reason.INSUFFICIENT:
         _, firsts = np.unique(demand.index.layout(demand.view).site_of[rows], return_index=True)
         row = _least_short(demand, np.sort(rows[firsts]).tolist())

@@ -59,12 +59,12 @@ def pod_claims(item: Item, view: View) -> list[PodClaim] | Refusal:
 
 def released_claims(view: View) -> frozenset[ClaimKey]:
     """Return the claims that a what-if frees, because it removes all their consumers."""
-    index, removed, deleted = view.index(DeviceIndex), view.removed, view.deleted
+    index, removed = view.index(DeviceIndex), view.removed
     return frozenset(
         claim.key
-        for uid in (*removed, *deleted)
+        for uid in removed
         for claim in index.linked(uid)
-        if claim.consumers and all(each.uid in removed or each.uid in deleted for each in claim.consumers)
+        if claim.consumers and all(consumer.uid in removed for consumer in claim.consumers)
     )
 
 
@@ -94,7 +94,9 @@ def _from_template(
         return claim
     template = view.related(ResourceClaimTemplate.kind, item.namespace, entry.template)
     is_unknown = template is None and view.is_forbidden(ResourceClaimTemplate.kind)
-    missing = Refusal(Reason.NOT_FOUND, f'resourceclaimtemplate "{entry.template}" not found')
+    missing = Refusal(
+        Reason.NOT_FOUND, f'resourceclaimtemplate "{entry.template}" not found', ResourceClaimTemplate.kind
+    )
     if is_hypothetical(item):
         if template is not None:
             return _imagined(index, item, entry, group, requests_of_template(template), view)

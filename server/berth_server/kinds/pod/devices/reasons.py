@@ -73,3 +73,5 @@ class Refusal:
 
     reason: Reason
     message: str
+    missing_kind: str = ""
+    """See `Nearest.missing_kind`."""

@@ -134,6 +134,11 @@ class NodeResourcesFit(Flat):
             if lacks
         )
 
+    def lacks(self, prepared: _Wanted, view: View, row: int, code: int) -> tuple[Lack, ...]:
+        """See CapacityFilter."""
+        del code
+        return tuple(self._lacks(prepared, view, row))
+
     def nearest(self, prepared: _Wanted, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the Node with the fewest insufficient resources. Ties go to the smallest relative shortfall."""
         del code

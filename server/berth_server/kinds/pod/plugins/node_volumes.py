@@ -10,7 +10,7 @@ from typing import ClassVar, Final
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import Codes, Nearest
 from berth_server.kinds.pod.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import VOLUMES
@@ -125,6 +125,11 @@ class NodeVolumes(Flat):
         """Return kube-scheduler's message, followed by the claim if the message does not name it."""
         (message,), cause = self.words(prepared, view, row, code), prepared.cause(row, code)
         return f"{message}: {cause}" if cause and code != _CODES["DriverNotInstalled"] else message
+
+    def nearest(self, prepared: _Verdict, view: View, rows: Rows, code: int) -> Nearest | None:
+        """Return the first Node as an example."""
+        row, missing_kind = int(rows[0]), "" if prepared.refusal is None else prepared.refusal.missing_kind
+        return Nearest(row, self.detail(prepared, view, row, code), missing_kind=missing_kind)
 
 
 def _in_use(view: View, use: ClaimUse) -> Mask:

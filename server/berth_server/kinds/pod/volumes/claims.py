@@ -30,6 +30,8 @@ class Refusal(NamedTuple):
     message: str
     note: str = ""
     """Names the claim, if the message does not."""
+    missing_kind: str = ""
+    """See `Nearest.missing_kind`."""
 
 
 def refusal(item: Item, view: View) -> Refusal | None:
@@ -43,7 +45,9 @@ def refusal(item: Item, view: View) -> Refusal | None:
     stored = {use: claim for use, claim in uses if claim is not None and not claim.is_provisional}
     for use, claim in stored.items():
         if why := _not_waiting(view, claim):
-            return Refusal("ClaimUnbound", UNBOUND_IMMEDIATE, f"claim {use.name} {why}")
+            lacks_class = not claim.volume and claim.storage_class and class_of(view, claim) is None
+            missing_kind = StorageClass.kind if lacks_class else ""
+            return Refusal("ClaimUnbound", UNBOUND_IMMEDIATE, f"claim {use.name} {why}", missing_kind)
     for claim in () if view.is_forbidden(VOLUME) else stored.values():
         if claim.volume and volume_of(view, claim) is None:
             return Refusal("VolumeNotFound", f'persistentvolume "{claim.volume}" not found')

@@ -75,14 +75,13 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Iterator[int]:
     for row, other in view.nominees:
         nominated.setdefault(row, []).extend(other.terms)
         most[row] += len(other.terms)
-    for row in np.flatnonzero(most > lowest).tolist():
+    near_limit = np.flatnonzero(most > lowest).tolist()
+    released = _terms_of_removed(view) if near_limit else {}
+    for row in near_limit:
         used = slots_of(view, (*placed.on(row), *nominated.get(row, ()))).keys()
         if new := [each.driver for each in wanted if each not in used]:
-            # An evicted Pod's volumes are detached, unless another Pod uses them.
-            evicted = (
-                term for each in view.removed.values() if each.assigned_name == names[row] for term in each.terms
-            )
-            attached = set(_attached(view, names[row])).difference(slots_of(view, evicted))
+            # A removed Pod's volumes are detached, unless another Pod uses them.
+            attached = set(_attached(view, names[row])).difference(slots_of(view, released.get(names[row], ())))
             # As in kube-scheduler, a new volume takes a slot even if a VolumeAttachment already holds one for it.
             taken = [*new, *(each.driver for each in attached.union(used))]
             if any(taken.count(driver) > limits[driver][row] for driver in new):
@@ -111,6 +110,15 @@ def limit_caveats(item: Item, view: View) -> Iterator[str]:
     unseen = [f"{each.kind.lower()}s" for each in (CSIDriver, VolumeAttachment) if view.is_forbidden(each.kind)]
     if unseen and slots_of(view, needs_of(item).terms):
         yield f"{_PLUGIN} (cannot list {' or '.join(unseen)})"
+
+
+def _terms_of_removed(view: View) -> dict[str, list[Hashable]]:
+    """Return the terms of the Pods that a what-if removes, by the name of their Node."""
+    terms: dict[str, list[Hashable]] = {}
+    for removed in view.removed.values():
+        if isinstance(removed, Item):
+            terms.setdefault(removed.assigned_name, []).extend(removed.terms)
+    return terms
 
 
 def _slot(view: View, term: Hashable, index: int) -> tuple[Slot, bool] | None:

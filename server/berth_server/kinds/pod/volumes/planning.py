@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from berth.amounts import amount
 from berth_server.framework.contracts import MAX_NODE_SCORE
 from berth_server.kinds.pod.node_terms import Mask
 from berth_server.kinds.pod.spec import VOLUME_BINDING, ClaimUse
@@ -34,7 +35,6 @@ from berth_server.kinds.pod.volumes.sites import reaching
 from berth_server.kinds.pod.volumes.templates import existing_claims, planned_claims
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.item import Item
-from berth_server.objects.quantity import amount
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 

@@ -9,11 +9,11 @@ from typing import ClassVar
 import numpy as np
 from msgspec import Struct
 
+from berth.amounts import shortage
 from berth_server.framework.contracts import Codes, Lack, Nearest
 from berth_server.kinds.run.messages import UNAVAILABLE, Availability
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
-from berth_server.objects.quantity import amount
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.pool import of_rows
 from berth_server.state.view import Rows, View
@@ -102,8 +102,12 @@ class RuntimePodAvailability:
             return f"{missing[0]}: not advertised"
         if code == _INSUFFICIENT:
             lack = next(_lacks(prepared, view, row))
-            return f"{lack.resource}: needs {amount(lack.needs)}, free {amount(lack.free)}"
+            return shortage(view.pool.key.kind, lack.resource, lack.needs, lack.free)
         return ""
+
+    def lacks(self, prepared: _Wanted, view: View, row: int, code: int) -> tuple[Lack, ...]:
+        """See CapacityFilter."""
+        return tuple(_lacks(prepared, view, row)) if code == _INSUFFICIENT else ()
 
     def nearest(self, prepared: _Wanted, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the Pod with the fewest insufficient resources. Ties go to the smallest total shortfall."""

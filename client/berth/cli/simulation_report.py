@@ -10,12 +10,14 @@ from berth.application import Application, Workload
 from berth.cli import group_text, preemption_text, simulation_text
 from berth.cli.printing import fields_of
 from berth.cli.table import Table, printable
+from berth.cli.verdicts import verdict_of
 from berth.v1 import simulation_pb2 as pb
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
+from berth.v1.resources_pb2 import Verdict
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class SimulationReport:
     """The response to a simulation of an application, after any objects that were named.
 
     `counting` is true for `--count max`. `copies` is true if the whole input was repeated. `conclusion` is the result
@@ -29,6 +31,11 @@ class Verdict:
     conclusion: str = ""
     preempts: bool = False
 
+    @property
+    def verdict(self) -> Verdict:
+        """The verdict on all workloads together."""
+        return verdict_of(self.answer)
+
     def results(self) -> list[pb.SimulationResult]:
         """Return one result for each workload, then one for each owner of evicted items."""
         workloads, left = self.application.workloads, iter(self.answer.results)
@@ -40,7 +47,10 @@ class Verdict:
         ]
 
     def data(self) -> dict[str, Any]:
-        """Return the response as JSON, with the totals of each workload and the last line of the text."""
+        """Return the response as JSON, with the totals of each workload and the last line of the text.
+
+        That line takes the place of the response's own `verdict`, because scripts read it under that name.
+        """
         results = self.results()
         workloads = [
             {"title": each.title, "fits": each.fits, "itemsRequested": each.items_requested}
@@ -86,7 +96,9 @@ def _merged(workload: Workload, results: Sequence[pb.SimulationResult]) -> pb.Si
     """Add up the steps of a workload. The explanation is that of the first step that does not fit."""
     merged = pb.SimulationResult()
     merged.CopyFrom(next((each for each in results if not each.fits), results[0]))
-    merged.title = workload.title or merged.title
+    if workload.name is not None:
+        merged.title = workload.title
+        merged.kind, merged.namespace, merged.name = workload.name
     if len(results) > 1:
         merged.requested = merged.items_requested = min(sum(each.items_requested for each in results), 2**31 - 1)
         merged.placed = merged.items_placed = sum(each.items_placed for each in results)
@@ -117,12 +129,16 @@ def _caveats(result: pb.SimulationResult) -> list[str]:
 
 def is_runs(result: pb.SimulationResult) -> bool:
     """Whether the result is about Runs, and not about Pods."""
-    return result.title.startswith("Run ") or any(each.kind == "Run" for each in group_text.members_of(result.group))
+    return result.kind == "Run" or any(each.kind == "Run" for each in group_text.members_of(result.group))
 
 
 def _table(results: Sequence[pb.SimulationResult]) -> Iterator[str]:
     rows = [
-        [*each.title.partition(" ")[::2], f"{each.items_placed}/{each.items_requested}", "yes" if each.fits else "no"]
+        [*_kind_and_name(each), f"{each.items_placed}/{each.items_requested}", "yes" if each.fits else "no"]
         for each in results
     ]
     return Table(["KIND", "NAME", "PLACED", "FITS"], rows).lines()
+
+
+def _kind_and_name(result: pb.SimulationResult) -> tuple[str, str]:
+    return (result.kind, f"{result.namespace}/{result.name}") if result.name else (result.title, "")

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from berth_server.objects.duration import parse_duration
+from berth.durations import parse_duration, seconds_of
 
 
 @pytest.mark.parametrize(
@@ -57,3 +57,17 @@ def test_parts_add_up(hours: int, minutes: int, seconds: int) -> None:
 def test_any_text_has_an_answer(text: str) -> None:
     """Parsing never raises."""
     assert parse_duration(text) is None or len(text) <= 64
+
+
+@pytest.mark.parametrize(
+    ("text", "want_seconds"),
+    [("500ms", 0.5), ("1.5h", 5400), ("90", 90), ("1m30", 90), ("3d", 259_200), ("1d12h", 129_600), (" 0 ", 0)],
+)
+def test_a_typed_duration_may_have_days_and_bare_seconds(text, want_seconds):
+    assert seconds_of(text) == want_seconds
+
+
+@pytest.mark.parametrize("text", ["", "d", "-1s", "1d-1s", "1w", "soon"])
+def test_a_typed_duration_is_refused(text):
+    with pytest.raises(ValueError, match="is not a duration"):
+        seconds_of(text)

@@ -1,7 +1,4 @@
-"""Parses Go durations such as 1h30m, the format of time spans in Kubernetes objects.
-
-Each caller decides what an absent or negative duration means.
-"""
+"""Parses and formats durations such as `500ms` and `1h30m`, for the server and the command line alike."""
 
 import re
 from functools import lru_cache
@@ -22,6 +19,8 @@ _NANOSECONDS: Final = {
 _UNIT: Final = "|".join(_NANOSECONDS)
 _PART: Final = re.compile(rf"(?P<whole>[0-9]*)(?:\.(?P<decimals>[0-9]*))?(?P<unit>{_UNIT})")
 _DURATION: Final = re.compile(rf"[+-]?(?:0|(?:(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:{_UNIT}))+)")
+_TYPED: Final = re.compile(r"(?:(?P<days>[0-9]{1,9})d)?(?P<rest>(?:[0-9.].*)?)")
+_DAY: Final = 86400
 
 
 def parse_duration(text: str) -> float | None:
@@ -47,3 +46,24 @@ def _nanoseconds(part: re.Match[str]) -> int:
     decimals = part["decimals"] or ""
     denominator: int = 10 ** len(decimals)
     return int(part["whole"] + decimals) * _NANOSECONDS[part["unit"]] // denominator
+
+
+def seconds_of(text: str) -> float:
+    """Parse a duration that a person typed. It may also start with days, and end in bare seconds. Raises ValueError."""
+    typed = _TYPED.fullmatch(text.strip())
+    days, rest = (typed["days"], typed["rest"]) if typed else ("", "")
+    seconds = parse_duration(f"{rest}s" if rest[-1:].isdigit() else rest or "0")
+    if seconds is None or not (days or rest):
+        raise ValueError(f"{text!r} is not a duration such as 90s, 2m or 1h30m")
+    return int(days or 0) * _DAY + seconds
+
+
+def span(seconds: float) -> str:
+    """Format a duration with its two largest units, as kubectl formats ages."""
+    left = max(int(seconds), 0)
+    parts: list[str] = []
+    for name, unit in (("d", _DAY), ("h", 3600), ("m", 60), ("s", 1)):
+        count, left = divmod(left, unit)
+        if parts or count:
+            parts.append(f"{count}{name}" if count else "")
+    return "".join(parts[:2]) or "0s"

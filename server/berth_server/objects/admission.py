@@ -4,15 +4,13 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Final
 
-FORBIDDEN: Final = "Forbidden"
-"""The reason in an answer about a manifest that the API server would refuse."""
 APPLIED: Final = "applied:"
 """The UID prefix of an object that exists only in a simulation."""
 
 
 @dataclass(frozen=True, slots=True)
 class Charge:
-    """What one item counts against one limit of a ResourceQuota. Amounts are in the units of `Kind.format_quantity`."""
+    """What one item counts against one limit of a ResourceQuota. Amounts are in the units of `Item.requests`."""
 
     quota: str
     """The quota's `namespace/name`."""

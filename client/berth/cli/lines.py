@@ -1,0 +1,60 @@
+"""The lines of an answer, with the structure that the terminal shows by indentation and the page by markup."""
+
+from collections.abc import Iterable
+from typing import Literal, NamedTuple, Self
+
+from berth.cli.table import printable
+
+Role = Literal["", "remedy", "status", "caveat", "preview"]
+
+
+class Count(NamedTuple):
+    """The number of candidates that were rejected for a reason, and the nearest miss among them."""
+
+    candidates: int
+    reason: str
+    nearest_miss: str
+
+
+class Line(str):  # noqa: SLOT000 - a subclass of str cannot have slots that hold values
+    """A line as the terminal prints it. A plain string counts as a line without indentation or role.
+
+    Attributes:
+        text: The words, without indentation, bullet or hint.
+        depth: The level of indentation.
+        role: What the line, and those below it, are about.
+        counted: The facts of a line that is a row in a table of rejections.
+    """
+
+    text: str
+    depth: int
+    role: Role
+    counted: Count | None
+
+    def __new__(
+        cls, text: str, role: Role = "", *, bullet: bool = False, hint: str = "", counted: Count | None = None
+    ) -> Self:
+        """Escape control characters. `hint` names a flag of the command line, so only the terminal shows it."""
+        line = super().__new__(cls, printable(f"{'- ' if bullet else ''}{text}{hint}"))
+        line.text, line.depth, line.role, line.counted = printable(text), 0, role, counted
+        return line
+
+
+def as_line(line: str) -> Line:
+    """Return a line that is safe to print."""
+    return line if isinstance(line, Line) else Line(line)
+
+
+def indented(lines: Iterable[str]) -> list[Line]:
+    """Return the lines one level deeper."""
+    deeper = []
+    for line in map(as_line, lines):
+        moved = str.__new__(Line, f"  {line}")
+        vars(moved).update(vars(line), depth=line.depth + 1)
+        deeper.append(moved)
+    return deeper
+
+
+def bullets(texts: Iterable[str]) -> list[Line]:
+    """Return the entries of a list below a heading."""
+    return indented(Line(text, bullet=True) for text in texts)

@@ -1,0 +1,84 @@
+"""What `explain`, `filter` and `score` share: they answer about one Pod or Run, given by name or as a manifest."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, TypeVar
+
+import click
+
+from berth.cli import inputs
+from berth.cli.failures import CliError
+from berth.cli.manifests import name_of, subjects_of
+from berth.cli.printing import fields_of
+from berth.cli.session import Session
+from berth.cli.table import some
+
+if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
+    from berth.application import Application
+    from berth.client import Client
+    from berth.v1.resources_pb2 import Item, Verdict
+
+T = TypeVar("T", bound="Message")
+
+
+@dataclass(frozen=True, slots=True)
+class OneItem:
+    """The item that a command asks about. `application` is empty if the item was named."""
+
+    session: Session
+    item: "Item"
+    application: "Application"
+
+    @classmethod
+    def of(cls, session: Session, named: tuple[str, str] | None, files: Sequence[str], kinds: str) -> "OneItem":
+        """Take the named item, or one Pod or Run of the only workload in the files. Raises UsageError and CliError."""
+        if (named is None) == (not files):
+            raise click.UsageError("name one item, or give its manifest with -f")
+        application = inputs.application_of(session, files, kinds)
+        item = _only_item(application, ", ".join(files)) if named is None else session.item(*named)
+        return cls(session.about(*subjects_of(item)), item, application)
+
+    def ask(
+        self,
+        call: "Callable[[Client], Awaitable[T]]",
+        show: Callable[[T], None],
+        profile: str,
+        *,
+        exit_code: bool,
+        strict: bool,
+    ) -> None:
+        """Make the call, show its answer, and exit with the code of its verdict."""
+        from berth.cli.verdicts import verdict_of, verdict_of_item  # noqa: PLC0415 - imports gRPC
+        from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
+
+        async def with_verdict(client: "Client") -> "tuple[T, Verdict]":
+            try:
+                answer = await call(client)
+            except InvalidArgumentError as error:
+                if not self.application.entries:
+                    raise
+                raise inputs.located(self.application, error) from None
+            if not exit_code:
+                return answer, verdict_of(answer)  # spare the evaluation of a whole group
+            return answer, await verdict_of_item(client, self.item, answer, profile)
+
+        answer, verdict = self.session.call(with_verdict)
+        show(answer)
+        inputs.warn_of_invalid_fields(self.application, [verdict])
+        inputs.warn_of_refusal(name_of(self.item), verdict)
+        inputs.finish(verdict, fields_of(answer), self.application, exit_code=exit_code, strict=strict)
+
+
+def _only_item(application: "Application", files: str) -> "Item":
+    from berth.items import manifest  # noqa: PLC0415 - imports protobuf
+
+    instead = "or use `berth why` or `berth simulate`"
+    if len(application.entries) > 1:
+        raise CliError(f"{files}: has {len(application.entries)} objects to place; give one, {instead}")
+    if application.applied:
+        # An answer without them would be wrong, and only Simulate applies them.
+        kinds = some(sorted({entry.manifest["kind"] for entry in application.applied}), 100)
+        raise CliError(f"{files}: has objects that affect the placement ({kinds}); create them first, {instead}")
+    return manifest(application.entries[0].manifest)

@@ -1,0 +1,65 @@
+"""Reads the verdict of a response, from which every `--exit-code` comes.
+
+This module imports gRPC, so verbs import it only when they are about to call a server.
+"""
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from berth.cli.printing import fields_of
+from berth.client import Client
+from berth.items import inline_group
+from berth.v1 import resources_pb2 as pb
+from berth.v1.group_service_pb2 import GROUP_OUTCOME_FITS, GROUP_OUTCOME_SCHEDULED, PlanGroupRequest
+from berth.v1.preemption_pb2 import PREEMPTION_OUTCOME_NOT_EVALUATED, PREEMPTION_OUTCOME_UNSCHEDULABLE
+
+_NOT_NEGATIVE: Final = (pb.VERDICT_CODE_FITS, pb.VERDICT_CODE_PLACED, pb.VERDICT_CODE_NOT_JUDGED)
+
+
+def is_negative(verdict: pb.Verdict) -> bool:
+    """Whether the subject would not be placed. A code that this version does not know counts as negative."""
+    return verdict.code not in _NOT_NEGATIVE
+
+
+def first_negative(verdicts: Iterable[pb.Verdict]) -> pb.Verdict:
+    """Return the verdict on several subjects together."""
+    return next(filter(is_negative, verdicts), pb.Verdict(code=pb.VERDICT_CODE_FITS))
+
+
+def verdict_of(response: Any) -> pb.Verdict:
+    """Return the verdict of any response that has one."""
+    if response.HasField("verdict"):
+        verdict: pb.Verdict = response.verdict
+        return verdict
+    return pb.Verdict(code=pb.VERDICT_CODE_FITS if _fits_without_verdict(response) else pb.VERDICT_CODE_UNSCHEDULABLE)
+
+
+async def verdict_of_item(client: Client, item: pb.Item, response: Any, profile: str) -> pb.Verdict:
+    """Return the verdict of a response about one item. For the member of a group, that takes a call of PlanGroup."""
+    verdict = verdict_of(response)
+    if verdict.code != pb.VERDICT_CODE_WITH_GROUP:
+        return verdict
+    return verdict_of(await client.plan_group(as_member(item), profile=profile))
+
+
+def as_member(item: pb.Item) -> pb.Item | PlanGroupRequest:
+    """Return what asks PlanGroup about the item."""
+    return inline_group(fields_of(item.manifest)) if item.HasField("manifest") else item
+
+
+def _fits_without_verdict(response: Any) -> bool:
+    """Read the response of a server that is older than the field `verdict`."""
+    match response.DESCRIPTOR.name:
+        case "ExplainResponse":
+            return _fits_without_verdict(response.plan)
+        case "ExplainPendingResponse":
+            return not any(cause.unschedulable for cause in response.causes)
+        case "PlanResponse":
+            return response.WhichOneof("result") not in ("unschedulable", "invalid")
+        case "PlanGroupResponse":
+            return response.outcome in (GROUP_OUTCOME_FITS, GROUP_OUTCOME_SCHEDULED)
+        case "PreviewPreemptionResponse":
+            return response.outcome not in (PREEMPTION_OUTCOME_UNSCHEDULABLE, PREEMPTION_OUTCOME_NOT_EVALUATED)
+        case "SimulateResponse":
+            return bool(response.fits)
+    return bool(response.diagnosis.feasible)

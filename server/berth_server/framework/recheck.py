@@ -1,0 +1,52 @@
+"""Checks that a candidate which was chosen earlier can still take its item.
+
+Binds, holds of groups, preemptions and nominations all act on an older decision, and all check it here.
+"""
+
+from collections.abc import Container
+from dataclasses import dataclass
+
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.eligibility import Ineligible, IneligibleReason
+from berth_server.framework.kind import Kind
+from berth_server.objects.item import Item
+from berth_server.state.view import View
+
+
+@dataclass(frozen=True, slots=True)
+class CandidateGone:
+    """The candidate is no longer in the item's pool."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rejected:
+    """A filter rejects the candidate in `row` with `code`."""
+
+    row: int
+    code: int
+
+
+Misfit = Ineligible | CandidateGone | Rejected
+
+
+def unjudged(kind: Kind, item: Item, view: View) -> Ineligible | None:
+    """Return NOT_JUDGED if the item has a constraint that Berth cannot evaluate, so that it must not be placed."""
+    blockers = kind.blockers(item, view)
+    return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not evaluated: {', '.join(blockers)}") if blockers else None
+
+
+def recheck(kind: Kind, cycle: Cycle, candidate_uid: str, waived: Container[int] = ()) -> Misfit | None:
+    """Return why the cycle's item must not go to the candidate, or None if it may. Raises PluginError.
+
+    Rejections with a code in `waived` are ignored.
+    """
+    return unjudged(kind, cycle.item, cycle.view) or refilter(cycle, candidate_uid, waived)
+
+
+def refilter(cycle: Cycle, candidate_uid: str, waived: Container[int] = ()) -> CandidateGone | Rejected | None:
+    """Like `recheck`, with the filters alone. A search uses it, because previews also cover what Berth cannot place."""
+    row = cycle.view.columns.row_of_uid.get(candidate_uid)
+    if row is None:
+        return CandidateGone()
+    code = cycle.filter_one(row, waived)
+    return Rejected(row, code) if code else None

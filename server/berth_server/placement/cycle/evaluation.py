@@ -1,0 +1,148 @@
+"""Decides whether one item would be placed, and where. Every call that answers that question gets it from here.
+
+`placement.groups.verdict` does the same for a tree of groups.
+"""
+
+from typing import Final
+
+import numpy as np
+
+from berth_server.api.results import Diagnosis
+from berth_server.api.verdict import FITS, InvalidField, Verdict, VerdictCode
+from berth_server.framework.contracts import Codes
+from berth_server.framework.cycle import Cycle, Ranked
+from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid, Settled
+from berth_server.framework.engine import Choice, Engine
+from berth_server.framework.kind import Kind
+from berth_server.framework.recheck import unjudged
+from berth_server.objects.group import POD_GROUP
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.admission import Admission
+from berth_server.placement.cycle.descriptions import not_eligible
+from berth_server.placement.cycle.diagnosis import summarize
+from berth_server.placement.cycle.rows import chosen
+
+ASSIGNED: Final = "Assigned"
+RESERVED: Final = "Reserved"
+MEMBER_OF_GROUP: Final = "MemberOfGroup"
+
+
+class Evaluation:
+    """One item on one view. Each result is computed on first use. Like the view, it is valid until the next await."""
+
+    __slots__ = ("_admission", "_choice", "_codes", "_engine", "_ranked", "_reader", "cycle", "item", "kind")
+
+    def __init__(
+        self, reader: Reader, cycle: Cycle, *, engine: Engine | None = None, admission: Admission | None = None
+    ) -> None:
+        """Store the arguments.
+
+        Args:
+            reader: It reads the state that the cycle is on.
+            cycle: The cycle of the item.
+            engine: For a caller that places many items and needs only `row` and `summary`, which its cache speeds up.
+            admission: It knows the manifests that the same request has created before this one.
+        """
+        self.cycle = cycle
+        self.item = cycle.item
+        self.kind = reader.kind(cycle.item)
+        self._reader = reader
+        self._engine = engine
+        self._admission = admission
+        self._codes: Codes | None = None
+        self._ranked: Ranked | None = None
+        self._choice: Choice | None = None
+
+    def verdict(self) -> Verdict:
+        """Return whether the item would be placed. Raises PluginError."""
+        return self.obstacle() or self.as_member() or self.by_filters()
+
+    def obstacle(self) -> Verdict | None:
+        """Return the verdict if it does not depend on the candidates, or else None."""
+        item, reader = self.item, self._reader
+        if (settled := self.kind.settled(item)) is not None:
+            return verdict_of_settled(self.kind, item, settled)
+        if item.admitted is not None:
+            return (self._admission or Admission(reader)).refusal([item])
+        if item.uid in reader.state.holds:
+            return Verdict(VerdictCode.PLACED, RESERVED, f"{item.title} has a reservation.")
+        return None
+
+    def as_member(self) -> Verdict | None:
+        """Return WITH_GROUP if only its group's evaluation can tell, because other members may help or hinder it."""
+        item = self.item
+        if not item.group or POD_GROUP not in self._reader.kinds.followed:
+            return None
+        return Verdict(VerdictCode.WITH_GROUP, MEMBER_OF_GROUP, f"{item.title} is placed with its group {item.group}.")
+
+    def by_filters(self) -> Verdict:
+        """Return the verdict of an item without an `obstacle`, as if it had no group."""
+        summary = self.summary()
+        if not summary.feasible:
+            return unschedulable(self.kind, summary)
+        # A constraint that is not evaluated can only reject more candidates, so it matters only if some are left.
+        return self.if_unjudged() or FITS
+
+    def if_unjudged(self) -> Verdict | None:
+        """Return NOT_JUDGED if the item has a constraint that keeps Berth from placing it."""
+        why = unjudged(self.kind, self.item, self.cycle.view)
+        return None if why is None else verdict_of_settled(self.kind, self.item, why)
+
+    @property
+    def codes(self) -> Codes:
+        """The result of the filters for each row."""
+        if self._codes is None:
+            self._codes = self.cycle.filter()
+        return self._codes
+
+    @property
+    def ranked(self) -> Ranked:
+        """The scores of the feasible rows."""
+        if self._ranked is None:
+            self._ranked = self.cycle.score(np.flatnonzero(self.codes == 0))
+        return self._ranked
+
+    @property
+    def row(self) -> int:
+        """The row of the candidate that the item would go to, or -1 if none is feasible."""
+        best = self.ranked.best() if self._engine is None else self._decided(self._engine).row
+        return -1 if best < 0 else chosen(self.kind, self.cycle, best)
+
+    def summary(self) -> Diagnosis:
+        """Count the rejections, without the nearest misses that `diagnose` adds."""
+        counts = np.bincount(self.codes).tolist() if self._engine is None else self._decided(self._engine).counts
+        return summarize(self.cycle, counts, self.kind)
+
+    def _decided(self, engine: Engine) -> Choice:
+        if self._choice is None:
+            self._choice = engine.decide(self.cycle)
+        return self._choice
+
+
+def unschedulable(kind: Kind, diagnosis: Diagnosis) -> Verdict:
+    """Return the verdict on an item that the filters reject. The reason is the most frequent one."""
+    reason = diagnosis.reasons[0].reason if diagnosis.reasons else kind.MESSAGES.none
+    return Verdict(VerdictCode.UNSCHEDULABLE, reason, diagnosis.message)
+
+
+def verdict_of_settled(kind: Kind, item: Item, why: Settled) -> Verdict:
+    """Return the verdict on an item that is not scheduled for a reason of its own."""
+    message = not_eligible(item, why).message
+    match why:
+        case AlreadyAssigned():
+            return Verdict(VerdictCode.PLACED, ASSIGNED, message)
+        case Ineligible(why=IneligibleReason.NOT_JUDGED):
+            return Verdict(VerdictCode.NOT_JUDGED, why.why.value, message)
+        case Ineligible(why=IneligibleReason.UNSUPPORTED_FIELD):
+            return Verdict(VerdictCode.INVALID, why.why.value, message, invalid_fields(kind, item))
+        case Ineligible():
+            return Verdict(VerdictCode.INELIGIBLE, why.why.value, message)
+        case Invalid(violations=violations):
+            return Verdict(VerdictCode.INVALID, violations[0].reason, message, invalid_fields(kind, item))
+
+
+def invalid_fields(kind: Kind, item: Item) -> list[InvalidField]:
+    """Return the first invalid or unsupported field of the item, if it has one."""
+    fault = kind.fault(item)
+    return [] if fault is None else [InvalidField(item.name, fault.path, fault.problem)]

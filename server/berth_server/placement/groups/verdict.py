@@ -1,0 +1,71 @@
+"""Decides whether a tree of groups would be placed. `placement.cycle.evaluation` does the same for one item."""
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from berth_server.api.group_results import GroupOutcome, GroupResult, MemberResult, PlanGroupResult
+from berth_server.api.verdict import Verdict, VerdictCode
+from berth_server.framework.eligibility import IneligibleReason
+from berth_server.groups.algorithm.context import Pause, chunks
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.outcome import Placed
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.evaluation import MEMBER_OF_GROUP, invalid_fields
+
+if TYPE_CHECKING:
+    from berth_server.objects.candidate import PoolKey
+    from berth_server.state.view import View
+
+_MAX_INVALID_FIELDS: Final = 10
+_CODES: Final = {
+    GroupOutcome.FITS: VerdictCode.FITS,
+    GroupOutcome.SCHEDULED: VerdictCode.PLACED,
+    GroupOutcome.UNSCHEDULABLE: VerdictCode.UNSCHEDULABLE,
+    GroupOutcome.UNRESOLVABLE: VerdictCode.INELIGIBLE,
+    GroupOutcome.HELD: VerdictCode.INELIGIBLE,
+    GroupOutcome.POD_GROUP_ERROR: VerdictCode.INVALID,
+    GroupOutcome.SCHEDULER_ERROR: VerdictCode.FAILED,
+}
+
+
+def verdict_of_tree(
+    reader: Reader, ready: ReadyTree | None, outcome: GroupOutcome, reason: str, message: str
+) -> Verdict:
+    """Return the verdict that the outcome of a tree's root amounts to. `ready` is None if it was not evaluated."""
+    aside = () if ready is None else ready.aside
+    fields = (field for item in aside for field in invalid_fields(reader.kind(item), item))
+    invalid = list(islice(fields, _MAX_INVALID_FIELDS))
+    code = VerdictCode.INVALID if invalid and outcome is GroupOutcome.UNRESOLVABLE else _CODES[outcome]
+    return Verdict(code, reason, message if reason else "", invalid)
+
+
+async def if_unjudged(reader: Reader, members: Sequence[Placed], pause: Pause) -> Verdict | None:
+    """Return NOT_JUDGED if a placed member has a constraint that Berth cannot evaluate. It holds up the whole tree."""
+    for some in chunks(members):
+        await pause()
+        views: dict[PoolKey, View] = {}
+        for item in (placed.item for placed in some):
+            if item.pool not in views:
+                views[item.pool] = reader.state.view(item)
+            if blockers := reader.kind(item).blockers(item, views[item.pool]):
+                message = f"{item.title} has constraints that Berth does not evaluate: {', '.join(blockers)}"
+                return Verdict(VerdictCode.NOT_JUDGED, IneligibleReason.NOT_JUDGED.value, message)
+    return None
+
+
+def left_out(plan: PlanGroupResult) -> dict[tuple[str, str], Verdict]:
+    """Return the verdicts of the members without which the tree fits, by kind and name."""
+    if plan.root is None or plan.verdict.is_negative:
+        return {}
+    return {
+        (member.kind, member.name): Verdict(VerdictCode.UNSCHEDULABLE, MEMBER_OF_GROUP, member.message)
+        for member in _members(plan.root)
+        if member.candidate is None
+    }
+
+
+def _members(group: GroupResult) -> Iterator[MemberResult]:
+    yield from group.members
+    for child in group.children:
+        yield from _members(child)

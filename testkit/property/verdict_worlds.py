@@ -1,0 +1,130 @@
+"""Random clusters in which features meet: nominations, standing reservations, volumes, devices, gangs and quotas."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from random import Random
+from typing import Final
+
+from berth_server.config.queue import QueueConfig
+from testkit.builders import Json
+from testkit.devices import allocated, device_claim, device_class, device_slice, uses
+from testkit.group_objects import pod_group, stage
+from testkit.harness import Harness
+from testkit.pods import node_json, pod_json, storage_json
+from testkit.volumes import COMPLETED, HOSTNAME, free_volume, mounts, waiting_claim
+
+NAME: Final = "name"
+"""The label by which a test selects one Pod."""
+GANG: Final = "g"
+_INVALID: Final = {"tolerations": [{"key": "a", "operator": "Exist"}]}
+
+
+@dataclass(frozen=True)
+class World:
+    """`pending` are Pods of the cluster, and `manifests` are Pods that were never submitted."""
+
+    harness: Harness
+    pending: list[Json]
+    manifests: list[Json]
+
+
+async def random_world(rng: Random) -> World:
+    """Start a service on a new cluster. Its driver has not seen the pending Pods."""
+    nodes = [f"n{number}" for number in range(rng.randint(2, 3))]
+    harness = await stage(device_class(), _quota(rng), *(thing for node in nodes for thing in _node(rng, node)))
+    if rng.random() < 0.4:
+        await _wait_for_a_standing_reservation(harness)
+
+    related: list[Json] = [pod_group(GANG, 2)]
+    pending = [_pending(rng, f"p{number}", nodes, related) for number in range(5)]
+    cpu = str(rng.randint(1, 2))
+    pending += [
+        _pod(f"m{number}", cpu=cpu, schedulingGroup={"podGroupName": GANG}) for number in range(rng.randint(1, 3))
+    ]
+    manifests = [_manifest(rng, f"new{number}", nodes, related) for number in range(3)]
+    for thing in (*related, *pending):
+        harness.put(thing)
+    harness.pump()
+    return World(harness, pending, manifests)
+
+
+def _pod(name: str, **fields: object) -> Json:
+    return pod_json(name, labels={NAME: name}, **fields)
+
+
+def _node(rng: Random, node: str) -> Iterator[Json]:
+    """Yield a Node with one device and one attach slot, and two Pods that may use them."""
+    yield node_json(node, cpu="4", labels={HOSTNAME: node})
+    yield device_slice(node)
+    drivers = [{"name": "disk", "nodeID": node, "allocatable": {"count": 1}}]
+    yield storage_json("CSINode", node, spec={"drivers": drivers})
+
+    def running(name: str, **fields: object) -> Json:
+        return _pod(name, on=node, cpu=str(rng.randint(1, 2)), terminating=rng.random() < 0.2, **fields)
+
+    name = f"{node}-disk"
+    if rng.random() < 0.7:
+        yield running(name, volumes=mounts(name))
+        yield from _bound_volume(name)
+        attached = {"attacher": "disk", "nodeName": node, "source": {"persistentVolumeName": name}}
+        yield storage_json("VolumeAttachment", name, spec=attached)
+    name = f"{node}-gpu"
+    if rng.random() < 0.7:
+        yield (user := running(name, resourceClaims=uses(name)))
+        yield allocated(device_claim(name), node, users=[user])
+
+
+def _bound_volume(name: str) -> list[Json]:
+    claim = waiting_claim(name, volumeName=name) | {"status": {"phase": "Bound"}}
+    claim["metadata"]["annotations"] = {COMPLETED: "yes"}
+    return [claim, free_volume(name, claimRef={"namespace": "ns", "name": name}) | {"status": {"phase": "Bound"}}]
+
+
+def _quota(rng: Random) -> Json:
+    hard = {"requests.cpu": str(rng.choice([12, 100]))}
+    return {
+        "apiVersion": "v1",
+        "kind": "ResourceQuota",
+        "metadata": {"name": "quota", "namespace": "ns", "uid": "quota"},
+        "spec": {"hard": hard},
+        "status": {"hard": hard, "used": {"requests.cpu": "10"}},
+    }
+
+
+async def _wait_for_a_standing_reservation(harness: Harness) -> None:
+    config = QueueConfig()
+    harness.put(_pod("starving", cpu="4", priority=5))
+    harness.pump()
+    await harness.drive()
+    await harness.advance(config.reserve_after + 1)
+    await harness.service.standing.check(config)
+
+
+def _needs(rng: Random, name: str, related: list[Json]) -> Json:
+    """Return the fields of a Pod that asks for something. The objects that it refers to are added to `related`."""
+    fields: Json = {"cpu": str(rng.randint(1, 3)), "priority": rng.choice([0, 0, 10])}
+    match rng.choice(["cpu", "cpu", "cpu", "volume", "device", "unknown device field", "invalid"]):
+        case "volume":
+            related += _bound_volume(name)
+            return fields | {"volumes": mounts(name)}
+        case "device":
+            related.append(device_claim(name))
+            return fields | {"resourceClaims": uses(name)}
+        case "unknown device field":
+            related.append(device_claim(name, derivedAttributes=[{"name": "a", "expression": "1"}]))
+            return fields | {"resourceClaims": uses(name)}
+        case "invalid":
+            return fields | _INVALID
+    return fields
+
+
+def _pending(rng: Random, name: str, nodes: list[str], related: list[Json]) -> Json:
+    nominated = {"status": {"nominatedNodeName": rng.choice(nodes)}}
+    states = [{}, {}, nominated, nominated, {"gates": ["wait"]}, {"scheduler": "other"}, {"terminating": True}]
+    return _pod(name, **_needs(rng, name, related), **rng.choice(states))
+
+
+def _manifest(rng: Random, name: str, nodes: list[str], related: list[Json]) -> Json:
+    spec = _pod(name, **_needs(rng, name, related))["spec"]
+    spec |= rng.choice([{}, {}, {"nodeName": rng.choice(nodes)}])
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": "ns"}, "spec": spec}

@@ -1,0 +1,110 @@
+"""Every verb reads `-f` in the same way, and takes its exit code from the verdict."""
+
+import json
+
+import pytest
+
+from berth.cli.verdicts import is_negative, verdict_of
+from berth.v1 import group_service_pb2 as group_pb
+from berth.v1 import inspection_service_pb2 as inspection_pb
+from berth.v1 import placement_service_pb2 as placement_pb
+from berth.v1 import preemption_pb2 as preemption_pb
+from berth.v1.simulation_pb2 import SimulateResponse
+from testkit.group_objects import member_pod, pod_group
+from testkit.pods import node_json, pod_json
+from testkit.volumes import waiting_claim
+from tests.unit.cli.asking import Cluster
+from tests.unit.kinds.pod.devices.test_answers import manifest
+
+VERBS = ["why", "simulate", "preempt --dry-run", "plan --dry-run", "explain", "filter", "score"]
+CONFIG_MAP = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}}
+QUOTA = {
+    "apiVersion": "v1",
+    "kind": "ResourceQuota",
+    "metadata": {"name": "quota", "namespace": "ns"},
+    "spec": {"hard": {"requests.cpu": "4"}},
+}
+SYSTEM_CLASS = {
+    "apiVersion": "scheduling.k8s.io/v1",
+    "kind": "PriorityClass",
+    "metadata": {"name": "system-node-critical"},
+    "value": 2000001000,
+}
+RUNNING = pod_json("running", on="n1", uid="running")
+
+
+def tainted(name, effect):
+    return node_json(name, cpu="8") | {"spec": {"taints": [{"key": "dedicated", "effect": effect}]}}
+
+
+def new(**fields):
+    return manifest(pod_json("new", **fields))
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    nodes = node_json("n1", cpu="2"), tainted("no-schedule", "NoSchedule"), tainted("no-execute", "NoExecute")
+    return Cluster(tmp_path_factory.mktemp("cluster"), *nodes, RUNNING, QUOTA, SYSTEM_CLASS)
+
+
+def exit_codes(cluster, *objects):
+    text = "".join(map(json.dumps, objects))
+    return {verb: cluster.ask(*verb.split(), "-f", "-", "--exit-code", text=text).exit_code for verb in VERBS}
+
+
+@pytest.mark.parametrize(
+    ("objects", "want"),
+    [
+        pytest.param([new(tolerations=[{"key": "a", "operator": "Exist"}])], 3, id="unknown-operator"),
+        pytest.param([new(tolerations=[{"operator": "Equal"}])], 3, id="invalid-toleration"),
+        pytest.param([new(cpu="4", tolerations=[{"operator": "Exists"}])], 3, id="over-quota"),
+        pytest.param([new(priorityClassName="none")], 3, id="missing-priority-class"),
+        pytest.param([new(), CONFIG_MAP], 0, id="with-a-config-map"),
+        pytest.param([new(nodeName="n1")], 0, id="node-name"),
+        pytest.param([new(nodeName="n1", cpu="2")], 3, id="node-name-too-large"),
+        pytest.param([new(nodeName="nowhere")], 3, id="node-name-unknown"),
+        pytest.param([new(nodeName="no-schedule")], 0, id="the-kubelet-ignores-no-schedule"),
+        pytest.param([new(nodeName="no-execute")], 3, id="the-kubelet-checks-no-execute"),
+        pytest.param([new(nodeName="n1", nodeSelector={"a": "b"})], 3, id="the-kubelet-checks-the-selector"),
+        pytest.param([RUNNING], 0, id="a-pod-that-runs"),
+    ],
+)
+def test_all_verbs_give_the_same_exit_code(cluster, objects, want):
+    assert exit_codes(cluster, *objects) == dict.fromkeys(VERBS, want)
+
+
+@pytest.mark.parametrize("verb", ["explain", "filter", "score"])
+def test_a_verb_about_one_pod_refuses_objects_that_it_cannot_apply(cluster, verb):
+    done = cluster.ask(verb, "-f", "-", text=json.dumps(new()) + json.dumps(manifest(waiting_claim("data"))))
+    assert done.exit_code == 1
+    assert "has objects that affect the placement (PersistentVolumeClaim)" in done.stderr
+
+
+@pytest.mark.parametrize("verb", ["why", "plan --dry-run", "explain", "filter", "score"])
+def test_a_member_that_fits_alone_gets_the_verdict_of_its_gang(tmp_path, verb):
+    cluster = Cluster(tmp_path, node_json(cpu="1"), pod_group("g", 2), member_pod("a"), member_pod("b"))
+    assert cluster.ask(*verb.split(), "pod/a", "--exit-code").exit_code == 3
+
+
+@pytest.mark.parametrize(
+    ("response", "want_negative"),
+    [
+        pytest.param(placement_pb.FilterResponse(diagnosis={"feasible": 1}), False, id="filter"),
+        pytest.param(placement_pb.ScoreResponse(), True, id="score"),
+        pytest.param(placement_pb.PlanResponse(fits={}), False, id="plan"),
+        pytest.param(inspection_pb.ExplainResponse(plan={"unschedulable": {}}), True, id="explain"),
+        pytest.param(inspection_pb.ExplainPendingResponse(causes=[{"unschedulable": True}]), True, id="pending"),
+        pytest.param(group_pb.PlanGroupResponse(outcome="GROUP_OUTCOME_HELD"), True, id="group"),
+        pytest.param(preemption_pb.PreviewPreemptionResponse(outcome="PREEMPTION_OUTCOME_EVICTS"), False, id="preview"),
+        pytest.param(SimulateResponse(fits=True), False, id="simulate"),
+    ],
+)
+def test_an_older_server_sends_no_verdict(response, want_negative):
+    assert is_negative(verdict_of(response)) is want_negative
+
+
+@pytest.mark.parametrize("verb", VERBS)
+def test_every_verb_skips_an_unknown_kind(cluster, verb):
+    done = cluster.ask(*verb.split(), "-f", "-", text="kind: Job2")
+    assert done.exit_code == 1
+    assert done.stderr == "note: skipped 1 object that needs no capacity: 1 Job2\nerror: -: found no objects to place\n"
