@@ -11,7 +11,7 @@ from benchmarks.node_worlds import HOST, KINDS, SCHEME, ZONE, node, pod
 from benchmarks.worlds import Json
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
-from berth_server.kinds.pod.candidate import NODES
+from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item

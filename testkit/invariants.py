@@ -11,7 +11,7 @@ from berth_server.kinds.run.objects import Run
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
-from berth_server.objects.resources import Pod
+from berth_server.objects.resources import BasePod
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservations import State
 from testkit.builders import KINDS
@@ -47,7 +47,7 @@ class Bounds:
     def learn(self, harness: Harness) -> None:
         """Record the Pods' current capacity. A reservation stays valid if the capacity shrinks later."""
         for resource in _objects(harness, "Pod"):
-            assert isinstance(resource, Pod)
+            assert isinstance(resource, BasePod)
             candidate = candidate_of(resource)
             if candidate is not None:
                 most = self._most.setdefault(candidate.uid, Counter())

@@ -10,14 +10,14 @@ from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.assembly import assemble
 from berth_server.groups.model.objects import CompositePodGroup, PodGroup, group_of
 from berth_server.groups.model.tree import Leaf
-from berth_server.groups.preemption.choice import choose
-from berth_server.groups.preemption.units import Rules, Units
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.pod.preemption import UNRESOLVABLE, blocking_keys
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.choice import choose
+from berth_server.placement.preemption.search.units import Units, VictimRules
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 from testkit.pods import POD_PROFILE
@@ -59,5 +59,5 @@ class World:
 
     async def choose(self, kind, namespace, name, **rules):
         tree, priority = self.preemptor(kind, namespace, name)
-        units = Units(self.state, priority, Rules(blocking_keys, UNRESOLVABLE, **rules))
+        units = Units(self.state, priority, VictimRules(blocking_keys, UNRESOLVABLE, **rules))
         return await choose(self.context(), units, tree, alone=kind == "Pod")

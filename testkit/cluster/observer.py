@@ -17,7 +17,7 @@ from berth_server.kinds.run.kind import RunKind
 from berth_server.kinds.run.objects import Run
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.scheme import Scheme
-from berth_server.objects.resources import Pod, Resource
+from berth_server.objects.resources import BasePod, Resource
 from testkit.cluster.api import JSON, connected
 from testkit.cluster.berth import until
 from testkit.cluster.processes import Cluster
@@ -73,7 +73,7 @@ def _assignment(resource: Resource) -> tuple[int, str, Amounts]:
     if isinstance(resource, Run):
         item = item_of(resource, monotonic=0.0)
         return item.attempt, item.assigned_uid if item.holds_capacity else "", dict(item.requests)
-    assert isinstance(resource, Pod)
+    assert isinstance(resource, BasePod)
     assert resource.spec is not None
     return 1, resource.spec.node_name or "", {"pods": 1}
 

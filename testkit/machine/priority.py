@@ -1,11 +1,11 @@
 """The invariant PRIORITY: the driver places no item on capacity that a woken item of higher priority could use."""
 
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 from berth_server.state.reservations import Reservation
 from testkit.machine.cluster import uid_of
 from testkit.machine.replica import Replica
 
-_WOKEN = (PendingState.ACTIVE, PendingState.BACKOFF)
+_WOKEN = (KeyState.ACTIVE, KeyState.BACKOFF)
 
 
 def check_priority(replica: Replica, taken: Reservation) -> None:

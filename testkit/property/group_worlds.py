@@ -13,7 +13,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.model.outcome import Outcome, Search
+from berth_server.groups.model.outcome import Outcome, SearchEnd
 from berth_server.groups.model.tree import Composite, Leaf, Tree
 from berth_server.kinds.pod.kind import PodKind
 from berth_server.objects.candidate import Candidate
@@ -48,9 +48,9 @@ async def no_shapes(*_: object) -> None:
     """Stub for `shapes_of` that makes an evaluation try every member in every domain."""
 
 
-async def no_search(*_: object) -> Search:
+async def no_search(*_: object) -> SearchEnd:
     """Stub for `search_for` that limits an evaluation to its first attempt, which is kube-scheduler's."""
-    return Search.NOT_NEEDED
+    return SearchEnd.NOT_NEEDED
 
 
 def where(outcome: Outcome) -> dict[str, str]:

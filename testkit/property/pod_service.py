@@ -17,7 +17,7 @@ from berth_server.kinds.pod.messages import PHRASES
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader, Replica
-from berth_server.placement.cycle.evaluate import filter_candidates, score_candidates
+from berth_server.placement.cycle.reads import filter_candidates, score_candidates
 from berth_server.state.cluster import ClusterState
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog

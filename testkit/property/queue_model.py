@@ -5,13 +5,13 @@ from math import inf
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.queue.events import ClusterEvent, QueueingHints, Scope
-from berth_server.queue.key import PendingState, QueueKey
-from berth_server.queue.outcomes import Conflict, Error, Forget, Requeue, RetryAt, Unschedulable
+from berth_server.queue.key import KeyState, QueueKey
+from berth_server.queue.outcomes import Conflict, DidNotFit, Error, Forget, Requeue, RetryAt
 from berth_server.queue.precedence import BURST_SECONDS, Precedence
 
 JITTER = 0.5
-ACTIVE, BACKOFF, UNSCHEDULABLE = PendingState.ACTIVE, PendingState.BACKOFF, PendingState.UNSCHEDULABLE
-IN_FLIGHT, RETRY_DELAY = PendingState.IN_FLIGHT, PendingState.RETRY_DELAY
+ACTIVE, BACKOFF, UNSCHEDULABLE = KeyState.ACTIVE, KeyState.BACKOFF, KeyState.UNSCHEDULABLE
+IN_FLIGHT, RETRY_DELAY = KeyState.IN_FLIGHT, KeyState.RETRY_DELAY
 
 
 @dataclass
@@ -19,7 +19,7 @@ class Record:
     """The state of one key. `view` is the number of events that had happened when its attempt began."""
 
     key: QueueKey
-    state: PendingState = ACTIVE
+    state: KeyState = ACTIVE
     attempts: int = 0
     errors: int = 0
     until: float = -inf
@@ -68,7 +68,7 @@ class Model:
         self.budget = Precedence()
         """Only its budget is used; `test_precedence.py` tests that."""
 
-    def among(self, *states: PendingState) -> list[Record]:
+    def among(self, *states: KeyState) -> list[Record]:
         """Return the records in these states."""
         return [record for record in self.records.values() if record.state in states]
 
@@ -171,7 +171,7 @@ class Model:
         record.errors = record.errors + 1 if isinstance(outcome, Error) else 0
         record.reasons = ()
         match outcome:
-            case Unschedulable(reasons=reasons):
+            case DidNotFit(reasons=reasons):
                 record.state, record.reasons = UNSCHEDULABLE, reasons
                 record.attempts += 1
                 if record.is_early:

@@ -16,7 +16,7 @@ from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
 from berth_server.kube.informer import informer
 from berth_server.objects.decode import version_of
-from berth_server.objects.resources import Node
+from berth_server.objects.resources import BaseNode
 from testkit.cluster.api import JSON, WritableKubernetesStore, admin
 from testkit.cluster.berth import Berth, built, serving, until
 from testkit.cluster.kruntimes import add_pod, in_parallel, run_manifest
@@ -151,7 +151,7 @@ async def test_of_nodes_only_the_metadata_is_asked_for(shared_cluster: Cluster) 
         assert [b"as=PartialObjectMetadata" in request.head for request in proxy.seen] == [True, True]
         async with Connection(Source(str(shared_cluster.kubeconfig())), "berth-tests") as connection:
             (found,) = (await listed(WritableKubernetesStore(connection), "Node")).resources
-        assert isinstance(found, Node)
+        assert isinstance(found, BaseNode)
         assert (found.metadata.name, found.metadata.labels) == ("n1", {"rack": "r1"})
         await api.send("DELETE", "/api/v1/nodes/n1")
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from berth_server.api.ports import ConflictError, NotFoundError, ObjectRef, Store
-from berth_server.kinds.pod.objects import Pod
+from berth_server.kinds.pod.model.objects import Pod
 from berth_server.objects.decode import version_of
 
 JSON = dict[str, Any]

@@ -16,7 +16,7 @@ import pytest
 from berth_server.api.ports import ConflictError, EventType, GoneError, NotFoundError, ObjectRef, Store, WatchEvent
 from berth_server.kinds.run.objects import Run
 from berth_server.objects.decode import version_of
-from berth_server.objects.resources import Pod, Resource
+from berth_server.objects.resources import BasePod, Resource
 from testkit.listing import listed
 
 JSON = dict[str, Any]
@@ -294,7 +294,7 @@ class StoreContract:
         patched = await subject.store.patch_status(
             ref_of(pod), {"phase": "Running", "hostIP": "10.0.0.1", "conditions": [condition]}, version=version(pod)
         )
-        assert isinstance(patched, Pod)
+        assert isinstance(patched, BasePod)
         relabelled = {**pod, "metadata": {**pod["metadata"], "labels": {"runtime": "node"}}}
         after = await subject.store.update(at(relabelled, version_of(patched)))
         assert after["spec"] == pod["spec"]

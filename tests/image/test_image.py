@@ -70,8 +70,8 @@ def test_its_bill_of_materials_is_the_lock(image: Image) -> None:
 def test_it_evaluates_device_selectors(image: Image) -> None:
     """The expression uses CEL's extensions for bindings, optionals and strings."""
     expression = 'cel.bind(x, optional.of("a").value().upperAscii(), x == "A")'
-    script = f"from berth_server.kinds.pod.devices.cel import compile_selector as c; print(callable(c({expression!r})))"
-    assert image.run("-c", script, entrypoint="python3").strip() == "True"
+    script = f'from berth_server.kinds.pod.devices.cel import Program; Program({expression!r}); print("compiled")'
+    assert image.run("-c", script, entrypoint="python3").strip() == "compiled"
 
 
 def test_it_serves(image: Image) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.api.group_results import GroupOutcome
 from berth_server.api.requests import GroupRef, PlanGroupRequest
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 from berth_server.state.reservations import State
 from testkit.harness import Harness
 from testkit.invariants import Bounds, check_one, check_same
@@ -48,7 +48,7 @@ async def missed(harness: Harness) -> list[str]:
     """Return the WAKE violations: trees that would fit now but are not due for an attempt."""
     found = []
     for group in list(harness.service.state.groups):
-        if group.parent or harness.service.queue.state_of(group.uid) not in (PendingState.UNSCHEDULABLE, None):
+        if group.parent or harness.service.queue.state_of(group.uid) not in (KeyState.UNSCHEDULABLE, None):
             continue
         answer = await harness.service.plan_group(
             PlanGroupRequest(GroupRef(group.kind, group.namespace, group.name, group.uid))

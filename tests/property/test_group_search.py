@@ -9,7 +9,7 @@ import berth
 from berth.cli.group_text import paragraph
 from berth.testing import Cluster
 from berth_server.groups.algorithm import search
-from berth_server.groups.model.outcome import Search
+from berth_server.groups.model.outcome import SearchEnd
 from berth_server.groups.model.tree import Composite, Leaf
 from testkit.builders import item, joins, state_of, term
 from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
@@ -67,7 +67,7 @@ async def test_spare_members_leave_capacity_for_a_sibling(kind):
     assert set(await placed(kind, *groups, *members, *kind.place("p", 3))) == {"a", "b", "z"}
 
 
-@pytest.mark.parametrize(("steps", "want"), [(1000, Search.PROVEN), (0, Search.OUT_OF_STEPS)])
+@pytest.mark.parametrize(("steps", "want"), [(1000, SearchEnd.PROVEN), (0, SearchEnd.OUT_OF_STEPS)])
 def test_the_answer_says_whether_it_is_proven(monkeypatch, steps, want):
     monkeypatch.setattr(search, "STEPS", steps)
     state = state_of(*(place(f"p{number}", {}, runs=5) for number in range(3)))
@@ -106,7 +106,7 @@ def test_the_search_places_what_brute_force_can(seed, capsys):
         can = any(is_valid(rooms, racks, sizes, tree, on) for on in assignments)
         got = evaluated(state, tree, search=True)
         assert not got.fits or is_valid(rooms, racks, sizes, tree, where(got)), f"world {seed}/{number}"
-        assert got.fits or not can or got.search is Search.OUT_OF_STEPS, f"world {seed}/{number}: a false proof"
+        assert got.fits or not can or got.search is SearchEnd.OUT_OF_STEPS, f"world {seed}/{number}: a false proof"
         possible, searched, first = possible + can, searched + got.fits, first + (can and evaluated(state, tree).fits)
     with capsys.disabled():
         print(  # noqa: T201 - the result to report

@@ -7,7 +7,7 @@ import pytest
 from berth_server.groups.algorithm import evaluation, search
 from berth_server.groups.algorithm.bounds import possible
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.model.outcome import OutcomeCode, Search
+from berth_server.groups.model.outcome import OutcomeCode, SearchEnd
 from testkit.group_objects import RACK, member_pod, pod_group, stage
 from testkit.members import Pods
 from testkit.pods import pod_json
@@ -51,7 +51,7 @@ async def test_the_search_finds_nothing_in_a_domain_that_is_ruled_out(chunk, mon
             return hopeless
 
         monkeypatch.setattr(search, "possible", only_hopeless)
-        assert isinstance(await search.search(context, tree), Search), f"world {number}"
+        assert isinstance(await search.search(context, tree), SearchEnd), f"world {number}"
     assert ruled_out >= WORLDS // 4
 
 

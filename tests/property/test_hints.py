@@ -13,8 +13,8 @@ from berth_server.kinds.run.plugins import PLUGINS as RUN_PLUGINS
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ADDED, ClusterEvent, QueueingHint, Scope
-from berth_server.queue.key import PendingState, QueueKey
-from berth_server.queue.outcomes import Unschedulable
+from berth_server.queue.key import KeyState, QueueKey
+from berth_server.queue.outcomes import DidNotFit
 from berth_server.queue.pending import PendingQueue
 from testkit.builders import pod, run, workspace
 from testkit.harness import Harness
@@ -51,12 +51,12 @@ def test_every_pair(kind: str, reason: str, change: ChangeKind) -> None:
         (popped,) = queue.pop(0.0)
         queue.planned(popped.attempt, 0.0)
         if not in_flight:
-            queue.done(popped.attempt, Unschedulable((reason,), ""), 0.0)
+            queue.done(popped.attempt, DidNotFit((reason,), ""), 0.0)
         queue.happened(ClusterEvent(change, PoolKey(kind, *where)), 0.0)
         if in_flight:
-            queue.done(popped.attempt, Unschedulable((reason,), ""), 0.0)
+            queue.done(popped.attempt, DidNotFit((reason,), ""), 0.0)
         wants = any(QueueingHint(change, scope) in DECLARED[kind, reason] for scope in REACH[place])
-        assert (queue.state_of("a") is PendingState.BACKOFF) is wants, (place, in_flight)
+        assert (queue.state_of("a") is KeyState.BACKOFF) is wants, (place, in_flight)
 
 
 # --- events from real object changes -------------------------------------------------------------------------------
@@ -123,7 +123,7 @@ async def test_every_reason_and_event(reason: str, objects: list[dict[str, Any]]
     harness.pump()
     hints = {cure for word in row.reasons for cure in engine.profile.hints.get(word, {ADDED})}
     wants = [each for each in listening.told if _reaches(each, row.key.pool, hints)]
-    assert (queue.state_of("ns/a") is not PendingState.UNSCHEDULABLE) is bool(wants), (listening.told, row.reasons)
+    assert (queue.state_of("ns/a") is not KeyState.UNSCHEDULABLE) is bool(wants), (listening.told, row.reasons)
 
 
 def _reaches(event: ClusterEvent, pool: PoolKey, hints: set[QueueingHint]) -> bool:

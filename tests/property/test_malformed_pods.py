@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 
 from berth_server.framework.engine import Engine
-from berth_server.kinds.pod.candidate import Unavailable, facts_of
 from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.model.node import Unavailable, facts_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.decode import Decoder
 from berth_server.objects.item import Item, Stage

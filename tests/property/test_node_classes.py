@@ -4,7 +4,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from berth_server.framework.engine import Engine
-from berth_server.kinds.pod.candidate import candidate_of
+from berth_server.kinds.pod.model.node import candidate_of
 from tests.conftest import base_seed
 from tests.unit.kinds.pod.nodes_builders import PROFILE, node, pod, state_of
 

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from berth_server.api.ports import KubeError
-from berth_server.kinds.pod.spec import needs_of
+from berth_server.kinds.pod.model.spec import needs_of
 from testkit.harness import Harness
 from testkit.invariants import check_judged, check_one, check_same, misses
 from testkit.pods import node_json, node_of, pod_json, stage

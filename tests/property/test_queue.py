@@ -10,8 +10,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
-from berth_server.queue.key import PendingState, QueueKey
-from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Requeue, ReservedForOther, RetryAt, Unschedulable
+from berth_server.queue.key import KeyState, QueueKey
+from berth_server.queue.outcomes import Conflict, DidNotFit, Error, Forget, Held, Requeue, ReservedForOther, RetryAt
 from berth_server.queue.pending import PendingQueue
 from testkit.property.queue_model import JITTER, Model, Record
 
@@ -65,7 +65,7 @@ class Queue(RuleBasedStateMachine):
         """A Run is deleted, possibly during an attempt."""
         self.queue.remove(uid, self.now)
         record = self.model.records.pop(uid, None)
-        if record is not None and record.state is PendingState.IN_FLIGHT:
+        if record is not None and record.state is KeyState.IN_FLIGHT:
             self.over.append(record.attempt)
 
     @initialize(keys=st.lists(KEYS, min_size=3, max_size=6))
@@ -104,18 +104,18 @@ class Queue(RuleBasedStateMachine):
     def fail_next(self, reasons: tuple[str, ...], event: ClusterEvent | None) -> None:
         """Run a whole failed attempt, optionally with an event during it. This is the usual case in a full cluster."""
         self.pop(1)
-        if self.model.among(PendingState.IN_FLIGHT):
+        if self.model.among(KeyState.IN_FLIGHT):
             self.planned(0)
             if event is not None:
                 self.happened(event)
-            self.done(0, Unschedulable(reasons, ""))
+            self.done(0, DidNotFit(reasons, ""))
 
     def flying(self, pick: int) -> Record:
         """Return one of the attempts in flight."""
-        records = self.model.among(PendingState.IN_FLIGHT)
+        records = self.model.among(KeyState.IN_FLIGHT)
         return records[pick % len(records)]
 
-    @precondition(lambda self: self.model.among(PendingState.IN_FLIGHT))
+    @precondition(lambda self: self.model.among(KeyState.IN_FLIGHT))
     @rule(pick=ATTEMPTS)
     def planned(self, pick: int) -> None:
         """An attempt takes its snapshot."""
@@ -123,11 +123,11 @@ class Queue(RuleBasedStateMachine):
         assert self.queue.planned(record.attempt, self.now)
         record.view, record.is_unplanned = len(self.model.history), False
 
-    @precondition(lambda self: self.model.among(PendingState.IN_FLIGHT))
+    @precondition(lambda self: self.model.among(KeyState.IN_FLIGHT))
     @rule(
         pick=ATTEMPTS,
         outcome=st.one_of(
-            st.builds(Unschedulable, REASONS, st.just("")),
+            st.builds(DidNotFit, REASONS, st.just("")),
             st.sampled_from([Forget(), Held("x", ""), ReservedForOther(), Conflict(), Error()]),
             st.builds(RetryAt, SOON) | st.builds(Error, st.just(""), SOON),
         ),
@@ -169,40 +169,38 @@ class Queue(RuleBasedStateMachine):
         assert got == want
         assert len(list(self.queue.rows())) == len(self.queue) == len(want)
         states = Counter(record.state for record in self.model.records.values())
-        assert self.queue.counts() == {state: states[state] for state in PendingState}
+        assert self.queue.counts() == {state: states[state] for state in KeyState}
 
     @invariant()
     def tells_when_it_has_something(self) -> None:
         """`next_due` and `ready` are those of the model."""
-        timers = [record.until for record in self.model.among(PendingState.BACKOFF)]
-        timers += [record.retry_at for record in self.model.among(PendingState.RETRY_DELAY)]
+        timers = [record.until for record in self.model.among(KeyState.BACKOFF)]
+        timers += [record.retry_at for record in self.model.among(KeyState.RETRY_DELAY)]
         assert self.queue.next_due() == min(timers, default=inf)
         ready = (
-            self.model.among(PendingState.ACTIVE)
-            or self.model.earliest_backoff()
-            or min(timers, default=inf) <= self.now
+            self.model.among(KeyState.ACTIVE) or self.model.earliest_backoff() or min(timers, default=inf) <= self.now
         )
         assert self.queue.ready(self.now) is bool(ready)
 
     @invariant()
     def lists_the_active_in_the_order_of_popping(self) -> None:
         """`rows` lists the active keys in the order in which a driver would pop them."""
-        rows = [row.key.uid for row in self.queue.rows() if row.state is PendingState.ACTIVE]
+        rows = [row.key.uid for row in self.queue.rows() if row.state is KeyState.ACTIVE]
         turns = {priority: list(pools) for priority, pools in self.model.turns.items()}
         popped: list[Record] = []
         while record := self.model.next_active():
-            record.state = PendingState.IN_FLIGHT
+            record.state = KeyState.IN_FLIGHT
             popped.append(record)
             self.model.settle()
         for record in popped:
-            record.state = PendingState.ACTIVE
+            record.state = KeyState.ACTIVE
         self.model.turns = turns
         assert rows == [record.key.uid for record in popped]
 
     @invariant()
     def keeps_no_event_that_nobody_needs(self) -> None:
         """The event log holds the distinct events since the oldest in-flight snapshot, and is otherwise empty."""
-        views = [record.view for record in self.model.among(PendingState.IN_FLIGHT)]
+        views = [record.view for record in self.model.among(KeyState.IN_FLIGHT)]
         unseen = self.model.history[min(views) :] if views else []
         assert self.queue.inflight_events == len(set(unseen))
 

@@ -12,7 +12,7 @@ from berth_server.driver.loop import BATCH
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 from testkit.builders import ago, avoids, joins, pod, run, term, workspace
 from testkit.harness import Harness, new_metrics
 from testkit.invariants import Bounds, check_one, check_same, misses
@@ -272,7 +272,7 @@ async def test_cures(reason: str, objects: list[Json], event: Event) -> None:
     await harness.drive()
     assert "ns/a" not in harness.placements()
     (row,) = [row for row in harness.service.queue.rows() if row.key.uid == "ns/a"]
-    assert row.state is PendingState.UNSCHEDULABLE
+    assert row.state is KeyState.UNSCHEDULABLE
     assert reason in row.reasons
     await harness.drive()
     await event(harness)
@@ -300,10 +300,10 @@ async def test_reservation_ends(event: Event) -> None:
     harness = await Harness(run("a"), run("b", version=2), P1, ELSEWHERE).start()
     await harness.reserve("b", owner="client")
     await harness.drive()
-    assert harness.service.queue.state_of("ns/a") is PendingState.UNSCHEDULABLE
+    assert harness.service.queue.state_of("ns/a") is KeyState.UNSCHEDULABLE
     await event(harness)
     harness.pump()
-    assert harness.service.queue.state_of("ns/a") in {PendingState.ACTIVE, PendingState.BACKOFF}
+    assert harness.service.queue.state_of("ns/a") in {KeyState.ACTIVE, KeyState.BACKOFF}
     assert not misses(harness)
 
 
@@ -312,7 +312,7 @@ async def test_target_is_assumed() -> None:
     b = run("b", labels=DB, annotations={"berth.dev/pod-group-name": "g"})
     harness = await Harness(AFFINE, b, P2).start()
     await harness.drive()
-    assert harness.service.queue.state_of("ns/a") is PendingState.UNSCHEDULABLE
+    assert harness.service.queue.state_of("ns/a") is KeyState.UNSCHEDULABLE
     await harness.change("Run", "b", {"metadata": {"annotations": {"berth.dev/pod-group-name": None}}})
     harness.pump()
     await harness.drive()

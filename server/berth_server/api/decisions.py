@@ -36,7 +36,7 @@ class Placement(msgspec.Struct, frozen=True, gc=False):
     candidate_uid: str
 
 
-class Victim(msgspec.Struct, frozen=True, gc=False):
+class RecordedVictim(msgspec.Struct, frozen=True, gc=False):
     """An item that a preemption evicts, and the name of its candidate."""
 
     kind: str
@@ -50,7 +50,7 @@ class Preempted(msgspec.Struct, frozen=True, gc=False):
     """A preemption: the members fit as nominated once the victims are gone."""
 
     nominations: tuple[Placement, ...]
-    victims: tuple[Victim, ...]
+    victims: tuple[RecordedVictim, ...]
     ignored: tuple[str, ...] = ()
     """The UIDs of the other items that did not count: those that were leaving already, and the pending members."""
 

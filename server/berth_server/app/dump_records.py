@@ -7,7 +7,7 @@ When you rename an attribute or an enum member, keep its old name in the format 
 
 from typing import Final
 
-from berth_server.api.decisions import Basis, Decision, Placement, Preempted, Result, Victim
+from berth_server.api.decisions import Basis, Decision, Placement, Preempted, RecordedVictim, Result
 from berth_server.api.results import Diagnosis, ReasonCount
 from berth_server.config.file import Config, PluginConfig, ProfileConfig
 from berth_server.config.groups import GroupsConfig
@@ -17,18 +17,19 @@ from berth_server.config.queue import QueueConfig
 from berth_server.framework.contracts import Lack
 from berth_server.inspection.replay.dump import Header
 from berth_server.inspection.replay.registry import Record, Registry
-from berth_server.kinds.pod.admission.policies import Policy
-from berth_server.kinds.pod.candidate import NodeFacts, Unavailable
-from berth_server.kinds.pod.device_needs import ExtendedRequest
 from berth_server.kinds.pod.devices.stored import DeviceObject
 from berth_server.kinds.pod.devices.usage import AssumedDevices
-from berth_server.kinds.pod.disks import InlineDisk
-from berth_server.kinds.pod.item import Routing
-from berth_server.kinds.pod.requests import Asked
-from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
-from berth_server.kinds.pod.spec import ClaimUse, HostPort, NewClaim, PodNeeds
-from berth_server.kinds.pod.taints import Taint, Toleration
-from berth_server.kinds.pod.terms import Affinities, PlacedTerm, Spread, Term, TermRole
+from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Spread, Term, TermRole
+from berth_server.kinds.pod.model.device_needs import ExtendedRequest
+from berth_server.kinds.pod.model.disks import InlineDisk
+from berth_server.kinds.pod.model.node import NodeFacts, Unavailable
+from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.model.pod import Routing
+from berth_server.kinds.pod.model.pod_selectors import Controller
+from berth_server.kinds.pod.model.requests import Asked
+from berth_server.kinds.pod.model.spec import ClaimUse, HostPort, NewClaim, PodNeeds
+from berth_server.kinds.pod.model.taints import Taint, Toleration
+from berth_server.kinds.pod.simulation.admission.policies import Policy
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
 from berth_server.kinds.pod.volumes.facts import (
     Attachment,
@@ -40,7 +41,6 @@ from berth_server.kinds.pod.volumes.facts import (
     Storage,
     VolumeFacts,
 )
-from berth_server.kinds.pod.workloads import Controller
 from berth_server.kinds.run.item import Retry
 from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.spec import ParsedSpec
@@ -53,7 +53,7 @@ from berth_server.objects.group import ClaimEntry, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Referring, Related
 from berth_server.objects.selectors import Operator, Requirement, Selector
-from berth_server.queue.key import PendingRow, PendingState, QueueKey, Rank
+from berth_server.queue.key import KeyState, PendingRow, QueueKey, Rank
 from berth_server.state.journal import Table
 from berth_server.state.reservations import Reservation, State
 from berth_server.state.standing import Standing
@@ -131,7 +131,7 @@ RECORDS: Final = Registry(
     Record("StandingReservation", Standing),
     Record("QueueEntry", PendingRow),
     Record("QueueKey", QueueKey),
-    Record("QueueState", PendingState),
+    Record("QueueState", KeyState),
     Record("QueueRank", Rank),
     Record("JournalTable", Table),
     # Decisions
@@ -140,7 +140,7 @@ RECORDS: Final = Registry(
     Record("DecisionResult", Result),
     Record("Placement", Placement),
     Record("Preemption", Preempted),
-    Record("Victim", Victim),
+    Record("Victim", RecordedVictim),
     Record("Diagnosis", Diagnosis),
     Record("ReasonCount", ReasonCount),
     Record("ResourceShortage", Lack),

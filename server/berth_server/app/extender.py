@@ -7,11 +7,11 @@ import structlog
 from berth_server.app.wiring import Parts
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.settings import Settings
-from berth_server.extender.handler import Handler, Limits
+from berth_server.extender.handler import CallLimits, Handler
 from berth_server.extender.server import ExtenderServer
 from berth_server.extender.verbs import Verbs
 from berth_server.framework.profile import build
-from berth_server.kinds.pod.objects import POD
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.plugins.inter_pod_affinity import InterPodAffinity
 from berth_server.kinds.pod.plugins.node_ports import NodePorts
 from berth_server.observability.exposition import Pair
@@ -21,7 +21,7 @@ from berth_server.placement.service import PlacementService
 
 
 @dataclass(frozen=True, slots=True)
-class Extension:
+class ExtenderParts:
     """The extender's decisions and its listener."""
 
     service: ExtenderService
@@ -34,7 +34,7 @@ def extender_of(service: PlacementService, profile: str = "") -> ExtenderService
     return ExtenderService(service, POD, custom, build("conflicts", (), (NodePorts, InterPodAffinity)))
 
 
-def build_extension(settings: Settings, parts: Parts, limits: Limits, log: Log) -> Extension | None:
+def build_extension(settings: Settings, parts: Parts, limits: CallLimits, log: Log) -> ExtenderParts | None:
     """Return the extender with its port bound, or None if it is off. Raises ExtenderError."""
     if settings.extender_listen is None:
         return None
@@ -53,7 +53,7 @@ def build_extension(settings: Settings, parts: Parts, limits: Limits, log: Log) 
     own_url = url_of(settings, server.address)
     if parts.candidacy is not None:
         parts.candidacy.publish_extender(own_url)
-    return Extension(service, server)
+    return ExtenderParts(service, server)
 
 
 def url_of(settings: Settings, address: TcpAddress) -> str:

@@ -16,7 +16,7 @@ import structlog
 import uvloop
 
 from berth_server.app.demo.console import Console
-from berth_server.app.extender import Extension, build_extension
+from berth_server.app.extender import ExtenderParts, build_extension
 from berth_server.app.leadership import Candidacy, Lead, drive, keep_health
 from berth_server.app.stopping import Stopping, listen_for_signals
 from berth_server.app.wiring import Parts, StartError, build_parts
@@ -24,7 +24,7 @@ from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.driver.loop import Driver
-from berth_server.extender.handler import Limits
+from berth_server.extender.handler import CallLimits
 from berth_server.extender.server import ExtenderError
 from berth_server.kube.client.credentials import CredentialsError
 from berth_server.kube.memory.errors import ManifestError
@@ -35,7 +35,7 @@ from berth_server.placement.service import PlacementService
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.listeners import ListenError
 from berth_server.rpc.server import RpcServer, build_server
-from berth_server.rpc.tls import Certificates, TlsError
+from berth_server.rpc.tls import Certificates, ListenerTlsError
 
 GRACE_SECONDS: Final = 25.0
 """How long shutdown waits for gRPC calls. It is shorter than a Pod's default termination grace period of 30 s."""
@@ -50,7 +50,7 @@ def serve(settings: Settings, config: Config) -> None:
     _raise_file_limit()
     try:
         stopping = uvloop.run(_serve(settings, config, log))
-    except (CredentialsError, ListenError, ManifestError, ExpositionError, ExtenderError, TlsError) as error:
+    except (CredentialsError, ListenError, ManifestError, ExpositionError, ExtenderError, ListenerTlsError) as error:
         raise StartError(str(error)) from None
     if stopping.failed:
         sys.exit(1)
@@ -90,7 +90,7 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
         )
         if settings.metrics_listen is not None:
             stack.callback(_serve_metrics(parts, settings, settings.metrics_listen).close)
-        extension = build_extension(settings, parts, Limits(server.guard.admission, server.guard.pace), log)
+        extension = build_extension(settings, parts, CallLimits(server.guard.admission, server.guard.pace), log)
         if extension is not None:
             stack.push_async_callback(extension.server.stop)
             await extension.server.start()
@@ -125,7 +125,7 @@ def _serve_metrics(parts: Parts, settings: Settings, address: TcpAddress) -> Exp
 
 
 async def _run_until(
-    stopping: Stopping, settings: Settings, parts: Parts, server: RpcServer, extension: Extension | None, log: Log
+    stopping: Stopping, settings: Settings, parts: Parts, server: RpcServer, extension: ExtenderParts | None, log: Log
 ) -> None:
     def supervised(name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         return _supervised(name, work, stopping, log)

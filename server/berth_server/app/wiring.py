@@ -40,7 +40,7 @@ from berth_server.kinds.pod.kind import PodKind
 from berth_server.kinds.run.kind import RunKind
 from berth_server.kube.election.election import Election
 from berth_server.kube.election.elector import Elector
-from berth_server.kube.memory.bundles import Reporter
+from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
 from berth_server.kube.memory.stamps import brought_to
 from berth_server.kube.memory.store import EmbeddedStore
@@ -93,7 +93,7 @@ class Parts:
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class ClusterAccess:
     """The store of a cluster, and the parts that depend on whether the cluster is real or loaded from files."""
 
     store: Store
@@ -161,7 +161,7 @@ def metrics_of(registry: CollectorRegistry, kinds: Kinds, engines: Engines) -> M
 
 
 def build_parts(
-    settings: Settings, config: Config, log: Log, clock: Clock | None = None, *, cluster: Cluster | None = None
+    settings: Settings, config: Config, log: Log, clock: Clock | None = None, *, cluster: ClusterAccess | None = None
 ) -> Parts:
     """Build everything but the gRPC server. Raises StartError, or ManifestError for unreadable manifests.
 
@@ -242,7 +242,7 @@ def _kubernetes(
     replica: Replica,
     log: Log,
     tracer: OtelTracer | None,
-) -> Cluster:
+) -> ClusterAccess:
     # aiohttp takes a sixth of the time of a command that answers from files, so import it only here.
     from berth_server.kube.client.connection import Connection  # noqa: PLC0415
     from berth_server.kube.client.credentials import Source  # noqa: PLC0415
@@ -272,11 +272,11 @@ def _kubernetes(
         candidacy = Candidacy(elector, replica, store.newest, boot, log)
     origin = f"the cluster of {source}"
     if not settings.events or reads_only:
-        return Cluster(store, origin, connection=connection, candidacy=candidacy)
+        return ClusterAccess(store, origin, connection=connection, candidacy=candidacy)
     recorder = EventRecorder(
         connection, scheme, metrics, replica.instance, lambda: datetime.now(UTC), clock.monotonic, store.busy
     )
-    return Cluster(
+    return ClusterAccess(
         store,
         origin,
         connection=connection,
@@ -294,7 +294,7 @@ def _from_files(
     _replica: Replica,
     log: Log,
     _tracer: OtelTracer | None,
-) -> Cluster:
+) -> ClusterAccess:
     loaded = _load(settings, scheme, log)
     store = EmbeddedStore(scheme)
     store.load(loaded.objects)
@@ -303,7 +303,7 @@ def _from_files(
     if settings.play is not None:
         background["kubelet"] = Kubelet(store, clock, duration=settings.play).run
     standing_at = None if loaded.live else loaded.as_of
-    return Cluster(store, _origin(settings, loaded), standing_at, play, background=background)
+    return ClusterAccess(store, _origin(settings, loaded), standing_at, play, background=background)
 
 
 def _tracer(settings: Settings) -> OtelTracer | None:
@@ -316,7 +316,7 @@ def _tracer(settings: Settings) -> OtelTracer | None:
 def _load(settings: Settings, scheme: Scheme, log: Log) -> LoadedCluster:
     as_of = settings.as_of
     text = "" if as_of is None else as_of if isinstance(as_of, str) else format_time(as_of)
-    loaded = load_cluster(settings.cluster, scheme, as_of=text, reporter=Reporter(note=log.warning))
+    loaded = load_cluster(settings.cluster, scheme, as_of=text, reporter=LoadReporter(note=log.warning))
     # Shift all timestamps by the same amount, so that stale heartbeats stay stale.
     return brought_to(loaded, datetime.now(UTC)) if settings.play is not None else loaded
 

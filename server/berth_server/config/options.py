@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Option:
+class Setting:
     """The declaration of one setting.
 
     Attributes:
@@ -36,12 +36,14 @@ class Given(NamedTuple):
 
 def option(default: T, parse: Callable[[Any], T], metavar: str, text: str, *, in_file: bool = True, **click: Any) -> T:
     """Declare a field of a settings class. `text` is its line in `--help`."""
-    return field(default=default, metadata={Option: Option(parse, in_file, {"metavar": metavar, "help": text} | click)})
+    return field(
+        default=default, metadata={Setting: Setting(parse, in_file, {"metavar": metavar, "help": text} | click)}
+    )
 
 
-def options_of(settings: type[Any]) -> dict[str, Option]:
+def options_of(settings: type[Any]) -> dict[str, Setting]:
     """Return the options of a settings class by field name."""
-    return {each.name: each.metadata[Option] for each in fields(settings)}
+    return {each.name: each.metadata[Setting] for each in fields(settings)}
 
 
 def flag_of(name: str) -> str:

@@ -49,7 +49,7 @@ class _RequestError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class CallLimits:
     """The limits that the extender shares with the gRPC server."""
 
     admission: AbstractContextManager[Any]
@@ -62,7 +62,7 @@ class Handler:
     """The request handler of an aiohttp server."""
 
     _verbs: Verbs
-    _limits: Limits
+    _limits: CallLimits
     _authenticator: Authenticator | None
     _leader_url: Callable[[], str]
     """Returns the URL of another replica's extender if that replica is the leader, otherwise an empty string."""

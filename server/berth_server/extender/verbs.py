@@ -45,14 +45,14 @@ class Verbs:
 
     async def _preempt(self, body: bytes) -> object:
         await self._check(rights.READ, rights.CANDIDATES)
-        request = wire.decode(body, wire.Preemption)
+        request = wire.decode(body, wire.PreemptionArgs)
         victims = request.victims()
         uids = {name: [pod.uid for pod in each.pods or ()] for name, each in victims.items()}
         kept = self._extender.preempt(bytes(request.pod), uids)
         return {"NodeNameToMetaVictims": {name: victims[name] for name in kept}}
 
     async def _bind(self, body: bytes) -> object:
-        request = wire.decode(body, wire.Binding)
+        request = wire.decode(body, wire.BindingArgs)
         outcome = ""
         try:
             await self._check(rights.BIND)

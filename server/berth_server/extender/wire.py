@@ -80,7 +80,7 @@ class _Victims(Struct):
     violations: int = field(name="NumPDBViolations", default=0)
 
 
-class Preemption(Struct):
+class PreemptionArgs(Struct):
     """ExtenderPreemptionArgs. `nodeCacheCapable` selects `by_uid` over `whole`."""
 
     pod: Raw = field(name="Pod")
@@ -99,7 +99,7 @@ class Preemption(Struct):
         }
 
 
-class Binding(Struct):
+class BindingArgs(Struct):
     """ExtenderBindingArgs."""
 
     name: _Name = field(name="PodName")

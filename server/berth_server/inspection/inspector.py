@@ -18,7 +18,6 @@ from berth_server.framework.profile import Profile
 from berth_server.inspection.explain.explainer import Explainer
 from berth_server.inspection.explain.pending import PendingExplainer
 from berth_server.inspection.group_list import summaries
-from berth_server.inspection.preemption.previewer import Previewer
 from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.registry import Registry
 from berth_server.inspection.simulate.simulator import Simulator
@@ -33,6 +32,7 @@ from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.planner import PreemptionPlanner
+from berth_server.placement.preemption.previewer import Previewer
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.placement.service import PlacementService
 from berth_server.state.reservations import Reservation, State

@@ -13,7 +13,7 @@ from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, Connection
 from berth_server.kube.client.discovery import serves
 from berth_server.kube.informer.informer import PAGE, list_pages
-from berth_server.kube.informer.pages import Page, page_of
+from berth_server.kube.informer.pages import ListPage, page_of
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.followed import Absence, Followed
 from berth_server.objects.resources import Identity, Resource
@@ -130,7 +130,7 @@ class Lister:
     async def _list(self, followed: Followed, namespace: str) -> list[Listing] | None:
         """Return all pages, decoded, or None if the user may not list the resource."""
 
-        async def fetch(token: str) -> Page:
+        async def fetch(token: str) -> ListPage:
             page = await self._page(followed, namespace, token)
             self.progress(len(page.items or ()))
             return page
@@ -142,7 +142,7 @@ class Lister:
                 return None
             raise
 
-    async def _page(self, followed: Followed, namespace: str, token: str) -> Page:
+    async def _page(self, followed: Followed, namespace: str, token: str) -> ListPage:
         wanted = {"limit": str(PAGE), "labelSelector": followed.selector, "continue": token}
         params = {name: value for name, value in wanted.items() if value}
         path, accept = followed.api.path(namespace), METADATA_LIST if followed.metadata_only else JSON_TYPE

@@ -67,28 +67,28 @@ class Condition(msgspec.Struct, frozen=True, rename="camel"):
     last_transition_time: str | None = None
 
 
-class PodSpec(msgspec.Struct, frozen=True, rename="camel"):
+class BasePodSpec(msgspec.Struct, frozen=True, rename="camel"):
     """The fields of a Pod's `spec` that every adapter reads."""
 
     node_name: str | None = None
 
 
-class PodStatus(msgspec.Struct, frozen=True, rename="camel"):
+class BasePodStatus(msgspec.Struct, frozen=True, rename="camel"):
     """The fields of a Pod's `status` that every adapter reads."""
 
     phase: str | None = None
     conditions: list[Condition] | None = None
 
 
-class Pod(Resource, frozen=True, rename="camel"):
+class BasePod(Resource, frozen=True, rename="camel"):
     """A Pod."""
 
     kind: ClassVar[str] = "Pod"
-    spec: PodSpec | None = None
-    status: PodStatus | None = None
+    spec: BasePodSpec | None = None
+    status: BasePodStatus | None = None
 
 
-class Node(Resource, frozen=True, rename="camel"):
+class BaseNode(Resource, frozen=True, rename="camel"):
     """A Node. Its name and labels determine the topology domains of the candidates on it."""
 
     kind: ClassVar[str] = "Node"

@@ -49,8 +49,8 @@ from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timekeeper import Timekeeper
 from berth_server.placement.context.warm_ups import WarmUps
 from berth_server.placement.cycle.descriptions import reservation_info
-from berth_server.placement.cycle.evaluate import filter_candidates, score_candidates
 from berth_server.placement.cycle.plan import Planner
+from berth_server.placement.cycle.reads import filter_candidates, score_candidates
 from berth_server.placement.cycle.reserve import Reserver
 from berth_server.placement.groups.commit import GroupCommitter
 from berth_server.placement.groups.holds import GroupHolds

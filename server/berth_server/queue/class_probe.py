@@ -17,7 +17,7 @@ from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import Entry
 from berth_server.queue.events import QueueingHint
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import KeyClass, Signature
 
@@ -66,7 +66,7 @@ class ClassProbe:
             return False
         if known.trying == uid:
             self._end(known)
-        self._places.enter(entry, PendingState.UNSCHEDULABLE)
+        self._places.enter(entry, KeyState.UNSCHEDULABLE)
         entry.signature = known.signature
         if known.is_clear:
             known.newcomers.append(uid)
@@ -112,7 +112,7 @@ class ClassProbe:
         if entry.backoff_until > now:
             self._trade_backoff(known, entry)
         self._places.leave(entry)
-        self._places.enter(entry, PendingState.BACKOFF if entry.backoff_until > now else PendingState.ACTIVE)
+        self._places.enter(entry, KeyState.BACKOFF if entry.backoff_until > now else KeyState.ACTIVE)
         return True
 
     def _trade_backoff(self, known: KeyClass, first: Entry) -> None:

@@ -6,7 +6,7 @@ Keys with the same signature (all the fields that filters read) form a class, an
 from dataclasses import dataclass
 from math import inf
 
-from berth_server.queue.key import PendingState, QueueKey
+from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.unschedulable import ClassId, Signature
 
 
@@ -17,7 +17,7 @@ class Entry:
     key: QueueKey
     signature: Signature = None
     """The signature of the key's class as of its last attempt, or None for a class of its own."""
-    state: PendingState = PendingState.ACTIVE
+    state: KeyState = KeyState.ACTIVE
     attempts: int = 0
     """The number of consecutive unschedulable outcomes."""
     errors: int = 0
@@ -55,7 +55,7 @@ class Entry:
             return self.key.pool, self.key.uid
         return self.key.pool, self.signature
 
-    def set_reasons(self, state: PendingState, reasons: tuple[str, ...] = (), message: str = "") -> PendingState:
+    def set_reasons(self, state: KeyState, reasons: tuple[str, ...] = (), message: str = "") -> KeyState:
         """Store the reasons and the message of an outcome, and return `state` unchanged."""
         self.reasons = reasons
         self.message = message
@@ -65,9 +65,9 @@ class Entry:
     def not_before(self) -> float | None:
         """The end of the backoff or retry delay, or None in other states."""
         match self.state:
-            case PendingState.BACKOFF:
+            case KeyState.BACKOFF:
                 return self.backoff_until
-            case PendingState.RETRY_DELAY:
+            case KeyState.RETRY_DELAY:
                 return self.retry_at
             case _:
                 return None

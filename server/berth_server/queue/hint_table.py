@@ -8,10 +8,11 @@ from math import inf
 from berth_server.queue.backoff import ALONE_LIMIT, PREEMPTOR_EXTRA, Jitter, backoff, limit_of
 from berth_server.queue.entry import Entry
 from berth_server.queue.events import QueueingHint, QueueingHints
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 from berth_server.queue.outcomes import (
     RESERVED_FOR_OTHER,
     Conflict,
+    DidNotFit,
     Error,
     Forget,
     Held,
@@ -20,7 +21,6 @@ from berth_server.queue.outcomes import (
     Requeue,
     ReservedForOther,
     RetryAt,
-    Unschedulable,
 )
 from berth_server.queue.unschedulable import NO_HINTS
 
@@ -44,36 +44,36 @@ class HintTable:
         return hints
 
 
-def note(entry: Entry, outcome: Requeue, now: float, jitter: Jitter) -> PendingState:
+def note(entry: Entry, outcome: Requeue, now: float, jitter: Jitter) -> KeyState:
     """Record the outcome of an attempt on its entry, and return the entry's next state.
 
     `now` is the end of the attempt, in monotonic seconds.
     """
     if not isinstance(outcome, Error):
         entry.errors = 0
-    entry.is_preempting = isinstance(outcome, Unschedulable) and outcome.is_preempting and not entry.activated
+    entry.is_preempting = isinstance(outcome, DidNotFit) and outcome.is_preempting and not entry.activated
     match outcome:
-        case Unschedulable(reasons=reasons, message=message, size=size):
+        case DidNotFit(reasons=reasons, message=message, size=size):
             entry.attempts += 1
             entry.backoff_until = now + backoff(entry.attempts, jitter, limit_of(size))
             entry.backoff_until += PREEMPTOR_EXTRA * entry.is_preempting
-            return entry.set_reasons(PendingState.UNSCHEDULABLE, reasons, message)
+            return entry.set_reasons(KeyState.UNSCHEDULABLE, reasons, message)
         case Held(reason=reason, message=message):
-            return entry.set_reasons(PendingState.UNSCHEDULABLE, (reason,), message)
+            return entry.set_reasons(KeyState.UNSCHEDULABLE, (reason,), message)
         case ReservedForOther():
-            return entry.set_reasons(PendingState.UNSCHEDULABLE, (RESERVED_FOR_OTHER,))
+            return entry.set_reasons(KeyState.UNSCHEDULABLE, (RESERVED_FOR_OTHER,))
         case RetryAt(until=until):
             entry.retry_at = until
-            return entry.set_reasons(PendingState.RETRY_DELAY)
+            return entry.set_reasons(KeyState.RETRY_DELAY)
         case Error(message=message, not_before=not_before, alone=alone, size=size):
             entry.errors += 1
             limit = ALONE_LIMIT if alone else limit_of(size)
             entry.backoff_until = max(now + backoff(entry.errors, jitter, limit), not_before)
-            return entry.set_reasons(PendingState.BACKOFF, (), message)
+            return entry.set_reasons(KeyState.BACKOFF, (), message)
         case Left():
             entry.attempts = 0
             entry.backoff_until = -inf
-            return entry.set_reasons(PendingState.ACTIVE)
+            return entry.set_reasons(KeyState.ACTIVE)
         case Conflict() | Postponed() | Forget():
             # Keep the reasons and the message of the previous attempt.
-            return PendingState.ACTIVE
+            return KeyState.ACTIVE

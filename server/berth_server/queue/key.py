@@ -26,7 +26,7 @@ class Rank(IntEnum):
     """A group with some members bound, but fewer than its minimum, and none started. It goes before all else."""
 
 
-class PendingState(Enum):
+class KeyState(Enum):
     """The sub-queue that a key is in."""
 
     ACTIVE = "active"
@@ -93,7 +93,7 @@ class PendingRow:
     """One key as listings show it."""
 
     key: QueueKey
-    state: PendingState
+    state: KeyState
     position: int
     """The position among the keys in the same state, from 1."""
     pool_position: int

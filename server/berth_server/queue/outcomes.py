@@ -16,7 +16,7 @@ class Forget:
 
 
 @dataclass(frozen=True, slots=True)
-class Unschedulable:
+class DidNotFit:
     """No candidate fits now."""
 
     reasons: tuple[str, ...]
@@ -84,4 +84,4 @@ class Error:
     """The number of items, if the key is a group."""
 
 
-Requeue = Forget | Unschedulable | Held | ReservedForOther | Conflict | Postponed | Left | RetryAt | Error
+Requeue = Forget | DidNotFit | Held | ReservedForOther | Conflict | Postponed | Left | RetryAt | Error

@@ -22,8 +22,8 @@ from berth_server.queue.class_probe import ClassProbe, unlike_others
 from berth_server.queue.entry import Entry
 from berth_server.queue.events import ClusterEvent, QueueingHints
 from berth_server.queue.hint_table import HintTable, note
-from berth_server.queue.key import PendingRow, PendingState, Popped, QueueKey
-from berth_server.queue.outcomes import Forget, Postponed, Requeue, Unschedulable
+from berth_server.queue.key import KeyState, PendingRow, Popped, QueueKey
+from berth_server.queue.outcomes import DidNotFit, Forget, Postponed, Requeue
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NO_HINTS, Signature
 
@@ -45,7 +45,7 @@ class PendingQueue:
         schedule_wakeup: ScheduleWakeup = ignored,
         signature: Callable[[str], Signature] = unlike_others,
     ) -> None:
-        """Create an empty queue. `hints` must have every reason that an `Unschedulable` outcome can name.
+        """Create an empty queue. `hints` must have every reason that an `DidNotFit` outcome can name.
 
         `schedule_wakeup` is called with the end of each backoff and retry delay. `signature` returns the signature of a
         key, given its UID.
@@ -66,7 +66,7 @@ class PendingQueue:
         entry = self._places.entries.get(key.uid)
         if entry is None:
             entry = self._places.entries[key.uid] = Entry(key)
-            self._places.enter(entry, PendingState.ACTIVE)
+            self._places.enter(entry, KeyState.ACTIVE)
             return
         if entry.key != key:
             self._rekey(entry, key, now)
@@ -80,14 +80,14 @@ class PendingQueue:
         entry = self._places.entries.get(key.uid)
         if entry is None:
             entry = self._places.entries[key.uid] = Entry(key)
-        elif entry.state is PendingState.IN_FLIGHT:
+        elif entry.state is KeyState.IN_FLIGHT:
             self.add(key, now)
             return
         else:
             self._turns.step_aside(entry, now)
             self._places.leave(entry)
         entry.key, entry.alone = key, True
-        self._places.enter(entry, entry.set_reasons(PendingState.UNSCHEDULABLE, (reason,), message))
+        self._places.enter(entry, entry.set_reasons(KeyState.UNSCHEDULABLE, (reason,), message))
         self._turns.settle(entry, NO_HINTS)
 
     def restore(self, row: PendingRow) -> None:
@@ -98,13 +98,13 @@ class PendingQueue:
         if row.not_before is not None:
             entry.backoff_until = entry.retry_at = row.not_before
         self._places.enter(entry, entry.set_reasons(row.state, row.reasons, row.message))
-        if row.state is PendingState.UNSCHEDULABLE:
+        if row.state is KeyState.UNSCHEDULABLE:
             self._turns.settle(entry, NO_HINTS)
 
     def rekey(self, key: QueueKey, now: float) -> None:
         """Replace the key of an in-flight entry, without activating it."""
         entry = self._places.entries.get(key.uid)
-        if entry is not None and entry.state is PendingState.IN_FLIGHT:
+        if entry is not None and entry.state is KeyState.IN_FLIGHT:
             self._rekey(entry, key, now)
 
     def remove(self, uid: str, now: float) -> None:
@@ -153,7 +153,7 @@ class PendingQueue:
                 passed += 1
                 continue
             entry.own_turn, entry.started = False, now
-            self._places.enter(entry, PendingState.IN_FLIGHT)
+            self._places.enter(entry, KeyState.IN_FLIGHT)
             self._turns.begin(entry, now)
             popped.append(Popped(entry.attempt, entry.key))
             if self._turns.has_successor(entry):
@@ -168,7 +168,7 @@ class PendingQueue:
         if entry is not None and entry.is_parked:
             entry.backoff_until = now
             self._places.leave(entry)
-            self._places.enter(entry, PendingState.ACTIVE)
+            self._places.enter(entry, KeyState.ACTIVE)
 
     def planned(self, attempt: int, now: float) -> bool:
         """Record that the attempt takes its snapshot now, so that only later events can activate the key again.
@@ -205,28 +205,28 @@ class PendingQueue:
         if isinstance(outcome, Forget):
             self.remove(entry.key.uid, now)
             return True
-        hints = self._hints.of(outcome.reasons) if isinstance(outcome, Unschedulable) else NO_HINTS
+        hints = self._hints.of(outcome.reasons) if isinstance(outcome, DidNotFit) else NO_HINTS
         cured = self._places.log.cured(attempt, entry.key, hints)
         self._places.leave(entry)
-        if isinstance(outcome, Postponed) or (entry.is_early and isinstance(outcome, Unschedulable)):
+        if isinstance(outcome, Postponed) or (entry.is_early and isinstance(outcome, DidNotFit)):
             self._places.precedence.charge(entry.started, now)
         state = note(entry, outcome, now, self._jitter)
         is_news = cured or entry.activated
-        is_verdict = isinstance(outcome, Unschedulable) and outcome.shared and not is_news
-        if state is not PendingState.ACTIVE:
+        is_verdict = isinstance(outcome, DidNotFit) and outcome.shared and not is_news
+        if state is not KeyState.ACTIVE:
             self._turns.step_aside(entry, now, is_verdict=is_verdict)
         if is_verdict:
             self._turns.found(entry)
-        entry.alone = state is PendingState.UNSCHEDULABLE and not is_verdict
+        entry.alone = state is KeyState.UNSCHEDULABLE and not is_verdict
         self._places.enter(entry, state)
         if is_news:
             self._activate(entry, now, reset=entry.reset, by_event=True)
-        elif state is PendingState.UNSCHEDULABLE:
+        elif state is KeyState.UNSCHEDULABLE:
             self._turns.settle(entry, hints)
         entry.activated = entry.reset = False
         return True
 
-    def state_of(self, uid: str) -> PendingState | None:
+    def state_of(self, uid: str) -> KeyState | None:
         """Return the state of a key, or None if it is unknown."""
         entry = self._places.entries.get(uid)
         return entry.state if entry else None
@@ -249,7 +249,7 @@ class PendingQueue:
         """When the next backoff, retry delay or turn ends, in monotonic seconds; infinity if there is none."""
         return min(self._places.next_due(), self._turns.next_due())
 
-    def counts(self) -> dict[PendingState, int]:
+    def counts(self) -> dict[KeyState, int]:
         """Return how many keys are in each state."""
         return self._places.counts()
 
@@ -277,7 +277,7 @@ class PendingQueue:
     def is_backing_off(self, uid: str) -> bool:
         """Whether the key is woken, and waits only for the backoff after a rejection."""
         entry = self._places.entries.get(uid)
-        return entry is not None and entry.state is PendingState.BACKOFF and not (entry.errors or entry.is_parked)
+        return entry is not None and entry.state is KeyState.BACKOFF and not (entry.errors or entry.is_parked)
 
     def waits_for_event(self, uid: str) -> bool:
         """Whether the key is retried only after an event or a change of the item itself."""
@@ -315,7 +315,7 @@ class PendingQueue:
 
     def _activate(self, entry: Entry, now: float, *, reset: bool, by_event: bool = False) -> None:
         """Move a waiting key to ACTIVE, or to BACKOFF if its backoff has not ended."""
-        if entry.state is PendingState.IN_FLIGHT:
+        if entry.state is KeyState.IN_FLIGHT:
             entry.activated = True
             entry.reset |= reset
             return
@@ -329,10 +329,10 @@ class PendingQueue:
         if entry.is_parked:
             entry.backoff_until = -inf  # the change may have moved the item to another workload
         entry.own_turn = True
-        if entry.state is PendingState.ACTIVE:
+        if entry.state is KeyState.ACTIVE:
             return
-        stays_away = entry.backoff_until > now and entry.state is not PendingState.RETRY_DELAY
-        state = PendingState.BACKOFF if stays_away else PendingState.ACTIVE
+        stays_away = entry.backoff_until > now and entry.state is not KeyState.RETRY_DELAY
+        state = KeyState.BACKOFF if stays_away else KeyState.ACTIVE
         if state is not entry.state or is_hurried:
             self._places.leave(entry)
             self._places.enter(entry, state)
@@ -344,12 +344,12 @@ class PendingQueue:
         self._turns.step_aside(entry, now)
         self._places.precedence.discard(entry.key.uid)
         entry.is_parked, entry.backoff_until = True, now + _PARK_SECONDS
-        self._places.enter(entry, entry.set_reasons(PendingState.BACKOFF, (), message))
+        self._places.enter(entry, entry.set_reasons(KeyState.BACKOFF, (), message))
         return True
 
     def _rekey(self, entry: Entry, key: QueueKey, now: float) -> None:
         self._turns.step_aside(entry, now)
-        if entry.state is PendingState.IN_FLIGHT:
+        if entry.state is KeyState.IN_FLIGHT:
             entry.key = key
             self._places.precedence.discard(key.uid)
             return

@@ -1,4 +1,4 @@
-"""The sub-queues, one for each `PendingState`. This module moves keys; `PendingQueue` decides where they go.
+"""The sub-queues, one for each `KeyState`. This module moves keys; `PendingQueue` decides where they go.
 
 A key is a Pod, a Run or a tree of groups, and an `Entry` is the queue's record of one key. Unschedulable keys with
 equal filter inputs wait together as a class.
@@ -15,7 +15,7 @@ from berth_server.objects.heap import LazyHeap
 from berth_server.queue.active import ActiveQueue
 from berth_server.queue.entry import Entry
 from berth_server.queue.inflight import InFlightLog
-from berth_server.queue.key import PendingRow, PendingState
+from berth_server.queue.key import KeyState, PendingRow
 from berth_server.queue.precedence import Precedence
 from berth_server.queue.unschedulable import UnschedulablePool
 
@@ -24,14 +24,14 @@ if TYPE_CHECKING:
 
 _Timers = LazyHeap[str, tuple[float, int, int, str]]
 """Ordered by the end of the timer, then by queue order."""
-_WOKEN = (PendingState.ACTIVE, PendingState.BACKOFF)
+_WOKEN = (KeyState.ACTIVE, KeyState.BACKOFF)
 _STEP = 500
 """The number of entries that a listing handles between two pauses. They take a few milliseconds."""
 _ROWS_AFTER_ACTIVE = (
-    PendingState.IN_FLIGHT,
-    PendingState.BACKOFF,
-    PendingState.RETRY_DELAY,
-    PendingState.UNSCHEDULABLE,
+    KeyState.IN_FLIGHT,
+    KeyState.BACKOFF,
+    KeyState.RETRY_DELAY,
+    KeyState.UNSCHEDULABLE,
 )
 
 
@@ -70,30 +70,30 @@ class SubQueues:
         self.in_flight: dict[int, Entry] = {}
         self.log = InFlightLog()
 
-    def enter(self, entry: Entry, state: PendingState) -> None:
+    def enter(self, entry: Entry, state: KeyState) -> None:
         """Add an entry to the container for `state`. It must not be in any container."""
         entry.state = state
-        entry.is_parked &= state is PendingState.BACKOFF
+        entry.is_parked &= state is KeyState.BACKOFF
         key = entry.key
-        if state is PendingState.UNSCHEDULABLE:
+        if state is KeyState.UNSCHEDULABLE:
             entry.has_waited = True
             self.precedence.discard(key.uid)
         elif entry.has_waited and not (entry.errors or entry.is_parked) and state in _WOKEN:
             self.precedence.add(key.last_of_level() if entry.is_preempting else key, self._last_attempt)
         match state:
-            case PendingState.ACTIVE:
+            case KeyState.ACTIVE:
                 self._active.push(key)
-            case PendingState.BACKOFF:
+            case KeyState.BACKOFF:
                 is_full = entry.errors or entry.is_parked or key.is_group or entry.is_preempting
                 (self._full_backoff if is_full else self._backoff).push(key.uid, entry.order)
                 self._schedule_wakeup(entry.backoff_until)
-            case PendingState.RETRY_DELAY:
+            case KeyState.RETRY_DELAY:
                 self._retry_delay.push(key.uid, entry.order)
                 self._schedule_wakeup(entry.retry_at)
-            case PendingState.UNSCHEDULABLE:
+            case KeyState.UNSCHEDULABLE:
                 # Within a class, only the backoff of the first group applies, because groups cost more to try.
                 self.waiting.add(key, entry.class_id, inf if key.is_group else entry.backoff_until)
-            case PendingState.IN_FLIGHT:
+            case KeyState.IN_FLIGHT:
                 entry.attempt = self._last_attempt = self._last_attempt + 1
                 self.in_flight[entry.attempt] = entry
                 self.log.look(entry.attempt)
@@ -106,16 +106,16 @@ class SubQueues:
     def _unlist(self, entry: Entry) -> None:
         uid = entry.key.uid
         match entry.state:
-            case PendingState.ACTIVE:
+            case KeyState.ACTIVE:
                 self._active.discard(entry.key)
-            case PendingState.BACKOFF:
+            case KeyState.BACKOFF:
                 self._backoff.discard(uid)
                 self._full_backoff.discard(uid)
-            case PendingState.RETRY_DELAY:
+            case KeyState.RETRY_DELAY:
                 self._retry_delay.discard(uid)
-            case PendingState.UNSCHEDULABLE:
+            case KeyState.UNSCHEDULABLE:
                 self.waiting.discard(uid)
-            case PendingState.IN_FLIGHT:
+            case KeyState.IN_FLIGHT:
                 del self.in_flight[entry.attempt]
                 self.log.end(entry.attempt)
 
@@ -133,7 +133,7 @@ class SubQueues:
         uid = self.precedence.ahead_of(found.key, now)
         first = found if uid is None else self.entries[uid]
         found.is_early = False
-        if first is found or first.state is not PendingState.BACKOFF:
+        if first is found or first.state is not KeyState.BACKOFF:
             return found
         self.enter(found, found.state)
         self._unlist(first)
@@ -146,7 +146,7 @@ class SubQueues:
             while _due(timers) <= now:
                 uid = timers.pop()
                 assert uid is not None
-                self.enter(self.entries[uid], PendingState.ACTIVE)
+                self.enter(self.entries[uid], KeyState.ACTIVE)
 
     def has_next(self, now: float) -> bool:
         """Whether `take_next` would find something once the timers due at `now` have ended."""
@@ -179,7 +179,7 @@ class SubQueues:
         A None is yielded every few milliseconds, so that the caller can yield to the event loop. An entry that changes
         meanwhile may appear in its old or its new state. A full listing costs O(n log n); stopping early costs less.
         """
-        others = [entry for entry in self.entries.values() if entry.state is not PendingState.ACTIVE]
+        others = [entry for entry in self.entries.values() if entry.state is not KeyState.ACTIVE]
         in_pool: Counter[PoolKey] = Counter()
         for position, uid in enumerate(self._active.in_order(), 1):
             entry = self.entries.get(uid)
@@ -188,7 +188,7 @@ class SubQueues:
                 yield entry, position, in_pool[entry.key.pool]
             if position % _STEP == 0:
                 yield None
-        groups: dict[PendingState, list[tuple[Any, int, Entry]]] = {state: [] for state in _ROWS_AFTER_ACTIVE}
+        groups: dict[KeyState, list[tuple[Any, int, Entry]]] = {state: [] for state in _ROWS_AFTER_ACTIVE}
         for number, entry in enumerate(others, 1):
             if entry.state in groups:
                 groups[entry.state].append((entry.order, number, entry))
@@ -204,14 +204,14 @@ class SubQueues:
                 if position % _STEP == 0:
                     yield None
 
-    def counts(self) -> dict[PendingState, int]:
+    def counts(self) -> dict[KeyState, int]:
         """Return how many entries are in each state."""
         return {
-            PendingState.ACTIVE: len(self._active),
-            PendingState.BACKOFF: len(self._backoff) + len(self._full_backoff),
-            PendingState.UNSCHEDULABLE: len(self.waiting),
-            PendingState.IN_FLIGHT: len(self.in_flight),
-            PendingState.RETRY_DELAY: len(self._retry_delay),
+            KeyState.ACTIVE: len(self._active),
+            KeyState.BACKOFF: len(self._backoff) + len(self._full_backoff),
+            KeyState.UNSCHEDULABLE: len(self.waiting),
+            KeyState.IN_FLIGHT: len(self.in_flight),
+            KeyState.RETRY_DELAY: len(self._retry_delay),
         }
 
 

@@ -12,7 +12,7 @@ from berth_server.auth.callers import known_caller
 DEFAULT_LIMIT: Final = 256
 
 
-class Admission:
+class CallLimiter:
     """A context manager that counts a call while it is in progress: `with admission: ...`.
 
     Entering raises PlacementError OVER_LIMIT at the limit, and SHUTTING_DOWN after `close`. One authenticated caller

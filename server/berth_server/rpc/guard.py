@@ -24,7 +24,7 @@ from berth_server.auth.rate_limiter import RateLimiter
 from berth_server.observability.metrics import Metrics, ObserveCall
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc import errors
-from berth_server.rpc.admission import Admission, shutting_down
+from berth_server.rpc.admission import CallLimiter, shutting_down
 from berth_server.rpc.callers import identity_of, token_of
 from berth_server.rpc.deadlines import Deadlines, time_remaining
 from berth_server.rpc.long_calls import LONG_CALLS, one_at_a_time
@@ -52,7 +52,7 @@ class CallGuard:
     def __init__(
         self,
         server: grpc.aio.Server,
-        admission: Admission,
+        admission: CallLimiter,
         metrics: Metrics,
         deadlines: Deadlines,
         tracer: OtelTracer | None = None,
@@ -73,7 +73,7 @@ class CallGuard:
         """The throttle for reads, shared with the reads inside streams."""
         self._now = deadlines.clock.monotonic
         self._streams: set[asyncio.Timeout] = set()
-        self._open_streams = Admission(MAX_STREAMS, "streams")
+        self._open_streams = CallLimiter(MAX_STREAMS, "streams")
         self._draining = False
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:

@@ -16,7 +16,7 @@ from berth_server.api.ports import Inspection
 from berth_server.auth.audit import audited_caller
 from berth_server.inspection.watch import watch
 from berth_server.observability.logging import Log
-from berth_server.rpc.admission import Admission
+from berth_server.rpc.admission import CallLimiter
 from berth_server.rpc.codec import (
     decode_inspection,
     encode_advice,
@@ -40,8 +40,8 @@ class InspectionServicer(InspectionServiceServicer):
         self._inspection = inspection
         self._deadlines = deadlines
         self._audit = audit
-        self._watches = Admission(MAX_WATCHES, "watches")
-        self._dumps = Admission(MAX_DUMPS, "dumps")
+        self._watches = CallLimiter(MAX_WATCHES, "watches")
+        self._dumps = CallLimiter(MAX_DUMPS, "dumps")
 
     async def Explain(  # noqa: N802 - named in the proto
         self,

@@ -13,14 +13,14 @@ from berth_server.auth.callers import known_caller
 from berth_server.rpc.callers import caller_of
 from berth_server.rpc.codec import queue
 from berth_server.rpc.deadlines import Deadlines
-from berth_server.rpc.stream.session import Rules, StreamSession
+from berth_server.rpc.stream.session import StreamRules, StreamSession
 from berth_server.rpc.stream.verbs import ANSWER_SECONDS
 
 
 class QueueServicer(QueueServiceServicer):
     """Serves queue RPCs from a `Service` and an `Inspection`. `CallGuard` converts their exceptions to statuses."""
 
-    def __init__(self, service: Service, inspection: Inspection, deadlines: Deadlines, rules: Rules) -> None:
+    def __init__(self, service: Service, inspection: Inspection, deadlines: Deadlines, rules: StreamRules) -> None:
         self._service = service
         self._rules = rules
         self._inspection = inspection

@@ -23,7 +23,7 @@ from berth_server.config.addresses import ListenAddress, TcpAddress
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import OtelTracer
-from berth_server.rpc.admission import DEFAULT_LIMIT, Admission
+from berth_server.rpc.admission import DEFAULT_LIMIT, CallLimiter
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.group_servicer import GroupServicer
 from berth_server.rpc.guard import CallGuard
@@ -33,7 +33,7 @@ from berth_server.rpc.placement_servicer import PlacementServicer
 from berth_server.rpc.queue_servicer import QueueServicer
 from berth_server.rpc.reflection import SERVICE_NAME as REFLECTION
 from berth_server.rpc.reflection import add_reflection
-from berth_server.rpc.stream.session import Rules
+from berth_server.rpc.stream.session import StreamRules
 from berth_server.rpc.tls import Certificates
 
 MAX_REQUEST_BYTES: Final = 4 * 2**20
@@ -172,7 +172,7 @@ def build_server(
         check_addresses([health_address], authenticated=True)  # this port exposes no cluster data
     server = grpc.aio.server(options=OPTIONS)
     open_to_all = () if health_address is not None else (health.SERVICE_NAME,)
-    admission = Admission(call_limit)
+    admission = CallLimiter(call_limit)
     guard = CallGuard(
         server, admission, metrics, deadlines, tracer, access.authenticator if access else None, open_to_all
     )
@@ -181,7 +181,7 @@ def build_server(
         inspection = AuthorizingInspection(inspection, access.authorizer)
     audit = audit or structlog.get_logger(__name__).bind()  # bound: a lazy logger is built anew for each line
     service = AuditedService(service, audit)
-    rules = Rules(admission, guard.pace, guard.turns, metrics, deadlines)
+    rules = StreamRules(admission, guard.pace, guard.turns, metrics, deadlines)
     # The guard can replace the server here, because generated code only calls its methods that add handlers.
     registrar = cast("grpc.aio.Server", guard)
     add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines), registrar)

@@ -18,7 +18,7 @@ from berth_server.observability.logging import Log
 _Stamp = tuple[tuple[int, int, int], ...]
 
 
-class TlsError(Exception):
+class ListenerTlsError(Exception):
     """The certificate files are unusable. The message is one sentence for the operator."""
 
 
@@ -62,7 +62,7 @@ class Certificates:
                 if stamp == self._stamp:
                     return None
                 content = self._read()
-            except TlsError as error:
+            except ListenerTlsError as error:
                 if str(error) != self._said:
                     self._said = str(error)
                     self._log.warning("cannot reload the certificate; keeping the old one", reason=str(error))
@@ -91,12 +91,12 @@ class Certificates:
         try:
             ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(files.certificate, files.key)
         except (ssl.SSLError, OSError) as error:
-            raise TlsError(f"{files.certificate} and {files.key} are not a valid key pair: {error}") from None
+            raise ListenerTlsError(f"{files.certificate} and {files.key} are not a valid key pair: {error}") from None
         if files.client_ca is not None:
             try:
                 ssl.create_default_context(cafile=str(files.client_ca))
             except (ssl.SSLError, OSError) as error:
-                raise TlsError(f"{files.client_ca} has no certificate: {error}") from None
+                raise ListenerTlsError(f"{files.client_ca} has no certificate: {error}") from None
         return content
 
 
@@ -110,7 +110,7 @@ def _bytes(path: Path) -> bytes:
     try:
         return read_bytes(path)
     except OSError as error:
-        raise TlsError(f"{path} can't be read: {problem_of(error)}") from None
+        raise ListenerTlsError(f"{path} can't be read: {problem_of(error)}") from None
 
 
 def _stamp(path: Path) -> tuple[int, int, int]:
@@ -118,5 +118,5 @@ def _stamp(path: Path) -> tuple[int, int, int]:
     try:
         found = path.stat()
     except OSError as error:
-        raise TlsError(f"{path} can't be read: {problem_of(error)}") from None
+        raise ListenerTlsError(f"{path} can't be read: {problem_of(error)}") from None
     return found.st_mtime_ns, found.st_ino, found.st_size

@@ -16,7 +16,7 @@ from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import DEVICE_CLASS, Related, RelatedKey
-from berth_server.objects.resources import Node
+from berth_server.objects.resources import BaseNode
 from berth_server.objects.selectors import Selector
 from berth_server.state.assumed import Assumed
 from berth_server.state.events import StateEvent
@@ -170,7 +170,7 @@ class ClusterState:
             return  # only the status of a controller changed, which must not wake any item
         if isinstance(related.value, Budget) and (before is None or not related.value.is_looser_than(before.value)):
             return
-        if related.kind == Node.kind and (before is None or before.value != related.value):
+        if related.kind == BaseNode.kind and (before is None or before.value != related.value):
             self._relabelled(related.near.kind)
         if related.kind == DEVICE_CLASS:
             self._events.append(StateEvent(ChangeKind.CANDIDATE_CAPACITY, related.near, related.uid))
@@ -187,7 +187,7 @@ class ClusterState:
             self.selectors.remove(key)
             self.references.remove(key)
             self._around.indexes.changed(related.kind, related, None)
-            if related.kind == Node.kind:
+            if related.kind == BaseNode.kind:
                 self._relabelled(related.near.kind)
             self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.related import Related, RelatedKey
-from berth_server.objects.resources import Node
+from berth_server.objects.resources import BaseNode
 from berth_server.state.pool import Int64s
 
 ABSENT = -1
@@ -87,6 +87,6 @@ def topology_value(candidate: Candidate, key: str, related: Mapping[RelatedKey, 
 
     An empty label value counts as missing, as in kube-scheduler 1.38.
     """
-    node = related.get((candidate.pool.kind, Node.kind, "", candidate.node))
+    node = related.get((candidate.pool.kind, BaseNode.kind, "", candidate.node))
     value = None if node is None else node.value.get(key)
     return value or (candidate.labels or {}).get(key) or None

@@ -35,7 +35,7 @@ Change = tuple[Target, str, int]
 """(target, candidate UID, 1 if the target was added there or -1 if it was removed)."""
 
 
-class Counts(dict[str, int]):
+class TargetCounts(dict[str, int]):
     """Maps a candidate UID to a count."""
 
     def add(self, candidate: str, amount: int) -> None:
@@ -53,10 +53,10 @@ class Targets:
     __slots__ = ("_by_labels", "_by_pair", "_by_term", "_leaving", "_log", "generation")
 
     def __init__(self) -> None:
-        self._by_labels: dict[LabelSet, Counts] = {}
+        self._by_labels: dict[LabelSet, TargetCounts] = {}
         self._by_pair: dict[tuple[str, str], set[LabelSet]] = {}
-        self._by_term: dict[Hashable, Counts] = {}
-        self._leaving: dict[LabelSet, Counts] = {}
+        self._by_term: dict[Hashable, TargetCounts] = {}
+        self._leaving: dict[LabelSet, TargetCounts] = {}
         self._log: deque[Change] = deque(maxlen=LOG_LENGTH)
         self.generation = 0
         """Rises by one with every change."""
@@ -67,15 +67,15 @@ class Targets:
         self._log.append((target, candidate, 1))
         counts = self._by_labels.get(target.labels)
         if counts is None:
-            counts = self._by_labels[target.labels] = Counts()
+            counts = self._by_labels[target.labels] = TargetCounts()
             for pair in target.labels:
                 self._by_pair.setdefault(pair, set()).add(target.labels)
         counts.add(candidate, 1)
         if target.leaving:
-            self._leaving.setdefault(target.labels, Counts()).add(candidate, 1)
+            self._leaving.setdefault(target.labels, TargetCounts()).add(candidate, 1)
         known = len(self._by_term)
         for term in target.terms:
-            self._by_term.setdefault(term, Counts()).add(candidate, 1)
+            self._by_term.setdefault(term, TargetCounts()).add(candidate, 1)
         return len(self._by_term) != known
 
     def remove(self, target: Target, candidate: str) -> bool:
@@ -129,11 +129,11 @@ class Targets:
                 )
         return found
 
-    def selected(self, selector: Selector) -> Iterator[Counts]:
+    def selected(self, selector: Selector) -> Iterator[TargetCounts]:
         """Yield the counts by candidate for each distinct label set that `selector` matches."""
         return (self._by_labels[labels] for labels in self._label_sets(selector) if selector.matches(dict(labels)))
 
-    def leaving(self, selector: Selector) -> Iterator[Counts]:
+    def leaving(self, selector: Selector) -> Iterator[TargetCounts]:
         """Like `selected`, but count only terminating items."""
         return (counts for labels, counts in self._leaving.items() if selector.matches(dict(labels)))
 

@@ -46,7 +46,7 @@ _NONE_REMOVED: Mapping[str, Item] = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class FoundTargets:
     """The result of a search for affinity targets."""
 
     rows: Rows
@@ -130,7 +130,7 @@ class View:
         free = self.columns.capacity - self.used
         return free if self.nominated is None else free - self.nominated
 
-    def targets(self, selector: Selector) -> Found:
+    def targets(self, selector: Selector) -> FoundTargets:
         """Find the assigned or reserved items in the item's namespace that match `selector`."""
         found = self._targets.matching(selector, self._besides)
         overlay = self._overlay
@@ -140,7 +140,7 @@ class View:
             found |= overlay.targets.matching(selector, overlay.besides)
         return self._found(found)
 
-    def bearing(self, bears: Callable[[Any], bool]) -> Found:
+    def bearing(self, bears: Callable[[Any], bool]) -> FoundTargets:
         """Find the items in this item's namespace with an affinity term for which `bears` returns true."""
         found = self._targets.bearing(bears, self._besides)
         overlay = self._overlay
@@ -349,13 +349,13 @@ class View:
             left.subtract({uid: query.weight(target) for uid, target in self._besides.items()})
         return {uid for uid, count in left.items() if count <= 0}
 
-    def _found(self, uids: set[str]) -> Found:
+    def _found(self, uids: set[str]) -> FoundTargets:
         # Ignore targets on unknown candidates. The item cannot be placed next to them, and counting them would deny it
         # the affinity exception for the first of a set of matching items.
         here = [uid for uid in uids if self._is_near(uid)]
         row_of = self.columns.row_of_uid
         rows = np.array(sorted(row_of[uid] for uid in here if uid in row_of), np.intp)
-        return Found(rows, bool(here))
+        return FoundTargets(rows, bool(here))
 
     def _is_near(self, uid: str) -> bool:
         candidate = self._around.candidates.get(uid)

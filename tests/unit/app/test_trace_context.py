@@ -24,7 +24,7 @@ from berth_server.api.results import BindOutcome
 from berth_server.app.traced import TracedEngine
 from berth_server.config.addresses import UnixAddress
 from berth_server.observability.tracing import OtelTracer
-from berth_server.rpc.admission import Admission
+from berth_server.rpc.admission import CallLimiter
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.guard import CallGuard
 from berth_server.rpc.placement_servicer import PlacementServicer
@@ -339,7 +339,7 @@ async def test_without_tracing_nobody_looks_at_the_metadata(tracer: OtelTracer, 
     """Reading metadata takes time, so it is read only with tracing on, and only once per call."""
     registry, call, deadlines = _Registry(), _Call(), Deadlines()
     server: Any = registry
-    guard: Any = CallGuard(server, Admission(), new_metrics(), deadlines, tracer if traced else None)
+    guard: Any = CallGuard(server, CallLimiter(), new_metrics(), deadlines, tracer if traced else None)
     add_PlacementServiceServicer_to_server(PlacementServicer(FakeService(), deadlines), guard)
     details: Any = SimpleNamespace(method="/berth.v1.PlacementService/Release")
     handler: Any = registry.handlers.service(details)

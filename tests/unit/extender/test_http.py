@@ -13,13 +13,13 @@ from berth_server.auth import rights
 from berth_server.auth.rate_limiter import RateLimiter
 from berth_server.config.addresses import TcpAddress
 from berth_server.extender import handler
-from berth_server.extender.handler import Handler, Limits
+from berth_server.extender.handler import CallLimits, Handler
 from berth_server.extender.server import ExtenderError, ExtenderServer
 from berth_server.extender.verbs import Verbs
 from berth_server.objects.access import User
 from berth_server.observability.exposition import Pair
 from berth_server.placement.extender.checks import RESERVED
-from berth_server.rpc.admission import Admission
+from berth_server.rpc.admission import CallLimiter
 from testkit.fakes.log import NullLog
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.pods import node_json, node_of, pod_json
@@ -42,10 +42,10 @@ class Served:
 
     def __init__(self, rig, tls=None, reviewer=None, rate=1000):
         clock = rig.harness.clock
-        self.harness, self.audit, self.admission, self.leader = rig.harness, NullLog(), Admission(4), ""
+        self.harness, self.audit, self.admission, self.leader = rig.harness, NullLog(), CallLimiter(4), ""
         users = {"scheduler": User("scheduler")}
         who, may = (None, None) if reviewer is None else access_control(reviewer, clock, NullLog(), users)
-        limits = Limits(self.admission, RateLimiter(clock, rate, rate))
+        limits = CallLimits(self.admission, RateLimiter(clock, rate, rate))
         verbs = Verbs(rig.extender, may, self.audit)
         self.handler = Handler(verbs, limits, who, lambda: self.leader, rig.harness.metrics, clock, rig.harness.log)
         self.server = ExtenderServer(self.handler, TcpAddress("127.0.0.1", 0), tls)

@@ -10,7 +10,7 @@ import pytest
 from berth_server.kinds.run.objects import PersistentWorkspace, Run
 from berth_server.objects.decode import DecodeError, version_of
 from berth_server.objects.nesting import MAX_DEPTH
-from berth_server.objects.resources import Identity, Node, Pod
+from berth_server.objects.resources import BaseNode, BasePod, Identity
 from testkit.builders import KINDS
 
 RUN = b"""{"apiVersion": "kruntimes.io/v1alpha1", "kind": "Run", "future": [1],
@@ -54,7 +54,7 @@ def test_nulls_are_absent(kind: str) -> None:
     empty = KINDS.decoder.decode(
         kind, b'{"metadata": {"name": "a", "labels": null, "annotations": null}, "spec": null, "status": null}'
     )
-    assert isinstance(empty, Run | Pod | PersistentWorkspace | Node)
+    assert isinstance(empty, Run | BasePod | PersistentWorkspace | BaseNode)
     assert empty.metadata.labels is None
     assert version_of(empty) == 0
 

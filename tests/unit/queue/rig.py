@@ -5,8 +5,8 @@ from collections.abc import Callable
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
-from berth_server.queue.key import PendingState, QueueKey
-from berth_server.queue.outcomes import Requeue, RetryAt, Unschedulable
+from berth_server.queue.key import KeyState, QueueKey
+from berth_server.queue.outcomes import DidNotFit, Requeue, RetryAt
 from berth_server.queue.pending import PendingQueue
 
 HINTS = {
@@ -16,8 +16,8 @@ HINTS = {
     "Lonely": frozenset({QueueingHint(ChangeKind.TARGET_ADDED, Scope.NAMESPACE)}),
     "Hopeless": frozenset[QueueingHint](),
 }
-FULL = Unschedulable(("Full",), "0/1 runtime pods: 1 Full")
-LONELY = Unschedulable(("Lonely",), "0/1 runtime pods: 1 Lonely")
+FULL = DidNotFit(("Full",), "0/1 runtime pods: 1 Full")
+LONELY = DidNotFit(("Lonely",), "0/1 runtime pods: 1 Lonely")
 NOW = 1000.0
 LONG = 30.0
 
@@ -62,17 +62,17 @@ def fail(queue: PendingQueue, now: float, outcome: Requeue = FULL) -> None:
     queue.done(popped.attempt, outcome, now)
 
 
-def queue_in(state: PendingState) -> tuple[PendingQueue, int]:
+def queue_in(state: KeyState) -> tuple[PendingQueue, int]:
     """Return a queue with key `a` in `state` at NOW, and its last attempt. Any backoff is still running."""
     queue = queue_of(key("a"))
-    if state is PendingState.ACTIVE:
+    if state is KeyState.ACTIVE:
         return queue, 0
     number = attempt(queue, NOW)
-    if state is PendingState.RETRY_DELAY:
+    if state is KeyState.RETRY_DELAY:
         queue.done(number, RetryAt(NOW + LONG), NOW)
-    elif state is not PendingState.IN_FLIGHT:
+    elif state is not KeyState.IN_FLIGHT:
         queue.done(number, FULL, NOW)
-        if state is PendingState.BACKOFF:
+        if state is KeyState.BACKOFF:
             queue.activate("a", NOW)
     assert queue.state_of("a") is state
     return queue, number

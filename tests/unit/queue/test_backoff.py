@@ -6,7 +6,7 @@ from math import inf
 import pytest
 
 from berth_server.queue.backoff import backoff
-from berth_server.queue.key import PendingRow, PendingState
+from berth_server.queue.key import KeyState, PendingRow
 from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Requeue, ReservedForOther, RetryAt
 from berth_server.queue.pending import PendingQueue
 from tests.unit.queue.rig import FULL, LONG, NOW, RELEASED, attempt, fail, key, queue_in, queue_of
@@ -46,7 +46,7 @@ def test_backoff_grows_across_jumps_of_the_clock(outcome: Requeue, jitter: float
         ended = now + 3.0
         queue.done(number, outcome, ended)
         queue.activate("a", ended)
-        assert queue.state_of("a") is PendingState.BACKOFF
+        assert queue.state_of("a") is KeyState.BACKOFF
         got.append(queue.next_due() - ended)
         now = ended + 2 * FIGURES[-1]
     assert got == pytest.approx([full * (1 - jitter / 10) for full in FIGURES])
@@ -54,13 +54,13 @@ def test_backoff_grows_across_jumps_of_the_clock(outcome: Requeue, jitter: float
 
 def test_a_stream_of_wakeups_ends_no_backoff() -> None:
     """An event moves a key from unschedulable to backoff, but does not shorten the backoff."""
-    queue, _ = queue_in(PendingState.UNSCHEDULABLE)
+    queue, _ = queue_in(KeyState.UNSCHEDULABLE)
     due = NOW + 1.0
     assert queue.happened(RELEASED, NOW) == 1
     for tick in range(100):
         queue.happened(RELEASED, NOW + tick / 1000)
         queue.activate("a", NOW + tick / 1000)
-    assert queue.state_of("a") is PendingState.BACKOFF
+    assert queue.state_of("a") is KeyState.BACKOFF
     assert queue.next_due() == due
     assert only_row(queue).attempts == 1
 
@@ -77,7 +77,7 @@ def test_backoff_ends_inclusively_at_its_time() -> None:
 
 def test_goes_early_when_nothing_else_is_active() -> None:
     """An idle scheduler pops a key during its backoff. The count is kept, so the next backoff is longer."""
-    queue, _ = queue_in(PendingState.BACKOFF)
+    queue, _ = queue_in(KeyState.BACKOFF)
     assert queue.ready(NOW)
     number = attempt(queue, NOW)
     queue.done(number, FULL, NOW)
@@ -99,7 +99,7 @@ def test_the_earliest_goes_early_and_only_after_the_active() -> None:
     fail(queue, NOW, Error())
     queue.add(key("active"), NOW)
     assert [popped.key.uid for popped in queue.pop(NOW, limit=9)] == ["active", "short", "long"]
-    assert queue.state_of("error") is PendingState.BACKOFF
+    assert queue.state_of("error") is KeyState.BACKOFF
 
 
 def test_a_failing_server_is_not_hurried() -> None:
@@ -145,7 +145,7 @@ def test_other_outcomes_end_a_row_of_errors_only(outcome: Requeue) -> None:
 @pytest.mark.parametrize("outcome", [Held("x", ""), ReservedForOther()], ids=lambda o: type(o).__name__)
 def test_an_earlier_backoff_still_counts(outcome: Requeue) -> None:
     """A key that was popped early and then held or reserved for another caller keeps its original backoff."""
-    queue, _ = queue_in(PendingState.BACKOFF)
+    queue, _ = queue_in(KeyState.BACKOFF)
     queue.done(attempt(queue, NOW), outcome, NOW)
     queue.activate("a", NOW)
     assert only_row(queue).not_before == NOW + 1.0
@@ -154,10 +154,10 @@ def test_an_earlier_backoff_still_counts(outcome: Requeue) -> None:
 @pytest.mark.parametrize("outcome", [Conflict(), RetryAt(NOW + LONG)], ids=lambda o: type(o).__name__)
 def test_an_earlier_backoff_holds_back_no_other_wait(outcome: Requeue) -> None:
     """A conflict is retried at once, and a retry delay has its own timing."""
-    queue, _ = queue_in(PendingState.BACKOFF)
+    queue, _ = queue_in(KeyState.BACKOFF)
     queue.done(attempt(queue, NOW), outcome, NOW)
     queue.activate("a", NOW)
-    assert queue.state_of("a") is PendingState.ACTIVE
+    assert queue.state_of("a") is KeyState.ACTIVE
 
 
 def _by_add(queue: PendingQueue) -> None:
@@ -176,13 +176,13 @@ def test_a_new_spec_starts_anew(outcome: Requeue, change: Callable[[PendingQueue
     fail(queue, NOW, outcome)
     change(queue)
     row = only_row(queue)
-    assert (row.state, row.attempts, row.errors) == (PendingState.ACTIVE, 0, 0)
+    assert (row.state, row.attempts, row.errors) == (KeyState.ACTIVE, 0, 0)
     assert queue.next_due() == inf
 
 
 def test_success_starts_anew() -> None:
     """A Run that is bound, fails and is queued again does not inherit its earlier backoff."""
-    queue, _ = queue_in(PendingState.BACKOFF)
+    queue, _ = queue_in(KeyState.BACKOFF)
     queue.done(attempt(queue, NOW), Forget(), NOW)
     queue.add(key("a"), NOW)
     assert only_row(queue).attempts == 0

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from berth_server.queue.backoff import LIMIT
-from berth_server.queue.key import PendingState
-from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Requeue, ReservedForOther, RetryAt, Unschedulable
+from berth_server.queue.key import KeyState
+from berth_server.queue.outcomes import Conflict, DidNotFit, Error, Forget, Held, Requeue, ReservedForOther, RetryAt
 from berth_server.queue.pending import PendingQueue
 from tests.unit.queue.rig import FULL, HINTS, LONELY, NOW, RELEASED, key
 
@@ -60,9 +60,9 @@ def test_one_verdict_is_that_of_all() -> None:
     """The other keys are not tried. They get the same reasons, and their results are queued for reporting."""
     queue = full("a", "b", "c")
     assert [(row.key.uid, row.state, row.reasons, row.attempts) for row in queue.rows()] == [
-        ("a", PendingState.UNSCHEDULABLE, ("Full",), 1),
-        ("b", PendingState.UNSCHEDULABLE, ("Full",), 0),
-        ("c", PendingState.UNSCHEDULABLE, ("Full",), 0),
+        ("a", KeyState.UNSCHEDULABLE, ("Full",), 1),
+        ("b", KeyState.UNSCHEDULABLE, ("Full",), 0),
+        ("c", KeyState.UNSCHEDULABLE, ("Full",), 0),
     ]
     assert [queue.take_unreported(), queue.take_unreported()] == [("b", FULL.message), ("c", FULL.message)]
     assert not queue.has_unreported
@@ -96,7 +96,7 @@ def test_the_next_one_waits_for_no_bind() -> None:
         pytest.param(ReservedForOther(), id="reserved by a client"),
         pytest.param(RetryAt(LATER + 60), id="in its retry delay"),
         pytest.param(HELD, id="a member of a group"),
-        pytest.param(Unschedulable(("Full",), "not judged", shared=False), id="judged by something else"),
+        pytest.param(DidNotFit(("Full",), "not judged", shared=False), id="judged by something else"),
         pytest.param(Forget(), id="gone"),
     ],
 )
@@ -113,10 +113,10 @@ def test_the_head_is_tried_while_any_member_is_out_of_backoff() -> None:
     queue = full("a", "b", "c")
     for _ in "bc":
         queue.happened(RELEASED, NOW + 0.5)
-        assert queue.state_of("a") is PendingState.ACTIVE
+        assert queue.state_of("a") is KeyState.ACTIVE
         assert attempt(queue, NOW + 0.5, FULL) == "a"
     queue.happened(RELEASED, NOW + 0.5)
-    assert queue.state_of("a") is PendingState.BACKOFF
+    assert queue.state_of("a") is KeyState.BACKOFF
 
 
 def test_a_conflict_keeps_its_turn() -> None:

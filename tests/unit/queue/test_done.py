@@ -6,12 +6,12 @@ import pytest
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ClusterEvent
-from berth_server.queue.key import PendingState
-from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Requeue, ReservedForOther, RetryAt, Unschedulable
+from berth_server.queue.key import KeyState
+from berth_server.queue.outcomes import Conflict, DidNotFit, Error, Forget, Held, Requeue, ReservedForOther, RetryAt
 from tests.unit.queue.rig import FOREIGN, FULL, LONELY, NOW, RELEASED, attempt, event, fail, key, queue_in, queue_of
 
-ACTIVE, BACKOFF, UNSCHEDULABLE = PendingState.ACTIVE, PendingState.BACKOFF, PendingState.UNSCHEDULABLE
-RETRY_DELAY = PendingState.RETRY_DELAY
+ACTIVE, BACKOFF, UNSCHEDULABLE = KeyState.ACTIVE, KeyState.BACKOFF, KeyState.UNSCHEDULABLE
+RETRY_DELAY = KeyState.RETRY_DELAY
 HELD = Held("MemberOfGroup", "waits for its group")
 
 
@@ -31,14 +31,14 @@ HELD = Held("MemberOfGroup", "waits for its group")
 )
 def test_first_outcome(
     outcome: Requeue,
-    want_state: PendingState | None,
+    want_state: KeyState | None,
     want_attempts: int,
     want_errors: int,
     want_not_before: float | None,
     want_words: tuple[tuple[str, ...], str] | None,
 ) -> None:
     """Nothing happened in flight: the outcome alone decides."""
-    queue, number = queue_in(PendingState.IN_FLIGHT)
+    queue, number = queue_in(KeyState.IN_FLIGHT)
     assert queue.done(number, outcome, NOW)
     assert queue.state_of("a") is want_state
     assert queue.inflight_events == 0
@@ -65,10 +65,10 @@ def test_first_outcome(
     ],
 )
 def test_what_happens_in_flight_takes_effect_at_the_end(
-    outcome: Requeue, want: tuple[PendingState | None, ...], disturbance: str
+    outcome: Requeue, want: tuple[KeyState | None, ...], disturbance: str
 ) -> None:
     """An activation or a matching event counts as if it came right after the outcome. Other events are ignored."""
-    queue, number = queue_in(PendingState.IN_FLIGHT)
+    queue, number = queue_in(KeyState.IN_FLIGHT)
     queue.planned(number, NOW)
     match disturbance:
         case "cure":
@@ -77,7 +77,7 @@ def test_what_happens_in_flight_takes_effect_at_the_end(
             queue.happened(FOREIGN, NOW)
         case _:
             assert queue.activate("a", NOW, reset=disturbance == "spec change")
-    assert queue.state_of("a") is PendingState.IN_FLIGHT
+    assert queue.state_of("a") is KeyState.IN_FLIGHT
     queue.done(number, outcome, NOW)
     wants = dict(zip(["cure", "activation", "spec change", "stranger"], want, strict=True))
     assert queue.state_of("a") is wants[disturbance]
@@ -86,7 +86,7 @@ def test_what_happens_in_flight_takes_effect_at_the_end(
 
 def test_a_remembered_activation_is_spent_once() -> None:
     """The next attempt does not inherit what happened during the one before."""
-    queue, number = queue_in(PendingState.IN_FLIGHT)
+    queue, number = queue_in(KeyState.IN_FLIGHT)
     queue.activate("a", NOW, reset=True)
     queue.done(number, FULL, NOW)
     fail(queue, NOW)
@@ -109,10 +109,10 @@ def test_a_remembered_activation_is_spent_once() -> None:
 )
 @pytest.mark.parametrize("waits", [True, False], ids=["waiting", "in flight"])
 def test_an_event_cures_alike_in_flight_and_after(
-    outcome: Unschedulable, event: ClusterEvent, want: PendingState, *, waits: bool
+    outcome: DidNotFit, event: ClusterEvent, want: KeyState, *, waits: bool
 ) -> None:
     """It makes no difference whether the event comes just before or just after the attempt ends."""
-    queue, number = queue_in(PendingState.IN_FLIGHT)
+    queue, number = queue_in(KeyState.IN_FLIGHT)
     if waits:
         queue.done(number, outcome, NOW)
         assert queue.happened(event, NOW) == (want is BACKOFF)
@@ -124,7 +124,7 @@ def test_an_event_cures_alike_in_flight_and_after(
 
 def test_only_the_last_look_counts() -> None:
     """Events from before the attempt's latest snapshot do not requeue the key."""
-    queue, number = queue_in(PendingState.IN_FLIGHT)
+    queue, number = queue_in(KeyState.IN_FLIGHT)
     queue.happened(RELEASED, NOW)
     assert queue.planned(number, NOW)
     assert queue.inflight_events == 0
@@ -134,8 +134,8 @@ def test_only_the_last_look_counts() -> None:
 
 def test_several_reasons_are_cured_by_any() -> None:
     """Resolving any one reason may be enough to make the item fit."""
-    queue, number = queue_in(PendingState.IN_FLIGHT)
-    queue.done(number, Unschedulable(("Hopeless", "Lonely", "Full"), ""), NOW)
+    queue, number = queue_in(KeyState.IN_FLIGHT)
+    queue.done(number, DidNotFit(("Hopeless", "Lonely", "Full"), ""), NOW)
     assert queue.happened(event(ChangeKind.TARGET_ADDED, "ns/js"), NOW + 5) == 1
     assert queue.state_of("a") is ACTIVE
 
@@ -143,7 +143,7 @@ def test_several_reasons_are_cured_by_any() -> None:
 @pytest.mark.parametrize("outcome", [FULL, Forget(), Error(), Conflict(), RetryAt(inf)], ids=lambda o: type(o).__name__)
 def test_the_end_of_an_attempt_that_is_over(outcome: Requeue) -> None:
     """Done for an old attempt neither restores a removed key nor affects a new key with the same UID."""
-    queue, old = queue_in(PendingState.IN_FLIGHT)
+    queue, old = queue_in(KeyState.IN_FLIGHT)
     queue.happened(RELEASED, NOW)
     queue.remove("a", NOW)
     assert queue.inflight_events == 0
@@ -153,7 +153,7 @@ def test_the_end_of_an_attempt_that_is_over(outcome: Requeue) -> None:
     queue.add(key("a"), NOW)
     new = attempt(queue, NOW)
     assert not queue.done(old, outcome, NOW)
-    assert queue.state_of("a") is PendingState.IN_FLIGHT
+    assert queue.state_of("a") is KeyState.IN_FLIGHT
     assert queue.done(new, FULL, NOW)
     assert not queue.done(new, outcome, NOW)
     assert queue.state_of("a") is UNSCHEDULABLE
@@ -161,17 +161,17 @@ def test_the_end_of_an_attempt_that_is_over(outcome: Requeue) -> None:
 
 def test_an_unknown_reason_changes_nothing() -> None:
     """It raises KeyError, and the attempt can still be ended with an error."""
-    queue, number = queue_in(PendingState.IN_FLIGHT)
+    queue, number = queue_in(KeyState.IN_FLIGHT)
     with pytest.raises(KeyError):
-        queue.done(number, Unschedulable(("Full", "Typo"), ""), NOW)
-    assert queue.state_of("a") is PendingState.IN_FLIGHT
+        queue.done(number, DidNotFit(("Full", "Typo"), ""), NOW)
+    assert queue.state_of("a") is KeyState.IN_FLIGHT
     assert queue.done(number, Error("bug"), NOW)
 
 
 def test_a_verdict_needs_a_reason() -> None:
     """Without a reason, no event could ever wake the key."""
     with pytest.raises(ValueError, match="reason"):
-        Unschedulable((), "")
+        DidNotFit((), "")
 
 
 def test_a_conflict_keeps_its_turn() -> None:

@@ -4,12 +4,12 @@ from math import inf
 
 import pytest
 
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 from berth_server.queue.outcomes import Conflict, Error, Requeue, RetryAt
 from tests.unit.queue.rig import FULL, LONELY, LONG, NOW, RELEASED, attempt, drain, fail, key, queue_in, queue_of
 
-ACTIVE, BACKOFF, UNSCHEDULABLE = PendingState.ACTIVE, PendingState.BACKOFF, PendingState.UNSCHEDULABLE
-IN_FLIGHT, RETRY_DELAY = PendingState.IN_FLIGHT, PendingState.RETRY_DELAY
+ACTIVE, BACKOFF, UNSCHEDULABLE = KeyState.ACTIVE, KeyState.BACKOFF, KeyState.UNSCHEDULABLE
+IN_FLIGHT, RETRY_DELAY = KeyState.IN_FLIGHT, KeyState.RETRY_DELAY
 
 
 @pytest.mark.parametrize("by_add", [True, False], ids=["add", "activate"])
@@ -30,7 +30,7 @@ IN_FLIGHT, RETRY_DELAY = PendingState.IN_FLIGHT, PendingState.RETRY_DELAY
         pytest.param(IN_FLIGHT, 0.0, True, IN_FLIGHT, id="in flight, spec changed"),
     ],
 )
-def test_activation(state: PendingState, after: float, want: PendingState, *, reset: bool, by_add: bool) -> None:
+def test_activation(state: KeyState, after: float, want: KeyState, *, reset: bool, by_add: bool) -> None:
     """Activation ends a wait, but ends a backoff only if the spec changed. The key is never duplicated."""
     queue, _ = queue_in(state)
     if by_add:
@@ -42,15 +42,15 @@ def test_activation(state: PendingState, after: float, want: PendingState, *, re
     assert drain(queue, NOW + after) == ([] if state is IN_FLIGHT else ["a"])
 
 
-@pytest.mark.parametrize("state", PendingState)
-def test_counts_and_rows_say_where_a_key_is(state: PendingState) -> None:
+@pytest.mark.parametrize("state", KeyState)
+def test_counts_and_rows_say_where_a_key_is(state: KeyState) -> None:
     queue, _ = queue_in(state)
-    assert queue.counts() == {one: int(one is state) for one in PendingState}
+    assert queue.counts() == {one: int(one is state) for one in KeyState}
     assert [row.state for row in queue.rows()] == [state]
 
 
-@pytest.mark.parametrize("state", PendingState)
-def test_a_removed_key_leaves_nothing(state: PendingState) -> None:
+@pytest.mark.parametrize("state", KeyState)
+def test_a_removed_key_leaves_nothing(state: KeyState) -> None:
     """Whatever its state, nothing brings it back."""
     queue, number = queue_in(state)
     if state is IN_FLIGHT:
@@ -66,8 +66,8 @@ def test_a_removed_key_leaves_nothing(state: PendingState) -> None:
     queue.remove("a", NOW)
 
 
-@pytest.mark.parametrize("state", PendingState)
-def test_a_known_key_takes_on_its_new_values(state: PendingState) -> None:
+@pytest.mark.parametrize("state", KeyState)
+def test_a_known_key_takes_on_its_new_values(state: KeyState) -> None:
     """Priority, pool and arrival can change in any state."""
     queue, number = queue_in(state)
     moved = key("a", pool="ns/js", priority=5, arrival=9)

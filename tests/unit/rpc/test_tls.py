@@ -16,7 +16,7 @@ from berth_server.config.addresses import TcpAddress
 from berth_server.config.settings import TlsFiles
 from berth_server.rpc.listeners import ListenError
 from berth_server.rpc.server import RpcServer
-from berth_server.rpc.tls import Certificates, TlsError
+from berth_server.rpc.tls import Certificates, ListenerTlsError
 from testkit.fakes.log import NullLog
 from testkit.fakes.placement_service import FakeService
 from tests.unit.rpc.rig import ANY_PORT, build, socket_in
@@ -181,7 +181,7 @@ def test_a_start_with_files_that_can_not_be_used_is_refused(files: Files, name: 
         (files.folder / name).unlink()
     else:
         files.put(name, content)
-    with pytest.raises(TlsError, match=str(files.folder / name)):
+    with pytest.raises(ListenerTlsError, match=str(files.folder / name)):
         files.certificates(mutual=True)
 
 

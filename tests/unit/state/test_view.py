@@ -9,7 +9,7 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import Related
 from berth_server.objects.selectors import EVERYTHING
-from berth_server.state.view import Found, View
+from berth_server.state.view import FoundTargets, View
 from testkit.builders import RUN_POOL, avoids, candidate, item, seen_workspace, selector, state_of, term
 
 WEB = {"app": "web"}
@@ -27,7 +27,7 @@ def rows(view: View, found: np.ndarray) -> list[str]:
     return [view.columns.names[row] for row in found.tolist()]
 
 
-def repellers(view: View, labels: dict[str, str]) -> Found:
+def repellers(view: View, labels: dict[str, str]) -> FoundTargets:
     """Find the candidates that have an item whose term selects these labels."""
     return view.bearing(lambda term: term.matches(labels))
 

@@ -27,8 +27,8 @@ from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.app.demo.console_groups import roots, started, waiting_row
 from berth_server.config.addresses import ListenAddress, TcpAddress
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
-from berth_server.kinds.pod.candidate import facts_of
-from berth_server.kinds.pod.objects import POD
+from berth_server.kinds.pod.model.node import facts_of
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.run.objects import RUN
 from berth_server.placement.service import PlacementService
 from berth_server.state.reservations import State

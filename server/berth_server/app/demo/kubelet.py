@@ -15,7 +15,7 @@ from typing import Any, Final
 from berth_server.api.ports import GoneError, NotFoundError, ObjectRef
 from berth_server.kube.memory.store import JSON, EmbeddedStore
 from berth_server.objects.clock import Clock
-from berth_server.objects.resources import Pod
+from berth_server.objects.resources import BasePod
 from berth_server.objects.timestamps import format_time
 
 START_DELAY: Final = 1.0
@@ -45,27 +45,27 @@ class Kubelet:
         async with asyncio.TaskGroup() as tasks:
             while True:
                 version = 0
-                async for page in self._store.list(Pod.kind):
+                async for page in self._store.list(BasePod.kind):
                     version = page.version
                     for pod in page.resources:
                         self._observe(pod, tasks)
                 with suppress(GoneError):
-                    async for event in self._store.watch(Pod.kind, version):
+                    async for event in self._store.watch(BasePod.kind, version):
                         self._observe(event.resource, tasks)
 
     def _observe(self, pod: Any, tasks: asyncio.TaskGroup) -> None:
         """Start a task for a Pending Pod that is bound or has GATE. The task ends by itself if the Pod is deleted."""
-        if not isinstance(pod, Pod) or pod.spec is None:
+        if not isinstance(pod, BasePod) or pod.spec is None:
             return
         uid, phase = pod.metadata.uid, (pod.status.phase if pod.status is not None else None) or "Pending"
         if phase == "Pending" and uid not in self._lives and (pod.spec.node_name or self._has_gate(pod)):
-            ref = ObjectRef(Pod.kind, pod.metadata.namespace, pod.metadata.name, uid)
+            ref = ObjectRef(BasePod.kind, pod.metadata.namespace, pod.metadata.name, uid)
             self._lives[uid] = task = tasks.create_task(self._live(ref) if pod.spec.node_name else self._ungate(ref))
             task.add_done_callback(lambda done: self._lives.get(uid) is done and self._lives.pop(uid))
 
-    def _has_gate(self, pod: Pod) -> bool:
+    def _has_gate(self, pod: BasePod) -> bool:
         with suppress(NotFoundError):
-            raw = self._store.get(ObjectRef(Pod.kind, pod.metadata.namespace, pod.metadata.name))
+            raw = self._store.get(ObjectRef(BasePod.kind, pod.metadata.namespace, pod.metadata.name))
             return GATE in (raw["spec"].get("schedulingGates") or ())
         return False
 

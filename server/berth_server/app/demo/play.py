@@ -20,7 +20,7 @@ from berth_server.kinds.run.objects import RUNTIMED_READY, Run
 from berth_server.kube.memory.store import JSON, EmbeddedStore
 from berth_server.objects.clock import Clock
 from berth_server.objects.conditions import OwnCondition, with_own
-from berth_server.objects.resources import Pod, Resource
+from berth_server.objects.resources import BasePod, Resource
 from berth_server.objects.timestamps import format_time, parse_time
 
 DURATION_ANNOTATION: Final = "berth.dev/play-duration"
@@ -77,9 +77,9 @@ class Play:
         now = self._now()
         alive = [
             _ref(pod)
-            async for page in self._store.list(Pod.kind)
+            async for page in self._store.list(BasePod.kind)
             for pod in page.resources
-            if isinstance(pod, Pod) and _is_fresh(pod, now)
+            if isinstance(pod, BasePod) and _is_fresh(pod, now)
         ]
         while True:
             for ref in alive:
@@ -184,13 +184,13 @@ def _claim_of(run: Run) -> _Claim | None:
     return _claim(status.attempt, status.assigned_pod_uid)
 
 
-def _is_fresh(pod: Pod, now: datetime) -> bool:
+def _is_fresh(pod: BasePod, now: datetime) -> bool:
     conditions = (pod.status.conditions if pod.status else None) or ()
     stamps = (parse_time(one.last_probe_time or "") for one in conditions if one.type == RUNTIMED_READY)
     return any(stamp is not None and -_FRESH_AHEAD <= now - stamp <= _FRESH_AGE for stamp in stamps)
 
 
-def _ref(resource: Pod | Run) -> ObjectRef:
+def _ref(resource: BasePod | Run) -> ObjectRef:
     metadata = resource.metadata
     return ObjectRef(resource.kind, metadata.namespace, metadata.name, metadata.uid)
 

@@ -12,7 +12,7 @@ from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError
 from berth_server.placement.service import PlacementService
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 
 Manifest = Mapping[str, Any]
 _POLL_SECONDS: Final = 0.01
@@ -80,7 +80,7 @@ class EmbeddedCluster:
         while generation != service.state.generation:
             generation = service.state.generation
             service.run_due_timers()
-            for row in [row for row in service.queue.rows() if row.state is PendingState.BACKOFF]:
+            for row in [row for row in service.queue.rows() if row.state is KeyState.BACKOFF]:
                 service.queue.activate(row.key.uid, service.clock.monotonic(), reset=True)
             service.work.notifier.notify()
             await service.drain()

@@ -14,7 +14,7 @@ from berth_server.api.ports import KubeError, RefusedError
 from berth_server.app.embedded.gaps import GapError, Gaps
 from berth_server.app.embedded.log import StdlibLog
 from berth_server.app.embedded.server import config_of, listening
-from berth_server.app.wiring import Cluster, StartError, build_parts, groups_of, kinds_of
+from berth_server.app.wiring import ClusterAccess, StartError, build_parts, groups_of, kinds_of
 from berth_server.config.groups import OFF, VERSIONS, GroupsConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
@@ -82,7 +82,7 @@ async def serving(
     # Stop the clock at the API server's time. Otherwise heartbeats could expire while a large cluster is listed, or
     # appear expired because this machine's clock is wrong.
     as_of = datetime.now(UTC) if server_time is None else instant(server_time)
-    parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=Cluster(store, f"a snapshot of {source}", as_of))
+    parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=ClusterAccess(store, f"a snapshot of {source}", as_of))
     try:
         async with listening(parts, grace=1.0) as server:
             await server.set_synced(synced=True)

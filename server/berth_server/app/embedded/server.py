@@ -16,13 +16,13 @@ from tempfile import TemporaryDirectory
 from berth_server.app.embedded.cluster import EmbeddedCluster
 from berth_server.app.embedded.dumps import read_config, restored_parts
 from berth_server.app.embedded.log import StdlibLog
-from berth_server.app.wiring import Cluster, Parts, StartError, build_parts, groups_of, kinds_of
+from berth_server.app.wiring import ClusterAccess, Parts, StartError, build_parts, groups_of, kinds_of
 from berth_server.config.addresses import UnixAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
-from berth_server.kube.memory.bundles import Reporter
+from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.errors import IsDumpError, ManifestError
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.memory.store import EmbeddedStore
@@ -46,8 +46,8 @@ async def serving(
     scheduling continues inside the block. See `berth.embedded.running` for `config`, `progress` and `note`.
     Raises StartError if the files cannot be read.
     """
-    reporter = Reporter(
-        progress or Reporter().progress, note or partial(logging.getLogger(__name__).warning, "note: %s")
+    reporter = LoadReporter(
+        progress or LoadReporter().progress, note or partial(logging.getLogger(__name__).warning, "note: %s")
     )
     parts, lacking = _build((cluster, *more), config, reporter, driver=driver)
     tasks: list[asyncio.Task[None]] = []
@@ -103,7 +103,7 @@ def config_of(path: str, warn: Callable[[str], None], *, driver: bool = False) -
 
 
 def _build(
-    sources: tuple[str, ...], config_file: str, reporter: Reporter, *, driver: bool
+    sources: tuple[str, ...], config_file: str, reporter: LoadReporter, *, driver: bool
 ) -> tuple[Parts, frozenset[str]]:
     """Return the server's parts, and the kinds about which the files say nothing."""
     if KUBERNETES in sources:
@@ -126,5 +126,5 @@ def _build(
     reporter.progress(f"evaluating {len(loaded.objects):,} objects")
     store = EmbeddedStore(scheme)
     store.load(loaded.objects)
-    cluster = Cluster(store, ", ".join(sources), loaded.as_of)
+    cluster = ClusterAccess(store, ", ".join(sources), loaded.as_of)
     return build_parts(settings, config, StdlibLog(), cluster=cluster), loaded.lacking

@@ -10,7 +10,7 @@ import numpy as np
 from berth import plugins
 from berth_server.framework.contracts import Codes, Nearest, PluginError, PluginObserver
 from berth_server.framework.custom.answers import Answers, ArrayAnswers, SimpleAnswers
-from berth_server.framework.custom.calls import Caller, code_of, codes_of, score_of, scores_of, sort_key_of
+from berth_server.framework.custom.calls import PluginCaller, code_of, codes_of, score_of, scores_of, sort_key_of
 from berth_server.framework.custom.views import Values, Views, item_values
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.faults import shown
@@ -35,7 +35,7 @@ class Adapter:
         self.reads = reads
         self.class_key = item_values(reads)
         self._plugin = plugin
-        self._caller = Caller(name)
+        self._caller = PluginCaller(name)
 
     def prepare(self, item: Item, view: View) -> Values:
         """See Plugin."""

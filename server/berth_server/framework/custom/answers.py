@@ -21,7 +21,7 @@ from numpy.typing import NDArray
 
 from berth.plugins import Reads
 from berth_server.framework.contracts import Codes, CustomPluginError, PluginError
-from berth_server.framework.custom.calls import Caller
+from berth_server.framework.custom.calls import PluginCaller
 from berth_server.framework.custom.views import Values, Views, candidate_values
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.quantity import MAX_UNITS
@@ -58,7 +58,9 @@ class _Slots:
 class Answers(ABC):
     """The cache of one plugin method. Subclasses call the plugin."""
 
-    def __init__(self, caller: Caller, reads: Reads, ask: Callable[[Any, Any], Any], *, counts_nominees: bool) -> None:
+    def __init__(
+        self, caller: PluginCaller, reads: Reads, ask: Callable[[Any, Any], Any], *, counts_nominees: bool
+    ) -> None:
         """`ask` calls the plugin with the views of an item and its candidates, and checks the answer.
 
         With `counts_nominees`, use includes the capacity that is held for nominated items, as filters need.

@@ -19,7 +19,7 @@ class BadAnswerError(Exception):
     """A plugin returned something that its interface does not allow."""
 
 
-class Caller:
+class PluginCaller:
     """Calls one plugin. `observer` is replaced when the metrics exist."""
 
     def __init__(self, name: str) -> None:

@@ -16,7 +16,7 @@ from berth_server.groups.algorithm.bounds import classify, copies, passing, poss
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.algorithm.feasibility import is_finished, is_unresolvable
 from berth_server.groups.algorithm.shortfall import failed
-from berth_server.groups.model.outcome import Outcome, OutcomeCode, Placed, Region, Search
+from berth_server.groups.model.outcome import Outcome, OutcomeCode, Placed, Region, SearchEnd
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.item import Item
 
@@ -55,14 +55,14 @@ _Move = tuple[_Class, str]
 """A class, and the UID of the candidate for its next member."""
 
 
-async def search(context: PlacementContext, root: Tree, places: Sequence[Region] | None = None) -> Outcome | Search:
+async def search(context: PlacementContext, root: Tree, places: Sequence[Region] | None = None) -> Outcome | SearchEnd:
     """Return a placement of the tree's minimum, or why there is none. The caller undoes the trial.
 
     Pass the result of `possible` for the root as `places`, if it is known. Raises PluginError.
     """
     searcher = _Searcher(context, root)
     if searcher.is_trivial:
-        return Search.NOT_NEEDED
+        return SearchEnd.NOT_NEEDED
     if places is None or is_unresolvable(root) or is_finished(root):
         places = await possible(context, root, _places(context, root, ()))
     try:
@@ -70,8 +70,8 @@ async def search(context: PlacementContext, root: Tree, places: Sequence[Region]
             if placed := await searcher.place(layout):
                 return _outcome(layout, placed)
     except _OutOfStepsError:
-        return Search.OUT_OF_STEPS
-    return Search.NOT_PROVEN if searcher.has_assumed else Search.PROVEN
+        return SearchEnd.OUT_OF_STEPS
+    return SearchEnd.NOT_PROVEN if searcher.has_assumed else SearchEnd.PROVEN
 
 
 class _Searcher:

@@ -28,7 +28,7 @@ class OutcomeCode(Enum):
     ERROR = "SchedulerError"
 
 
-class Search(Enum):
+class SearchEnd(Enum):
     """How the search for another placement ended without one. The value extends the message of the answer."""
 
     NOT_NEEDED = ""
@@ -95,7 +95,7 @@ class Outcome:
     """For a composite, the outcomes of the children that were tried in `region`."""
     tried: tuple[Tried, ...] = field(default=(), repr=False)
     """All domains that were tried, in name order. Empty if the group has no topology key."""
-    search: Search = Search.NOT_NEEDED
+    search: SearchEnd = SearchEnd.NOT_NEEDED
     """Set on a root that does not fit."""
     skipped: bool = False
     """Set on a root if domains were skipped or not explained. `tried` and the refusals are then incomplete."""

@@ -23,14 +23,14 @@ _MESSAGE: Final = re.compile(r"([0-9]{1,9}) succeeded: (.*)")
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class SucceededMembers:
     """The content of the MembersSucceeded condition. `count` exceeds the number of names if these were too long."""
 
     count: int = 0
     names: frozenset[str] = frozenset()
 
 
-_EMPTY: Final = Record()
+_EMPTY: Final = SucceededMembers()
 
 
 def has_succeeded(item: Item) -> bool:
@@ -38,7 +38,7 @@ def has_succeeded(item: Item) -> bool:
     return item.succeeded and not item.terminating
 
 
-def record_of(group: Group) -> Record:
+def record_of(group: Group) -> SucceededMembers:
     """Return the record that is stored on a PodGroup."""
     return _parsed(group.conditions) if MEMBERS_SUCCEEDED.encode() in group.conditions else _EMPTY
 
@@ -67,7 +67,7 @@ def condition_for(group: Group, succeeded: AbstractSet[str]) -> OwnCondition | N
 
 
 @lru_cache(maxsize=256)
-def _parsed(conditions: bytes) -> Record:
+def _parsed(conditions: bytes) -> SucceededMembers:
     stored = read_conditions(conditions).get(MEMBERS_SUCCEEDED)
     found = None if stored is None else _MESSAGE.fullmatch(stored.message)
-    return _EMPTY if found is None else Record(int(found[1]), frozenset(filter(None, found[2].split(","))))
+    return _EMPTY if found is None else SucceededMembers(int(found[1]), frozenset(filter(None, found[2].split(","))))

@@ -29,7 +29,7 @@ _WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
 @dataclass(frozen=True, slots=True)
-class Cause:
+class WaitCause:
     """Why an item is pending. Two causes are equal if one change is likely to fix both.
 
     Attributes:
@@ -53,7 +53,7 @@ class Cause:
 class _GroupAnswer:
     """Why a tree is not placed, or None if it fits. `left_out` has the members without which it fits."""
 
-    cause: Cause | None
+    cause: WaitCause | None
     verdict: Verdict
     left_out: Mapping[tuple[str, str], Verdict] = field(default_factory=dict)
 
@@ -66,10 +66,10 @@ class CauseFinder:
         self._service = service
         self._read = read
         self._now = now
-        self._classes: dict[Hashable, Cause | None] = {}
+        self._classes: dict[Hashable, WaitCause | None] = {}
         self._groups: dict[tuple[str, str], _GroupAnswer | None] = {}
 
-    async def of(self, item: Item) -> Cause:
+    async def of(self, item: Item) -> WaitCause:
         """Return the cause of an item that is pending."""
         evaluation = self._evaluation(item)
         if obstacle := evaluation.obstacle():
@@ -82,19 +82,21 @@ class CauseFinder:
     def _evaluation(self, item: Item) -> Evaluation:
         return Evaluation(self._reader, self._reader.new_cycle(item, self._read.profile))
 
-    def _postponed(self, kind: Kind, item: Item) -> Cause | None:
+    def _postponed(self, kind: Kind, item: Item) -> WaitCause | None:
         clock = self._reader.clock
         if kind.delayed(item, wall=clock.wall(), monotonic=clock.monotonic()):
-            return Cause((IneligibleReason.RETRY_DELAY.value,), "waiting for the retry delay to end")
+            return WaitCause((IneligibleReason.RETRY_DELAY.value,), "waiting for the retry delay to end")
         if gates := kind.gates(item):
-            return Cause((IneligibleReason.SCHEDULING_GATED.value,), f"held by the scheduling gate {', '.join(gates)}")
+            return WaitCause(
+                (IneligibleReason.SCHEDULING_GATED.value,), f"held by the scheduling gate {', '.join(gates)}"
+            )
         return None
 
-    def _alone(self, item: Item) -> Cause:
+    def _alone(self, item: Item) -> WaitCause:
         evaluation = self._evaluation(item)
         return self._rejected(evaluation) or self._waiting(evaluation)
 
-    def _rejected(self, evaluation: Evaluation) -> Cause | None:
+    def _rejected(self, evaluation: Evaluation) -> WaitCause | None:
         item = evaluation.item
         engine = self._reader.engine(self._read.profile, item.kind)
         scored = [plugin.class_key(item) for plugin in engine.profile.custom.values()]
@@ -106,19 +108,19 @@ class CauseFinder:
                 self._classes[key] = _failed(error)
         return self._classes[key]
 
-    def _waiting(self, evaluation: Evaluation) -> Cause:
+    def _waiting(self, evaluation: Evaluation) -> WaitCause:
         """Return the cause of an item that fits."""
         item, unjudged = evaluation.item, evaluation.if_unjudged()
         why = self._reader.ineligibility(item)
         if isinstance(why, Ineligible):
             but = f"{why.scheduler} has not placed it" if why.scheduler else why.detail
-            return Cause((why.why.value,), f"fits, but {but}", verdict=unjudged or FITS)
+            return WaitCause((why.why.value,), f"fits, but {but}", verdict=unjudged or FITS)
         if unjudged is not None:
             blockers = evaluation.kind.blockers(item, evaluation.cycle.view)
-            return Cause((unjudged.reason,), f"Berth cannot evaluate {', '.join(blockers)}", verdict=unjudged)
-        return Cause((WaitReason.PENDING_EVALUATION.value,), "fits, and is waiting in the queue")
+            return WaitCause((unjudged.reason,), f"Berth cannot evaluate {', '.join(blockers)}", verdict=unjudged)
+        return WaitCause((WaitReason.PENDING_EVALUATION.value,), "fits, and is waiting in the queue")
 
-    async def _of_member(self, item: Item) -> Cause:
+    async def _of_member(self, item: Item) -> WaitCause:
         """The group's evaluation decides. If the member does not fit even alone, that is the more exact cause."""
         group = await self._of_group(item)
         if group is None:
@@ -126,7 +128,7 @@ class CauseFinder:
         evaluation = self._evaluation(item)
         if surplus := group.left_out.get((item.kind, item.name)):
             summary = f"group {item.namespace}/{item.group} fits, but without this member"
-            cause = Cause((surplus.reason,), summary, unschedulable=True, message=surplus.message)
+            cause = WaitCause((surplus.reason,), summary, unschedulable=True, message=surplus.message)
             return replace(self._rejected(evaluation) or cause, verdict=surplus)
         cause = self._waiting(evaluation) if group.cause is None else self._rejected(evaluation) or group.cause
         return replace(cause, verdict=group.verdict)
@@ -146,26 +148,26 @@ class CauseFinder:
         return self._groups[key]
 
 
-def _settled(kind: Kind, item: Item) -> Cause:
+def _settled(kind: Kind, item: Item) -> WaitCause:
     """Return the cause of an item whose verdict does not depend on the candidates."""
     match kind.settled(item):
         case AlreadyAssigned():
-            return Cause((WaitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")
+            return WaitCause((WaitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")
         case Invalid(violations=violations):
-            return Cause((violations[0].reason,), violations[0].message)
+            return WaitCause((violations[0].reason,), violations[0].message)
         case Ineligible(why=why, detail=detail):
-            return Cause((why.value,), detail)
-    return Cause((WaitReason.RESERVED.value,), "reserved, and not bound yet")
+            return WaitCause((why.value,), detail)
+    return WaitCause((WaitReason.RESERVED.value,), "reserved, and not bound yet")
 
 
-def _failed(error: CustomPluginError) -> Cause:
+def _failed(error: CustomPluginError) -> WaitCause:
     """Return the cause of the items on which a custom plugin fails."""
     # The error names a candidate, which a verdict must not.
     verdict = Verdict(VerdictCode.FAILED, SCHEDULER_ERROR, f"plugin {error.plugin} fails")
-    return Cause((SCHEDULER_ERROR,), str(error), unschedulable=True, verdict=verdict)
+    return WaitCause((SCHEDULER_ERROR,), str(error), unschedulable=True, verdict=verdict)
 
 
-def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> Cause | None:
+def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> WaitCause | None:
     if plan.outcome.is_success:
         return None
     namespace, name = key
@@ -173,10 +175,10 @@ def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> Cause | None:
     miss = plan.root and plan.root.nearest_miss
     summary = f"{group}: {miss.message if miss else plan.message}"
     reasons = (WaitReason.MEMBER_OF_GROUP.value, plan.reason or plan.outcome.value)
-    return Cause(reasons, summary, unschedulable=True, message=f"{group}: {reasons[1]}")
+    return WaitCause(reasons, summary, unschedulable=True, message=f"{group}: {reasons[1]}")
 
 
-def _no_fit(evaluation: Evaluation, now: int) -> Cause | None:
+def _no_fit(evaluation: Evaluation, now: int) -> WaitCause | None:
     kind, cycle, verdict = evaluation.kind, evaluation.cycle, evaluation.by_filters()
     if not verdict.is_negative:
         if cycle.profile.custom:
@@ -185,7 +187,7 @@ def _no_fit(evaluation: Evaluation, now: int) -> Cause | None:
     nearest = nearest_candidate(kind, cycle, now)
     if nearest is None:
         summary = f"needs {kind.describe_member(cycle.item.pool)}, and there is none"
-        return Cause((kind.MESSAGES.none,), summary, unschedulable=True, message=verdict.message, verdict=verdict)
+        return WaitCause((kind.MESSAGES.none,), summary, unschedulable=True, message=verdict.message, verdict=verdict)
     # The result of a row-local filter comes from the candidate's own labels or taints, which many items run into.
     row_local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
     custom = {
@@ -198,7 +200,7 @@ def _no_fit(evaluation: Evaluation, now: int) -> Cause | None:
     ]
     own = [custom.get(each.reason) or _phrase(kind, each, exact=True) for each in nearest.reasons]
     reasons = tuple(each.reason for each in nearest.reasons)
-    return Cause(
+    return WaitCause(
         reasons, _joined(shared), unschedulable=True, detail=_joined(own), message=verdict.message, verdict=verdict
     )
 

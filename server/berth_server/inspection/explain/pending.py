@@ -17,7 +17,7 @@ from berth_server.api.requests import ExistingItem, ReadOptions
 from berth_server.api.results import PendingItem, PendingState
 from berth_server.api.verdict import worst
 from berth_server.framework.contracts import CustomPluginError
-from berth_server.inspection.explain.causes import Cause, CauseFinder
+from berth_server.inspection.explain.causes import CauseFinder, WaitCause
 from berth_server.inspection.explain.explainer import Explainer
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.selectors import Selector
@@ -25,7 +25,7 @@ from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.service import PlacementService
 
 MAX_CAUSES: Final = 50
-_Found = list[tuple[Item, Cause]]
+_Found = list[tuple[Item, WaitCause]]
 
 
 class PendingExplainer:
@@ -109,7 +109,7 @@ class PendingExplainer:
             )
         return None
 
-    def _row(self, item: Item, cause: Cause) -> PendingItem:
+    def _row(self, item: Item, cause: WaitCause) -> PendingItem:
         return PendingItem(
             kind=item.kind,
             namespace=item.namespace,

@@ -16,7 +16,7 @@ class LimitReachedError(Exception):
 
 
 @dataclass(slots=True)
-class Budget:
+class SimulationLimits:
     """Counts the placed items. No further copy is tried after the monotonic time `until`."""
 
     clock: Clock

@@ -19,7 +19,7 @@ from berth_server.framework.engine import Engine
 from berth_server.groups.model.assembly import seat_of
 from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.explain.remedies import remedies
-from berth_server.inspection.simulate.budget import Budget, LimitReachedError, limit_reached
+from berth_server.inspection.simulate.budget import LimitReachedError, SimulationLimits, limit_reached
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.objects.conditions import SCHEDULER_ERROR
@@ -40,7 +40,7 @@ class Placer:
         fork: Fork,
         engines: Mapping[str, Engine],
         creator: Creator,
-        budget: Budget,
+        budget: SimulationLimits,
         preemptor: Preemptor | None,
     ) -> None:
         """`reader` must read the fork."""

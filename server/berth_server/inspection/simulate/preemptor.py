@@ -19,11 +19,11 @@ from berth_server.groups.algorithm.filling import Explain
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome, OutcomeCode, Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
-from berth_server.inspection.preemption.bill import NO_BUDGETS, Bill
-from berth_server.inspection.simulate.budget import Budget
+from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.planner import NoPreemption, Preemption, PreemptionPlanner
+from berth_server.placement.preemption.summary import NO_BUDGETS, EvictionSummary
 from berth_server.state.fork import Fork
 from berth_server.state.trial import Trial
 
@@ -32,7 +32,12 @@ class Preemptor:
     """Evicts for the steps of one simulation. Its methods raise LimitReachedError, and then evict nothing."""
 
     def __init__(
-        self, planner: PreemptionPlanner, reader: Reader, fork: Fork, engines: Mapping[str, Engine], budget: Budget
+        self,
+        planner: PreemptionPlanner,
+        reader: Reader,
+        fork: Fork,
+        engines: Mapping[str, Engine],
+        budget: SimulationLimits,
     ) -> None:
         """`planner` is the server's, and provides the options. `reader` must read the fork."""
         flight = planner.in_flight()
@@ -43,7 +48,7 @@ class Preemptor:
         self._fork = fork
         self._engines = engines
         self._budget = budget
-        self._bills: dict[str, Bill] = {}
+        self._bills: dict[str, EvictionSummary] = {}
         """By step, across all copies."""
         self._priorities: dict[str, int] = {}
 
@@ -92,7 +97,7 @@ class Preemptor:
 
     def _is_possible(self, step: StepResult, priority: int, plan: Preemption | NoPreemption) -> bool:
         self._priorities[_key(step)] = priority
-        bill = self._bills.setdefault(_key(step), Bill())
+        bill = self._bills.setdefault(_key(step), EvictionSummary())
         bill.refusal = plan if isinstance(plan, NoPreemption) else None
         return bill.refusal is None
 

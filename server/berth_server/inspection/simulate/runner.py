@@ -9,7 +9,7 @@ from berth_server.api.results import SnapshotInfo
 from berth_server.api.simulation import SimulateRequest, SimulateResult, Step, StepName, StepResult
 from berth_server.framework.engine import Engine
 from berth_server.groups.model.assembly import IncompleteTree
-from berth_server.inspection.simulate.budget import Budget
+from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.changes import Editor
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.placer import Placer
@@ -34,7 +34,7 @@ class Runner:
         fork: Fork,
         snapshot: SnapshotInfo,
         read: ReadOptions,
-        budget: Budget,
+        budget: SimulationLimits,
         planner: PreemptionPlanner | None,
     ) -> None:
         """`reader` must read the fork. With a `planner`, a copy that does not fit preempts."""

@@ -24,7 +24,7 @@ from berth_server.api.simulation import CandidateKey, Change, SimulateRequest, S
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.assembly import IncompleteTree, members_below
 from berth_server.groups.model.objects import follows
-from berth_server.inspection.simulate.budget import Budget
+from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.changes import Editor
 from berth_server.inspection.simulate.overlay import apply_objects
 from berth_server.inspection.simulate.runner import Runner, Subject
@@ -69,7 +69,7 @@ class Simulator:
                 snapshot, pause = self._reader.snapshot_of_all(), ShortSteps(self._reader.clock)
                 reader = self._reader.on(fork)
                 reader.kinds = self._kinds
-                budget = Budget(reader.clock, pause, self._until(read))
+                budget = SimulationLimits(reader.clock, pause, self._until(read))
                 runner = Runner(reader, fork, snapshot, read, budget, planner if request.preempt else None)
                 async for _ in pause.each(fork.copy_from(self._reader.state, set(_namespaces([*subjects, *targets])))):
                     pass

@@ -16,7 +16,7 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import leaves
-from berth_server.inspection.simulate.budget import Budget, LimitReachedError, limit_reached
+from berth_server.inspection.simulate.budget import LimitReachedError, SimulationLimits, limit_reached
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.objects.assumptions import of_copy
@@ -40,7 +40,7 @@ class TreePlacer:
         fork: Fork,
         engines: Mapping[str, Engine],
         creator: Creator,
-        budget: Budget,
+        budget: SimulationLimits,
         snapshot: SnapshotInfo,
         read: ReadOptions,
         preemptor: Preemptor | None,

@@ -6,9 +6,9 @@ Berth either does not implement such a constraint, or lacks the permission to li
 from typing import Any, Final
 
 from berth_server.kinds.pod.devices.caveats import device_blockers, device_caveats
+from berth_server.kinds.pod.model.affinity import PlacedTerm, Term, TermRole
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.related import NAMESPACE
-from berth_server.kinds.pod.spec import needs_of
-from berth_server.kinds.pod.terms import PlacedTerm, Term, TermRole
 from berth_server.kinds.pod.volumes.claims import binding_caveats
 from berth_server.kinds.pod.volumes.limits import limit_blockers, limit_caveats
 from berth_server.objects.item import Item

@@ -16,8 +16,8 @@ from berth_server.framework.eligibility import (
     Settled,
     Violation,
 )
-from berth_server.kinds.pod.item import routing_of
-from berth_server.kinds.pod.spec import needs_of
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.faults import InvalidSpec, UnsupportedField, shown
 from berth_server.objects.item import Item, Stage

@@ -7,25 +7,26 @@ from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
 from berth_server.framework.kind import Kind, Messages, Seen, Share
 from berth_server.framework.profile import Factory
-from berth_server.kinds.pod import eligibility, hypothetical, preemption, writes
-from berth_server.kinds.pod.admission import policies
-from berth_server.kinds.pod.admission.chain import admit, admit_group
-from berth_server.kinds.pod.candidate import candidate_of, facts_of
+from berth_server.kinds.pod import eligibility, preemption, writes
 from berth_server.kinds.pod.caveats import blockers, caveats
-from berth_server.kinds.pod.culprits import culprit
-from berth_server.kinds.pod.default_spread import spread_caveats
 from berth_server.kinds.pod.devices.conflicts import conflicts
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.devices.warm_up import warm_up
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.item import item_of, routing_of
 from berth_server.kinds.pod.messages import MESSAGES
-from berth_server.kinds.pod.objects import FOLLOWS, POD, Node, Pod
+from berth_server.kinds.pod.model.node import candidate_of, facts_of
+from berth_server.kinds.pod.model.objects import FOLLOWS, POD, Node, Pod
+from berth_server.kinds.pod.model.pod import item_of, routing_of
+from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins import PLUGINS
+from berth_server.kinds.pod.plugins.culprits import culprit
+from berth_server.kinds.pod.plugins.default_spread import spread_caveats
 from berth_server.kinds.pod.preemption import BUDGETS, PodDisruptionBudget, budget_of, preemption_caveats
 from berth_server.kinds.pod.related import related_of
-from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
-from berth_server.kinds.pod.spec import needs_of
+from berth_server.kinds.pod.simulation import changes
+from berth_server.kinds.pod.simulation.admission import policies
+from berth_server.kinds.pod.simulation.admission.chain import admit, admit_group
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.pod.volumes.templates import with_new_claims
 from berth_server.objects.admission import Admitted
@@ -214,15 +215,15 @@ class PodKind(Kind):
         """See Kind."""
         if resource in (POD_GROUP, COMPOSITE_POD_GROUP):
             return admit_group(manifest, related)
-        return admit(manifest, related) if resource == POD else hypothetical.admit_related(resource, manifest, related)
+        return admit(manifest, related) if resource == POD else changes.admit_related(resource, manifest, related)
 
     def pinned(self, manifest: bytes) -> bytes:
         """See Kind."""
-        return hypothetical.pinned(manifest)
+        return changes.pinned(manifest)
 
     def applied(self, new: Related, before: Related) -> Related:
         """See Kind."""
-        return hypothetical.applied(new, before)
+        return changes.applied(new, before)
 
     def recreated(self, item: Item) -> Item:
         """See Kind."""
@@ -234,22 +235,22 @@ class PodKind(Kind):
 
     def daemon_candidates(self, item: Item, view: View) -> Sequence[int]:
         """See Kind."""
-        return hypothetical.daemon_nodes(item, view)
+        return changes.daemon_nodes(item, view)
 
     def replica_rank(self, candidate: Candidate) -> int:
         """See Kind."""
-        return hypothetical.replica_rank(candidate)
+        return changes.replica_rank(candidate)
 
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
     ) -> tuple[Candidate, list[Related]]:
         """See Kind."""
-        return hypothetical.replica(candidate, name, related)
+        return changes.replica(candidate, name, related)
 
     def cordoned(self, candidate: Candidate) -> Candidate:
         """See Kind."""
-        return hypothetical.cordoned(candidate)
+        return changes.cordoned(candidate)
 
     def units(self, resource: str, quantity: str) -> int | None:
         """See Kind."""
-        return hypothetical.units(resource, quantity)
+        return changes.units(resource, quantity)

@@ -5,8 +5,8 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
-from berth_server.kinds.pod.candidate import NODES
-from berth_server.kinds.pod.spec import needs_of
+from berth_server.kinds.pod.model.node import NODES
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.budget import BUDGET, Budget
 from berth_server.objects.faults import Faults
 from berth_server.objects.followed import Api, Followed, Role

@@ -6,11 +6,11 @@ The cluster state stores the translated values by name, and plugins look them up
 from collections.abc import Mapping
 from typing import Final
 
-from berth_server.kinds.pod.candidate import NODES
 from berth_server.kinds.pod.devices.stored import device_related_of
-from berth_server.kinds.pod.objects import Namespace
+from berth_server.kinds.pod.model.node import NODES
+from berth_server.kinds.pod.model.objects import Namespace
+from berth_server.kinds.pod.model.pod_selectors import Selecting
 from berth_server.kinds.pod.volumes.facts import storage_value
-from berth_server.kinds.pod.workloads import Selecting
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
 from berth_server.state.view import View

@@ -5,13 +5,12 @@ never failed: it stays Pending, and the condition explains why. Autoscalers add 
 `Unschedulable`, so that reason is only for Pods that the filters rejected.
 """
 
-import re
-from collections.abc import Iterable
 from typing import Final
 
 import msgspec
 
-from berth_server.kinds.pod.objects import PodCondition
+from berth_server.kinds.pod.model.objects import PodCondition
+from berth_server.kinds.pod.model.pod import GROUP_EVICTION
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.conditions import FALSE, SCHEDULER_ERROR, TRUE, OwnCondition
 from berth_server.objects.item import Item
@@ -20,10 +19,7 @@ from berth_server.objects.writes import Binding, Deletion, EvictionWrites, Statu
 POD_SCHEDULED: Final = "PodScheduled"
 UNSCHEDULABLE: Final = "Unschedulable"
 DISRUPTION_TARGET: Final = "DisruptionTarget"
-GROUP_EVICTION: Final = "berth.dev/GroupEviction"
-"""Carries the mark of an `all` unit. DisruptionTarget cannot, because Kubernetes resets it after two minutes."""
 _PREEMPTION: Final = "PreemptionByScheduler"
-_MARK: Final = re.compile(r".*\(([0-9]{1,12}-[0-9a-f]{16})\)")
 _CONDITIONS: Final = msgspec.json.Decoder(list[PodCondition])
 
 
@@ -67,11 +63,3 @@ def eviction(scheduler: str, preemptor: str, mark: str) -> EvictionWrites:
     called_off = f"the preemption was called off ({mark})" if mark else "the preemption was called off"
     withdrawn = [OwnCondition(each.type, FALSE, "PreemptionCancelled", called_off) for each in announced]
     return EvictionWrites(StatusPatch({}, announced), Deletion(), StatusPatch({}, withdrawn))
-
-
-def eviction_mark(conditions: Iterable[PodCondition]) -> str:
-    """Return the mark that `eviction` has written, or "" if there is none."""
-    for each in conditions:
-        if each.type == GROUP_EVICTION and each.status == TRUE and (found := _MARK.fullmatch(each.message or "")):
-            return found[1]
-    return ""

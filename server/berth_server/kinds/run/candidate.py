@@ -7,7 +7,7 @@ from berth_server.kinds.run.objects import CAPACITY_PREFIX, RUN, RUNTIME_LABEL, 
 from berth_server.kinds.run.spec import RUNS, TOPOLOGY_KEY
 from berth_server.objects.candidate import Candidate, shared_pool
 from berth_server.objects.quantity import MAX_UNITS, whole_units
-from berth_server.objects.resources import Condition, Pod, PodStatus
+from berth_server.objects.resources import BasePod, BasePodStatus, Condition
 from berth_server.objects.timestamps import micros
 
 DEFAULT_RUNS: Final = 2
@@ -16,13 +16,13 @@ DEFAULT_RUNS: Final = 2
 _HEARD: Final = (Availability.STALE_HEARTBEAT, Availability.SKEWED_CLOCK)
 
 
-def candidate_of(pod: Pod) -> Candidate | None:
+def candidate_of(pod: BasePod) -> Candidate | None:
     """Translate a Pod, or return None if it is not a Runtime Pod."""
     metadata = pod.metadata
     runtime = (metadata.labels or {}).get(RUNTIME_LABEL)
     if not runtime:
         return None
-    status = pod.status or PodStatus()
+    status = pod.status or BasePodStatus()
     conditions = {condition.type: condition for condition in status.conditions or ()}
     runtimed = conditions.get(RUNTIMED_READY, Condition())
     up = (status.phase, conditions.get("Ready", Condition()).status, runtimed.status) == ("Running", "True", "True")

@@ -22,7 +22,7 @@ from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import whole_units
 from berth_server.objects.related import Related, RelatedKey
-from berth_server.objects.resources import Node, Pod, Resource
+from berth_server.objects.resources import BaseNode, BasePod, Resource
 from berth_server.objects.writes import StatusPatch, Write
 
 
@@ -42,9 +42,9 @@ class RunKind(Kind):
         """See Kind."""
         if isinstance(resource, Run):
             return self.kept.added_to(item_of(resource, monotonic=monotonic, before=before), resource)
-        if isinstance(resource, Pod):
+        if isinstance(resource, BasePod):
             return self.kept.added_to(candidate_of(resource), resource)
-        if isinstance(resource, Node):
+        if isinstance(resource, BaseNode):
             return node_of(resource)
         return workspace_of(resource) if isinstance(resource, PersistentWorkspace) else None
 

@@ -3,10 +3,10 @@
 from berth_server.kinds.run.objects import RUN
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.related import Related
-from berth_server.objects.resources import Node
+from berth_server.objects.resources import BaseNode
 
 
-def node_of(node: Node) -> Related:
+def node_of(node: BaseNode) -> Related:
     """Translate a Node.
 
     Nodes affect only the placement of groups. The pool key `near` therefore has no namespace, so a change to a Node

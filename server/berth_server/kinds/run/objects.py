@@ -10,7 +10,7 @@ import msgspec
 
 from berth_server.objects.conditions import check_conditions
 from berth_server.objects.followed import Api, Followed, Role
-from berth_server.objects.resources import Node, Pod, Resource
+from berth_server.objects.resources import BaseNode, BasePod, Resource
 
 RUN: Final = "Run"
 """The kind of the items."""
@@ -84,18 +84,18 @@ class PersistentWorkspace(Resource, frozen=True, rename="camel"):
     status: WorkspaceStatus | None = None
 
 
-def heartbeat_of(pod: Pod) -> str | None:
+def heartbeat_of(pod: BasePod) -> str | None:
     """Return the timestamp of the last heartbeat from runtimed, the agent in a Runtime Pod."""
     conditions = (pod.status.conditions if pod.status is not None else None) or ()
     return next((each.last_probe_time for each in conditions if each.type == RUNTIMED_READY), None)
 
 
 FOLLOWS: Final = (
-    Followed(Api("Node", plural="nodes", namespaced=False), Node, Role.RELATED, metadata_only=True),
+    Followed(Api("Node", plural="nodes", namespaced=False), BaseNode, Role.RELATED, metadata_only=True),
     # Ten thousand Pods send two thousand heartbeats per second. None is urgent, so `moderation` batches the events.
     Followed(
         Api("Pod", plural="pods"),
-        Pod,
+        BasePod,
         Role.CANDIDATE,
         selector=RUNTIME_LABEL,
         moderation=0.04,

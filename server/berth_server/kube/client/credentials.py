@@ -15,8 +15,8 @@ from berth_server.kube.client.kubeconfig import (
     Cluster,
     Context,
     KubeconfigError,
+    KubeconfigUser,
     NoClusterError,
-    User,
     basic_authorization,
     existing_files,
     load_context,
@@ -190,7 +190,7 @@ async def _identity(context: Context, authority: bytes | None, source: Source) -
     return static
 
 
-def _static_identity(user: User, cluster: Cluster) -> _Identity:
+def _static_identity(user: KubeconfigUser, cluster: Cluster) -> _Identity:
     url, certificate, key = cluster.url, None, None
     if url.scheme == "https":
         certificate = read_field("client-certificate", user.client_certificate, user.client_certificate_data)
@@ -211,7 +211,7 @@ def _plugin_identity(status: ExecStatus) -> _Identity:
     return _Identity(_bearer(status.token) if status.token else None, certificate, key, aged_at)
 
 
-def _static_authorization(user: User) -> str | None:
+def _static_authorization(user: KubeconfigUser) -> str | None:
     """Return the Authorization header for the user's token or password."""
     token = user.token
     try:
@@ -232,7 +232,7 @@ def _bearer(token: str) -> str:
     return f"Bearer {token.strip()}"
 
 
-def _impersonation(user: User) -> tuple[tuple[str, str], ...]:
+def _impersonation(user: KubeconfigUser) -> tuple[tuple[str, str], ...]:
     headers = [("Impersonate-User", user.as_user)] if user.as_user else []
     headers += [("Impersonate-Uid", user.as_uid)] if user.as_uid else []
     headers += [("Impersonate-Group", group) for group in user.as_groups]

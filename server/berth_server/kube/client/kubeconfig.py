@@ -97,7 +97,7 @@ class AuthProvider(Struct):
         return {key: str(value) for key, value in self.config.items()}
 
 
-class User(Struct, rename="kebab"):
+class KubeconfigUser(Struct, rename="kebab"):
     """An entry of `users`. The `_data` fields are base64."""
 
     token: str = ""
@@ -129,7 +129,7 @@ class _NamedCluster(Struct):
 
 class _NamedUser(Struct):
     name: str = ""
-    user: User = field(default_factory=User)
+    user: KubeconfigUser = field(default_factory=KubeconfigUser)
 
 
 class _NamedContext(Struct):
@@ -151,9 +151,9 @@ class UserEntry:
     file: Path
     name: str
 
-    def read(self) -> User:
+    def read(self) -> KubeconfigUser:
         """Return the user as the file has it now; an empty one if it is gone. Raises KubeconfigError."""
-        return next((named.user for named in _read(self.file).users if named.name == self.name), User())
+        return next((named.user for named in _read(self.file).users if named.name == self.name), KubeconfigUser())
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -163,7 +163,7 @@ class Context:
     name: str
     namespace: str
     cluster: Cluster
-    user: User
+    user: KubeconfigUser
     user_entry: UserEntry | None = None
 
 
@@ -193,7 +193,7 @@ def load_context(paths: Iterable[Path], name: str = "") -> Context:
         for path, file in by_path.items()
         for named in file.users
     )
-    user, entry = users.get(context.user, (User(), None))  # without a user, requests are anonymous
+    user, entry = users.get(context.user, (KubeconfigUser(), None))  # without a user, requests are anonymous
     if not user.as_user and (user.as_uid or user.as_groups or user.as_user_extra):
         raise KubeconfigError(f"user {context.user!r}: as-uid, as-groups and as-user-extra need a user name: set as")
     if user.exec is not None and not (user.exec.command and user.exec.api_version):

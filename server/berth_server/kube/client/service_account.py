@@ -4,7 +4,7 @@ import os
 from pathlib import Path
 from typing import Final
 
-from berth_server.kube.client.kubeconfig import Cluster, Context, KubeconfigError, User, read_field
+from berth_server.kube.client.kubeconfig import Cluster, Context, KubeconfigError, KubeconfigUser, read_field
 
 FOLDER: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 HOST_VARIABLE: Final = "KUBERNETES_SERVICE_HOST"
@@ -26,7 +26,7 @@ def context() -> Context:
         raise KubeconfigError(f"there is no token in {token}: set automountServiceAccountToken, or pass --kubeconfig")
     address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     cluster = Cluster(server=f"https://{address}", certificate_authority=str(FOLDER / "ca.crt"))
-    return Context("", "", cluster, User(token_file=str(token)))
+    return Context("", "", cluster, KubeconfigUser(token_file=str(token)))
 
 
 def namespace() -> str:

@@ -19,7 +19,7 @@ from berth_server.api.ports import GoneError, KubeError, Listing, NotFoundError,
 from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, METADATA_ONLY, Connection
 from berth_server.kube.client.discovery import absence
-from berth_server.kube.informer.pages import Page, page_of
+from berth_server.kube.informer.pages import ListPage, page_of
 from berth_server.kube.informer.reconnect import Reconnect
 from berth_server.kube.informer.watchlines import LineSplitter, event_of
 from berth_server.objects.decode import Decoder
@@ -48,7 +48,9 @@ _FULL_SECONDS: Final = WATCH_SECONDS * 5 / 6 - 1
 _OK: Final = 200
 
 
-async def list_pages(fetch: Callable[[str], Awaitable[Page]], kind: str, decoder: Decoder) -> AsyncIterator[Listing]:
+async def list_pages(
+    fetch: Callable[[str], Awaitable[ListPage]], kind: str, decoder: Decoder
+) -> AsyncIterator[Listing]:
     """Yield all pages of one list, decoded. They share the resource version of the first page.
 
     `fetch` returns the page for a continue token, which is empty for the first page.
@@ -66,7 +68,7 @@ async def list_pages(fetch: Callable[[str], Awaitable[Page]], kind: str, decoder
         given.add(token)
 
 
-def listings_of(page: Page, kind: str, decoder: Decoder, *, first: bool) -> Iterator[Listing]:
+def listings_of(page: ListPage, kind: str, decoder: Decoder, *, first: bool) -> Iterator[Listing]:
     """Decode a page and yield it in parts of at most PART objects. `first` marks the first page of a list."""
     items, rest = page.items or [], page.metadata.continue_
     starts = range(0, len(items) or 1, PART)
@@ -219,7 +221,7 @@ class Informer:
     def _list(self) -> AsyncIterator[Listing]:
         return list_pages(self._page, self._kind, self._decoder)
 
-    async def _page(self, token: str) -> Page:
+    async def _page(self, token: str) -> ListPage:
         params = {"limit": str(PAGE), **self._selection()}
         if token:
             params["continue"] = token

@@ -27,17 +27,17 @@ class ListMeta(msgspec.Struct, rename="camel"):
         return int(self.resource_version)
 
 
-class Page(msgspec.Struct):
+class ListPage(msgspec.Struct):
     """A page of a list, with its items as raw JSON."""
 
     metadata: ListMeta
     items: list[msgspec.Raw] | None = None
 
 
-_pages: Final = msgspec.json.Decoder(Page)
+_pages: Final = msgspec.json.Decoder(ListPage)
 
 
-def page_of(answer: Response) -> Page:
+def page_of(answer: Response) -> ListPage:
     """Parse a response into a page. Raises a KubeError if the request failed or the body is not a list."""
     if answer.code != _OK:
         raise read_failure(answer.code, answer.body, answer.retry_after)
@@ -51,7 +51,7 @@ def page_of(answer: Response) -> Page:
     return page
 
 
-def _decoded(body: bytes) -> Page:
+def _decoded(body: bytes) -> ListPage:
     try:
         return _pages.decode(body)
     except RecursionError:
@@ -60,4 +60,4 @@ def _decoded(body: bytes) -> Page:
         page = _pages.decode(without(body, spans))
         if len(spans) != len(page.items or ()):
             raise msgspec.DecodeError(TOO_DEEP) from None
-        return Page(page.metadata, [msgspec.Raw(body[start:end]) for start, end in spans])
+        return ListPage(page.metadata, [msgspec.Raw(body[start:end]) for start, end in spans])

@@ -20,7 +20,7 @@ from berth.manifests.limits import is_dense
 from berth.manifests.sources import File
 from berth.manifests.yaml_values import Aliases, yaml_value
 from berth_server.kube.memory.errors import ManifestError
-from berth_server.kube.memory.unpack import JSON, Found, Unpacker
+from berth_server.kube.memory.unpack import JSON, ManifestObject, Unpacker
 from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.objects.resources import Resource
 from berth_server.objects.timestamps import parse_time
@@ -50,7 +50,7 @@ _resources: Final = msgspec.json.Decoder(Resource)
 
 def bulk_objects(
     file: File, unpacker: Unpacker, implied: JSON, progress: Callable[[str], None]
-) -> Iterator[Found] | None:
+) -> Iterator[ManifestObject] | None:
     """Return the objects of a file, or None if it is small or is not a sequence of objects and lists."""
     if len(file.data) < LARGE or is_dense(file.data) or not _is_utf8(file.data):
         return None
@@ -142,7 +142,7 @@ class _Reader:
         self._unpacker = unpacker
         self._kinds: dict[tuple[Any, Any], tuple[str, JSON, bool] | None] = {}
 
-    def objects(self, name: str, values: list[tuple[_Head, msgspec.Raw]], implied: JSON) -> Iterator[Found]:
+    def objects(self, name: str, values: list[tuple[_Head, msgspec.Raw]], implied: JSON) -> Iterator[ManifestObject]:
         for number, (head, source) in enumerate(values, 1):
             where = f"{name}: document {number}"
             if head.items is msgspec.UNSET or not (head.kind or "").endswith("List"):
@@ -152,7 +152,7 @@ class _Reader:
             for index, item in enumerate(head.items or ()):
                 yield from self._one(f"{where}, items[{index}]", item, of_items)
 
-    def _one(self, where: str, source: msgspec.Raw, implied: JSON) -> Iterator[Found]:
+    def _one(self, where: str, source: msgspec.Raw, implied: JSON) -> Iterator[ManifestObject]:
         try:
             found = self._decoded(where, source, implied)
         except (ValueError, msgspec.DecodeError, RecursionError):
@@ -165,7 +165,7 @@ class _Reader:
             raise ManifestError(f"{where}: {values[0].problem}")
         yield from self._unpacker.unpack(where, getattr(values[0], "value", None) if values else None, implied)
 
-    def _decoded(self, where: str, source: msgspec.Raw, implied: JSON) -> Found | None:
+    def _decoded(self, where: str, source: msgspec.Raw, implied: JSON) -> ManifestObject | None:
         if first := _TYPE_FIRST.match(source):
             key = first[1].decode(), first[2].decode()
         else:
@@ -188,7 +188,9 @@ class _Reader:
         namespace, name, uid = metadata.namespace or "default" * is_namespaced, metadata.name, metadata.uid
         heartbeat = is_read and self._unpacker.scheme.followed[kind].heartbeat(resource)
         verbatim = Verbatim(kind, type_meta, source, namespace, name, uid, created, resource if is_read else None)
-        return Found(where, kind, namespace, name, uid, created, metadata.resource_version, verbatim, heartbeat or "")
+        return ManifestObject(
+            where, kind, namespace, name, uid, created, metadata.resource_version, verbatim, heartbeat or ""
+        )
 
     def _kind(self, api_version: str | None, kind: str | None) -> tuple[str, JSON, bool] | None:
         type_meta = {"apiVersion": api_version, "kind": kind} if api_version else {"kind": kind}

@@ -18,7 +18,7 @@ from berth.manifests.sources import File, files
 from berth.manifests.yaml_values import Aliases
 from berth_server.kube.memory.bulk import bulk_objects
 from berth_server.kube.memory.errors import IsDumpError, ManifestError
-from berth_server.kube.memory.unpack import JSON, Found, Unpacker
+from berth_server.kube.memory.unpack import JSON, ManifestObject, Unpacker
 from berth_server.kube.scheme import Scheme
 
 _DUMP: Final = re.compile(rb'\s*\{\s*"berthDump"')
@@ -35,7 +35,7 @@ _PROGRESS_EVERY: Final = 1000
 
 
 @dataclass(frozen=True, slots=True)
-class Reporter:
+class LoadReporter:
     """Receives a line that describes the current step, and notes for the user."""
 
     progress: Callable[[str], None] = lambda _line: None
@@ -47,13 +47,13 @@ class BundleReader:
     """Reads the sources of one cluster."""
 
     scheme: Scheme
-    reporter: Reporter
+    reporter: LoadReporter
     listed: set[str] = field(default_factory=set)
     """The kinds of which a typed list was read. If such a list is empty, the cluster has no such objects."""
     _count: int = 0
     _aliases: Aliases = field(default_factory=Aliases)
 
-    def read(self, source: str, stdin: BinaryIO | None, *, alone: bool) -> Iterator[list[Found]]:
+    def read(self, source: str, stdin: BinaryIO | None, *, alone: bool) -> Iterator[list[ManifestObject]]:
         """Yield the objects of each file of a source. `alone`: there is no other source. Raises ManifestError."""
         skipped: list[str] = []
         names = []
@@ -76,14 +76,14 @@ class BundleReader:
                 "run `kubectl cluster-info dump` with --all-namespaces"
             )
 
-    def _counted(self, file: File, objects: Iterable[Found]) -> Iterator[Found]:
+    def _counted(self, file: File, objects: Iterable[ManifestObject]) -> Iterator[ManifestObject]:
         for each in objects:
             self._count += 1
             if not self._count % _PROGRESS_EVERY:
                 self.reporter.progress(f"reading {PurePath(file.name).name}: {self._count:,} objects")
             yield each
 
-    def _objects(self, file: File, skipped: list[str]) -> Iterator[Found]:
+    def _objects(self, file: File, skipped: list[str]) -> Iterator[ManifestObject]:
         implied = self._implied(file) if file.is_member else {}
         unpacker = Unpacker(self.scheme, self.listed)
         if (found := bulk_objects(file, unpacker, implied, self.reporter.progress)) is not None:

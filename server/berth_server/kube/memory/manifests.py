@@ -14,10 +14,10 @@ from typing import BinaryIO, Final
 
 from msgspec import structs
 
-from berth_server.kube.memory.bundles import BundleReader, Reporter
+from berth_server.kube.memory.bundles import BundleReader, LoadReporter
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.priorities import with_priorities
-from berth_server.kube.memory.unpack import JSON, Found
+from berth_server.kube.memory.unpack import JSON, ManifestObject
 from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.resources import Resource, is_version
@@ -59,7 +59,7 @@ def load_cluster(
     as_of: str = "",
     now: datetime | None = None,
     stdin: BinaryIO | None = None,
-    reporter: Reporter | None = None,
+    reporter: LoadReporter | None = None,
 ) -> LoadedCluster:
     """Load a file, a folder, an archive or stdin (`-`), and `more` of them. Raises ManifestError.
 
@@ -69,7 +69,7 @@ def load_cluster(
     """
     now = now or datetime.now(UTC)
     given = _given(as_of, now) if as_of else None
-    reader = BundleReader(scheme, reporter or Reporter())
+    reader = BundleReader(scheme, reporter or LoadReporter())
     stdin = stdin or getattr(sys.stdin, "buffer", None)
     files = (each for one in (source, *more) for each in reader.read(one, stdin, alone=not more))
     found = _merged(files, scheme, reader.reporter)
@@ -86,7 +86,7 @@ def load_cluster(
     return LoadedCluster(objects, moment.instant, moment.origin, moment.live, lacking)
 
 
-def _is_real_node(one: Found, scheme: Scheme) -> bool:
+def _is_real_node(one: ManifestObject, scheme: Scheme) -> bool:
     node = one.resource(scheme) if one.kind == "Node" and one.version else None
     return node is not None and "kubernetes.io/os" in (node.metadata.labels or ())
 
@@ -94,15 +94,15 @@ def _is_real_node(one: Found, scheme: Scheme) -> bool:
 # --- merging -------------------------------------------------------------------------------------------------------
 
 
-def _merged(files: Iterable[list[Found]], scheme: Scheme, reporter: Reporter) -> list[Found]:
+def _merged(files: Iterable[list[ManifestObject]], scheme: Scheme, reporter: LoadReporter) -> list[ManifestObject]:
     """Keep one copy of each object: the one with the highest resourceVersion, or else the last one.
 
     Two objects of one name in one file are an error, unless their UID shows that a program listed one object twice.
     """
-    merged: dict[tuple[str, str, str], Found] = {}
+    merged: dict[tuple[str, str, str], ManifestObject] = {}
     differing: dict[tuple[str, str, str], None] = {}
     for file in files:
-        own: dict[tuple[str, str, str], Found] = {}
+        own: dict[tuple[str, str, str], ManifestObject] = {}
         for one in file:
             key = one.kind, one.namespace, one.name
             if (other := own.setdefault(key, one)) is not one and not (one.uid and one.uid == other.uid):
@@ -120,7 +120,7 @@ def _merged(files: Iterable[list[Found]], scheme: Scheme, reporter: Reporter) ->
     return list(merged.values())
 
 
-def _content(one: Found, scheme: Scheme) -> Resource | None:
+def _content(one: ManifestObject, scheme: Scheme) -> Resource | None:
     """Return what Berth reads of an object, apart from its identity."""
     if (resource := one.resource(scheme)) is None:
         return None
@@ -144,13 +144,13 @@ def _newest(stamps: Iterable[_AsOf]) -> _AsOf | None:
     return max(stamps, key=lambda stamp: stamp.instant, default=None)
 
 
-def _heartbeats(found: list[Found]) -> Iterator[_AsOf]:
+def _heartbeats(found: list[ManifestObject]) -> Iterator[_AsOf]:
     for one in found:
         if one.heartbeat and (instant := parse_time(one.heartbeat)):
             yield _AsOf(instant, f"newest lastProbeTime, of {one.title}")
 
 
-def _creations(found: list[Found]) -> Iterator[_AsOf]:
+def _creations(found: list[ManifestObject]) -> Iterator[_AsOf]:
     """Yield the creation times. A deletionTimestamp is not used, because it is usually in the future."""
     # Times of the usual form, such as 2026-01-01T00:00:00Z, are ordered like their text. Only the newest is needed.
     newest = max((one.created for one in found if len(one.created) == _USUAL_TIME), default="")
@@ -162,11 +162,11 @@ def _creations(found: list[Found]) -> Iterator[_AsOf]:
 # --- completion ----------------------------------------------------------------------------------------------------
 
 
-def _uid(one: Found) -> str:
+def _uid(one: ManifestObject) -> str:
     return one.uid or str(uuid.uuid5(_UIDS, f"{one.kind}/{one.namespace}/{one.name}"))
 
 
-def _completed(one: Found, as_of: str) -> JSON | Verbatim:
+def _completed(one: ManifestObject, as_of: str) -> JSON | Verbatim:
     if one.uid and one.created:
         return one.raw
     uid, created = _uid(one), one.created or as_of
@@ -176,8 +176,8 @@ def _completed(one: Found, as_of: str) -> JSON | Verbatim:
     return {**one.raw, "metadata": {**one.raw["metadata"], "uid": uid, "creationTimestamp": created}}
 
 
-def _check_uids(found: Iterable[Found]) -> None:
-    uids: dict[str, Found] = {}
+def _check_uids(found: Iterable[ManifestObject]) -> None:
+    uids: dict[str, ManifestObject] = {}
     for one in found:
         if (other := uids.setdefault(_uid(one), one)) is not one:
             raise one.fault(f"metadata.uid {_uid(one)} is also that of {other.title} in {other.place}")

@@ -5,7 +5,7 @@ from typing import Final
 
 from msgspec import structs
 
-from berth_server.kube.memory.unpack import JSON, Found
+from berth_server.kube.memory.unpack import JSON, ManifestObject
 from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.priority_classes import PriorityClasses
@@ -13,7 +13,7 @@ from berth_server.objects.priority_classes import PriorityClasses
 _KINDS: Final = ("Pod", POD_GROUP, COMPOSITE_POD_GROUP)
 
 
-def with_priorities(found: list[Found], note: Callable[[str], None]) -> Iterator[Found]:
+def with_priorities(found: list[ManifestObject], note: Callable[[str], None]) -> Iterator[ManifestObject]:
     """Yield the objects. One without a priority gets the priority and the policy of its class or the default class."""
     classes = PriorityClasses({one.name: _whole(one) for one in found if one.kind == "PriorityClass"})
     missing: dict[str, str] = {}
@@ -34,12 +34,12 @@ def with_priorities(found: list[Found], note: Callable[[str], None]) -> Iterator
         note(f"{title} gets priority 0: it has no spec.priority, and the files have no valid PriorityClass {name}")
 
 
-def _may_need_class(one: Found, classes: PriorityClasses) -> bool:
+def _may_need_class(one: ManifestObject, classes: PriorityClasses) -> bool:
     """Rule out most objects without decoding them. One with a resourceVersion has been admitted."""
     if one.version or one.kind not in _KINDS:
         return False
     return bool(classes.default) or not isinstance(one.raw, Verbatim) or b"priorityClassName" in bytes(one.raw.source)
 
 
-def _whole(one: Found) -> JSON:
+def _whole(one: ManifestObject) -> JSON:
     return one.raw.whole() if isinstance(one.raw, Verbatim) else one.raw

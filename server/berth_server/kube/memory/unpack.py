@@ -26,7 +26,7 @@ _KIND: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]*")
 _DEFAULT_NAMESPACE: Final = "default"
 
 
-class Found(msgspec.Struct, frozen=True, gc=False):
+class ManifestObject(msgspec.Struct, frozen=True, gc=False):
     """An object from a manifest."""
 
     place: str
@@ -69,7 +69,7 @@ class Unpacker:
     scheme: Scheme
     listed: set[str]
 
-    def unpack(self, where: str, value: Any, implied: JSON) -> Iterator[Found]:
+    def unpack(self, where: str, value: Any, implied: JSON) -> Iterator[ManifestObject]:
         """Yield the object in a document, or the items of a List or an array. Raises ManifestError.
 
         `implied` has the apiVersion and kind of objects that omit them.
@@ -102,7 +102,7 @@ class Unpacker:
                     return f"apiVersion must be {api.group}{'/' if api.group else ''}{api.version}"
         return "" if _KIND.fullmatch(value["kind"]) else "kind must consist of ASCII letters and digits"
 
-    def _unpack(self, where: str, value: Any, implied: JSON) -> Iterator[Found]:
+    def _unpack(self, where: str, value: Any, implied: JSON) -> Iterator[ManifestObject]:
         if not isinstance(value, dict):
             raise ManifestError(f"{where}: {_type(value)} is not a Kubernetes object")
         if implied and not value.get("kind") and "items" in value:
@@ -122,7 +122,7 @@ class Unpacker:
             yield from self._unpack(f"{where}, items[{index}]", item, of_items)
 
 
-def _found(where: str, kind: str, value: JSON, unpacker: Unpacker) -> Found:
+def _found(where: str, kind: str, value: JSON, unpacker: Unpacker) -> ManifestObject:
     metadata, scheme = value.get("metadata"), unpacker.scheme
     name = _text(metadata, "name", f"{where}: {kind}: metadata") if isinstance(metadata, dict) else ""
     if not name or not isinstance(metadata, dict):
@@ -144,7 +144,7 @@ def _found(where: str, kind: str, value: JSON, unpacker: Unpacker) -> Found:
     version = str(metadata.get("resourceVersion") or "")
     resource = _decoded(where, title, kind, raw, scheme)
     heartbeat = "" if resource is None else scheme.followed[kind].heartbeat(resource) or ""
-    return Found(where, kind, namespace, name, uid, created, version, raw, heartbeat)
+    return ManifestObject(where, kind, namespace, name, uid, created, version, raw, heartbeat)
 
 
 def _completed(metadata: JSON, namespace: str) -> JSON:

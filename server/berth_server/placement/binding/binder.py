@@ -34,7 +34,7 @@ from berth_server.placement.binding.assign import assign
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.attempts import Attempts
-from berth_server.placement.context.breaker import Cause, CircuitBreaker
+from berth_server.placement.context.breaker import BindFailure, CircuitBreaker
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.refused_candidates import RefusedCandidates
@@ -259,7 +259,9 @@ class Binder:
             # A webhook that fails closed gives a 500 each time. So from the second one on, back off as after a refusal.
             if self._breaker.has_failed(reservation.item.uid):
                 result = CycleResult(CycleStatus.REFUSED, result.answer, (error.status,), str(error))
-            self._count_failure(reservation, Cause(error.status, "the admission webhooks and the API server"), error)
+            self._count_failure(
+                reservation, BindFailure(error.status, "the admission webhooks and the API server"), error
+            )
         self._attempts.record(reservation.attempt_id, result)
         self._stalled(reservation)
         # The writer may have sent a newer resourceVersion than the watch has delivered. Only versions after the sent
@@ -278,12 +280,12 @@ class Binder:
             status, rights = f"{error.code} {error.reason}", self._reader.kind(item).MESSAGES.rights
             admission = f"the rights on {rights} and the admission policies and webhooks"
             remedy = admission if error.code else "the connection to the API server"
-            self._count_failure(reservation, Cause(status, remedy), error)
+            self._count_failure(reservation, BindFailure(status, remedy), error)
             return CycleResult(CycleStatus.REFUSED, answer, (status,), str(error))
         not_before = self._reader.clock.monotonic() + error.retry_after if isinstance(error, ThrottledError) else 0.0
         return CycleResult(CycleStatus.ERROR, answer, (), str(error), not_before)
 
-    def _count_failure(self, reservation: Reservation, cause: Cause, error: KubeError) -> None:
+    def _count_failure(self, reservation: Reservation, cause: BindFailure, error: KubeError) -> None:
         """Count a driver's bind that is likely to fail again. Conflicts and throttling are not."""
         item = self._reader.state.items.get(reservation.item.uid)
         if not reservation.attempt_id or item is None or item.stage is not Stage.PENDING:

@@ -48,14 +48,14 @@ class ItemStatusWrite(ObjectWrite):
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
+class WriteRefusal:
     """A write that definitely failed, for a reason other than a conflict."""
 
     write: ObjectWrite
     error: Exception
 
 
-Batch = asyncio.Task[Refusal | None]
+Batch = asyncio.Task[WriteRefusal | None]
 """An open batch. It is done when the view shows its outcome."""
 
 
@@ -119,7 +119,7 @@ class ClaimWriter:
             batch.cancel()
         await asyncio.gather(*batches, return_exceptions=True)
 
-    async def _run(self, writes: Sequence[ObjectWrite], targets: Sequence[_Target], holder: str) -> Refusal | None:
+    async def _run(self, writes: Sequence[ObjectWrite], targets: Sequence[_Target], holder: str) -> WriteRefusal | None:
         written: dict[_Target, ObjectWrite] = {}
         rewinds = self._rewinds
         refusal = await self._send_all(writes, written)
@@ -132,7 +132,9 @@ class ClaimWriter:
         self._ingest.flush_events()
         return refusal
 
-    async def _send_all(self, writes: Sequence[ObjectWrite], written: dict[_Target, ObjectWrite]) -> Refusal | None:
+    async def _send_all(
+        self, writes: Sequence[ObjectWrite], written: dict[_Target, ObjectWrite]
+    ) -> WriteRefusal | None:
         """Send the writes, and put the resulting UID and version of each object into `written`."""
         for write in writes:
             earlier = written.get(_target(write), write)
@@ -143,7 +145,7 @@ class ClaimWriter:
             except KubeError as error:
                 self.unsettled.remove(_target(write))
                 if not isinstance(error, ConflictError | NotFoundError):
-                    return Refusal(write, error)
+                    return WriteRefusal(write, error)
                 if not self._has_moved(chained):
                     await self._changes.wait([chained.uid], POLL_SECONDS)
                 return None

@@ -21,7 +21,7 @@ from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.item import Item
 from berth_server.objects.writes import ObjectWrite, PatchObject
 from berth_server.placement.binding.changes import Changes
-from berth_server.placement.binding.claim_writer import POLL_SECONDS, Batch, ClaimWriter, ItemStatusWrite, Refusal
+from berth_server.placement.binding.claim_writer import POLL_SECONDS, Batch, ClaimWriter, ItemStatusWrite, WriteRefusal
 from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
@@ -180,7 +180,7 @@ class PreBinder:
                 await self._changes.wait([reservation.id, *(uid for step in waits for uid in step.uids)], POLL_SECONDS)
         return None
 
-    async def _outcome(self, reservation: Reservation, batch: Batch) -> Refusal | None:
+    async def _outcome(self, reservation: Reservation, batch: Batch) -> WriteRefusal | None:
         """Wait for a batch, at most until the reservation ends or times out. The batch continues in any case."""
         batch.add_done_callback(lambda _: self._changes.notify(reservation.id))
         while not batch.done():
@@ -214,7 +214,7 @@ class PreBinder:
             for write in send.writes
         ]
 
-    def _refused(self, refusal: Refusal) -> str:
+    def _refused(self, refusal: WriteRefusal) -> str:
         write, error = refusal.write, refusal.error
         if isinstance(error, RefusedError) and error.code == _FORBIDDEN and not isinstance(write, ItemStatusWrite):
             resource = self._reader.kinds.followed[write.kind].api.resource

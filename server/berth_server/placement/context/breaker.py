@@ -27,7 +27,7 @@ _MOST_NAMED: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Cause:
+class BindFailure:
     """Why a bind failed. It omits the API server's text, which may name objects that the reader may not see."""
 
     status: str
@@ -40,12 +40,12 @@ class Cause:
 class _Streak:
     """Refusals in a row for one cause."""
 
-    cause: Cause | None = None
+    cause: BindFailure | None = None
     count: int = 0
     items: set[str] = field(default_factory=set)
     """At most DIFFERENT_ITEMS UIDs."""
 
-    def add(self, uid: str, cause: Cause) -> None:
+    def add(self, uid: str, cause: BindFailure) -> None:
         if cause != self.cause:
             self.cause, self.count, self.items = cause, 0, set()
         self.count += 1
@@ -81,7 +81,7 @@ class _Brake:
     streak: _Streak = field(default_factory=_Streak)
     workloads: dict[Workload, _Failing] = field(default_factory=dict)
     """In the order in which they get probes."""
-    cause: Cause | None = None
+    cause: BindFailure | None = None
     probe_at: float = inf
     probe: str = ""
     """The UID of the key that may pass. It is cleared when the probe's bind is refused."""
@@ -126,7 +126,7 @@ class CircuitBreaker:
             if other.cause == brake.cause and other.probe_at <= self._clock.monotonic():
                 self._resume_probe(other)
 
-    def refused(self, item: Item, cause: Cause) -> bool:
+    def refused(self, item: Item, cause: BindFailure) -> bool:
         """Record a failed bind, and return whether it engages the brake of the item's tenant."""
         workload = workload_of(item)
         before, bound = self._refused.get(item.uid, (workload, self._bound[item.kind]))
@@ -178,7 +178,7 @@ class CircuitBreaker:
 
     def reason(self, kind: str = "") -> str:
         """Return what is paused of `kind` (default: any kind), with the remedy, or "" if nothing is."""
-        braked: defaultdict[tuple[str, Cause], list[str]] = defaultdict(list)
+        braked: defaultdict[tuple[str, BindFailure], list[str]] = defaultdict(list)
         for tenant, brake in self._brakes.items():
             if brake.cause is not None and kind in {"", tenant.kind}:
                 braked[tenant.kind, brake.cause].append(tenant.namespace)
@@ -272,7 +272,7 @@ class CircuitBreaker:
         self._schedule_wakeup(self._probed_at + PROBE_GAP_SECONDS)
 
 
-def _refusing(kind: str, where: str, cause: Cause) -> str:
+def _refusing(kind: str, where: str, cause: BindFailure) -> str:
     return (
         f"the API server keeps refusing to bind {kind}s of {where} ({cause.status}): check {cause.remedy};"
         " one bind is tried every few seconds"

@@ -23,7 +23,7 @@ from berth_server.state.view import Rows
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
+class MemberRefusal:
     """Why no candidate was feasible for a member."""
 
     diagnosis: Diagnosis
@@ -31,7 +31,7 @@ class Refusal:
     """For each resource that the member lacked, the total still free on the candidates that were too full."""
 
 
-def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: bool) -> Refusal:
+def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: bool) -> MemberRefusal:
     """Record why all the candidates in `rows` reject a member.
 
     Resource amounts are costly to compute, so they are included only for the `first` refusal in a domain.
@@ -41,7 +41,7 @@ def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: boo
     )
     short = [each for each in diagnosis.reasons if each.lacks]
     if not short:
-        return Refusal(diagnosis, {})
+        return MemberRefusal(diagnosis, {})
     # Count only candidates that were too full. The group cannot use free capacity on cordoned or tainted ones.
     full = rows[np.isin(codes, [cycle.profile.reasons.index((each.plugin, each.reason)) + 1 for each in short])]
     view, left = cycle.view, {}
@@ -50,7 +50,7 @@ def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: boo
         index = view.columns.resources.get(resource)
         free = [] if index is None else room[index].tolist()
         left[resource] = sum(amount for amount in free if amount > 0)
-    return Refusal(diagnosis, left)
+    return MemberRefusal(diagnosis, left)
 
 
 class NearestMisses:
@@ -97,7 +97,7 @@ class NearestMisses:
         needed = leaf.needed
         if first is None or found >= needed:
             return None
-        refusal: Refusal = first.why
+        refusal: MemberRefusal = first.why
         kind = self._kinds.of(first.item)
         # All members before the first refusal were placed. Add their requests back to get what was free initially.
         before = next(number for number in range(found, -1, -1) if leaf.pending[number].uid == first.item.uid)

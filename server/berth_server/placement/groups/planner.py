@@ -20,7 +20,7 @@ from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.groups.describer import GroupDescriber, outcome_of
 from berth_server.placement.groups.inline_group import Draft, check_size
-from berth_server.placement.groups.nearest_miss import Refusal, refusal_of
+from berth_server.placement.groups.nearest_miss import MemberRefusal, refusal_of
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.groups.verdict import if_unjudged, left_out, verdict_of_tree
 from berth_server.state.cluster import ClusterState
@@ -81,7 +81,7 @@ class GroupPlanner:
         verdict = verdict_of_tree(self._reader, ready, outcome, reason, message)
         return PlanGroupResult(self._reader.snapshot_of_all(), outcome, reason, message, verdict=verdict)
 
-    def explain(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> Refusal:  # noqa: FBT001 -- Explain
+    def explain(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> MemberRefusal:  # noqa: FBT001 -- Explain
         """Return why all `rows` reject a member. Implements `groups.algorithm.filling.Explain`."""
         return refusal_of(self._reader.kind(cycle.item), cycle, rows, codes, first=first)
 

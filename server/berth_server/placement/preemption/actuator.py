@@ -14,7 +14,6 @@ from typing import Final
 
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
-from berth_server.groups.preemption.units import Unit
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.group import Group
@@ -25,11 +24,12 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.preemption.departures import BudgetCharge, Departures
-from berth_server.placement.preemption.evictor import Cause, Eviction, Evictor
-from berth_server.placement.preemption.limits import Limits
+from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
+from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.marks import mark_of
 from berth_server.placement.preemption.nominator import Nominator, is_waiting
 from berth_server.placement.preemption.planner import Preemption
+from berth_server.placement.preemption.search.units import Unit
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.preemption.writes import WriteTasks, for_each
@@ -85,7 +85,7 @@ class Actuator:
     _evictor: Evictor
     _departures: Departures
     _validator: Validator
-    _limits: Limits
+    _limits: EvictionLimits
     _wakeups: Wakeups
     _schedule_wakeup: ScheduleWakeup
     ongoing: dict[str, Ongoing] = field(default_factory=dict)
@@ -99,7 +99,9 @@ class Actuator:
         """Whether the item is nominated by an ongoing preemption."""
         return item.uid in self._of_member
 
-    def start(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, message: str, cause: Cause) -> None:
+    def start(
+        self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, message: str, cause: EvictionCause
+    ) -> None:
         """Hold the capacity and condemn the victims at once, and start the writes. `message` is for the members."""
         state, pending = self._reader.state, pending_of(preemptor)
         names = {each.item.uid: state.candidates[each.candidate].name for each in plan.placed}
@@ -152,7 +154,7 @@ class Actuator:
     def _is_current(self, ongoing: Ongoing) -> bool:
         return self.ongoing.get(ongoing.uid) is ongoing
 
-    def _eviction(self, unit: Unit, preemptor: Item | ReadyTree, plan: Preemption, cause: Cause) -> Eviction:
+    def _eviction(self, unit: Unit, preemptor: Item | ReadyTree, plan: Preemption, cause: EvictionCause) -> Eviction:
         kind, is_unit = self._reader.kind(unit.items[0]), len(unit.items) > 1
         member = next((each.item for each in plan.placed if each.item.kind == kind.NAME), None)
         mark = mark_of(unit.items, self._reader.clock.wall()) if is_unit else ""

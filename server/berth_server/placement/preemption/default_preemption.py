@@ -9,14 +9,13 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Final
 
-from berth_server.api.decisions import Basis, Placement, Preempted, Result, Victim
+from berth_server.api.decisions import Basis, Placement, Preempted, RecordedVictim, Result
 from berth_server.api.ports import ObjectRef
 from berth_server.api.results import Diagnosis
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.framework.contracts import PluginError
 from berth_server.groups.model.assembly import MAX_DEPTH, ReadyTree, members_below
 from berth_server.groups.model.outcome import Placed
-from berth_server.groups.preemption.cost import NO_PRIORITY, Cost
 from berth_server.objects.changes import FREED
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
@@ -28,10 +27,11 @@ from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timekeeper import Timekeeper
 from berth_server.placement.preemption.actuator import Actuator, subject_of
 from berth_server.placement.preemption.departures import Departures
-from berth_server.placement.preemption.evictor import Cause, Evictor
-from berth_server.placement.preemption.limits import Limits
+from berth_server.placement.preemption.evictor import EvictionCause, Evictor
+from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.nominator import Nominator, is_waiting
 from berth_server.placement.preemption.planner import InFlight, NoPreemption, Obstacle, Preemption, PreemptionPlanner
+from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.preemption.writes import WriteTasks
@@ -47,7 +47,7 @@ _NEVER: Final = "not eligible due to preemptionPolicy=Never."
 
 
 @dataclass(frozen=True, slots=True)
-class _Verdict:
+class _Ending:
     """The end of a message, and whether it applies to this preemptor alone."""
 
     text: str
@@ -79,7 +79,7 @@ class DefaultPreemption:
         """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
         wakeup = timers.schedule_wakeup
         self.tasks = tasks = WriteTasks(telemetry.log, api.clock)
-        self._limits = limits = Limits(config)
+        self._limits = limits = EvictionLimits(config)
         self._departures = departures = Departures(reader, config.termination_timeout, wakeup)
         self._validator = validator = Validator(reader, departures, config.hard_budgets)
         self._evictor = evictor = Evictor(reader, api, telemetry, departures, tasks, wakeup)
@@ -125,7 +125,7 @@ class DefaultPreemption:
 
     # --- eligibility ----------------------------------------------------------------------------------------------
 
-    def _waits(self, request: PostFilterRequest) -> _Verdict | None:
+    def _waits(self, request: PostFilterRequest) -> _Ending | None:
         """Return a verdict if the preemptor must wait for earlier victims. Otherwise end its earlier preemption."""
         preemptor = request.preemptor
         ongoing = self.actuator.ongoing.get(subject_of(preemptor).uid)
@@ -140,9 +140,9 @@ class DefaultPreemption:
         elif not (ongoing.is_writing or ongoing.awaited or reason in kind.LINGERING):
             self.actuator.end(ongoing, "the freed capacity did not make it fit")
         elif isinstance(preemptor, Item):
-            return _Verdict("not eligible due to a terminating pod on the nominated node.", own=True)
+            return _Ending("not eligible due to a terminating pod on the nominated node.", own=True)
         else:
-            return _Verdict("ongoing preemption on nominated nodes", own=True)
+            return _Ending("ongoing preemption on nominated nodes", own=True)
         return None
 
     def _inherited(self, preemptor: Item | ReadyTree) -> Preemption | None:
@@ -199,7 +199,7 @@ class DefaultPreemption:
 
     # --- the decision ---------------------------------------------------------------------------------------------
 
-    async def _preempt(self, request: PostFilterRequest) -> _Verdict | None:
+    async def _preempt(self, request: PostFilterRequest) -> _Ending | None:
         if not self._has_lower_priority(request):
             return None
         preemptor, planner, profile, pause = request.preemptor, self._planner, request.profile, request.pause
@@ -231,9 +231,9 @@ class DefaultPreemption:
             for each in plan.placed
         )
 
-    def _no_plan(self, request: PostFilterRequest, plan: NoPreemption) -> _Verdict:
+    def _no_plan(self, request: PostFilterRequest, plan: NoPreemption) -> _Ending:
         if plan.reason is Obstacle.NEVER:
-            return _Verdict(_NEVER)
+            return _Ending(_NEVER)
         if plan.reason is Obstacle.CLUSTER_CHANGED:
             return self._again(request, SOON_SECONDS, plan.message, own=True)
         state, priority = self._reader.state, subject_of(request.preemptor).priority
@@ -243,7 +243,7 @@ class DefaultPreemption:
         what = "pod" if isinstance(request.preemptor, Item) else "preemptor"
         return self._again(request, seconds, f"No preemption victims found for incoming {what}: {plan.message}")
 
-    def _limited(self, request: PostFilterRequest) -> _Verdict | None:
+    def _limited(self, request: PostFilterRequest) -> _Ending | None:
         uid, now = subject_of(request.preemptor).uid, self._reader.clock.monotonic()
         if (at := self._limits.repeat_allowed_at(uid)) > now:
             self._telemetry.metrics.preemptions_limited["repeats"].inc()
@@ -255,24 +255,24 @@ class DefaultPreemption:
             return self._again(request, at - now, text)
         return None
 
-    def _again(self, request: PostFilterRequest, seconds: float, text: str, *, own: bool = False) -> _Verdict:
+    def _again(self, request: PostFilterRequest, seconds: float, text: str, *, own: bool = False) -> _Ending:
         self._wakeups.at(subject_of(request.preemptor).uid, self._reader.clock.monotonic() + seconds)
-        return _Verdict(text, own)
+        return _Ending(text, own)
 
-    def _start(self, request: PostFilterRequest, plan: Preemption, *, is_exact: bool) -> _Verdict:
+    def _start(self, request: PostFilterRequest, plan: Preemption, *, is_exact: bool) -> _Ending:
         subject, state = subject_of(request.preemptor), self._reader.state
         what, victims = subject.kind.lower(), f"preempting {len(plan.items)} victims"
         if isinstance(subject, Item):
             place, related = state.candidates[plan.placed[0].candidate].name, None
-            verdict = _Verdict(f"found a potential placement for {what} on node {place}, {victims}", own=True)
+            verdict = _Ending(f"found a potential placement for {what} on node {place}, {victims}", own=True)
         else:
             place, related = "cluster", ObjectRef(subject.kind, subject.namespace, subject.name, subject.uid)
-            verdict = _Verdict(f"found a placement for podgroup, {victims}", own=True)
+            verdict = _Ending(f"found a placement for podgroup, {victims}", own=True)
         message = request.message + _suffix(request, verdict)
         result = Result((), Diagnosis(0, 0, (), message), self._described(request, plan))
         basis = Basis.SNAPSHOT if is_exact else Basis.INTERLEAVED
         decision_id = self._decisions.record(subject, result, request.owner, request.profile, basis)
-        cause = Cause(f"Preempted by {what} {subject.uid} on node {place}", related, decision_id)
+        cause = EvictionCause(f"Preempted by {what} {subject.uid} on node {place}", related, decision_id)
         self.actuator.start(request.preemptor, plan, request.profile, message, cause)
         self._wakeups.next_of_class(request.attempt)
         if plan.victims:
@@ -288,11 +288,11 @@ class DefaultPreemption:
             for each in plan.placed
         )
         victims = tuple(
-            Victim(each.kind, each.namespace, each.name, each.uid, each.assigned_name) for each in plan.items
+            RecordedVictim(each.kind, each.namespace, each.name, each.uid, each.assigned_name) for each in plan.items
         )
         others = self._validator.gone(request.preemptor, plan) - {each.uid for each in victims}
         return Preempted(nominations, victims, tuple(sorted(others)))
 
 
-def _suffix(request: PostFilterRequest, verdict: _Verdict) -> str:
+def _suffix(request: PostFilterRequest, verdict: _Ending) -> str:
     return (". preemption: " if isinstance(request.preemptor, Item) else ", pod group preemption: ") + verdict.text

@@ -30,7 +30,7 @@ _UNAUTHORIZED: Final = 401
 
 
 @dataclass(frozen=True, slots=True)
-class Cause:
+class EvictionCause:
     """The content of the victims' Events."""
 
     note: str
@@ -45,7 +45,7 @@ class Eviction:
     left: dict[str, Item]
     """The items that have yet to be removed, as they were when they were chosen."""
     writes: EvictionWrites
-    cause: Cause
+    cause: EvictionCause
     charge: BudgetCharge
     is_unit: bool
     """Whether the items must all go once one has gone."""
@@ -123,7 +123,7 @@ class Evictor:
         self._has_resumed = True
         for each in marks.interrupted(self._reader.state, self._reader.clock.wall()):
             writes = self._reader.kind(each.items[0]).eviction(None, "preemptor", each.mark)
-            cause = Cause("Preempted with the other members of its group")
+            cause = EvictionCause("Preempted with the other members of its group")
             eviction = Eviction({item.uid: item for item in each.items}, writes, cause, BudgetCharge({}), is_unit=True)
             eviction.announced = {item.uid for item in each.items if item.eviction_mark}
             eviction.touched, eviction.is_committed = set(eviction.announced), each.is_split
@@ -212,7 +212,7 @@ class Evictor:
         eviction.is_committed = True
         eviction.charge.evicted_at = self._reader.clock.monotonic()
 
-    def _report(self, item: Item, cause: Cause) -> None:
+    def _report(self, item: Item, cause: EvictionCause) -> None:
         self._telemetry.metrics.evictions.inc()
         self._telemetry.log.info("evicted", item=item.title, run_uid=item.uid, decision_id=cause.decision_id)
         self._telemetry.recorder.record(

@@ -12,7 +12,7 @@ _MINUTE: Final = 60.0
 _MAX_DOUBLINGS: Final = 10
 
 
-class Limits:
+class EvictionLimits:
     """The rate limit is a token bucket that holds one minute's evictions.
 
     A preemption may start while one token is left, and overdraws the bucket if it needs more. So a large preemption is

@@ -11,10 +11,10 @@ from hashlib import sha256
 from typing import Final
 
 from berth_server.groups.model.assembly import members_below
-from berth_server.groups.preemption.units import disruption_root
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.units import disruption_root
 from berth_server.state.cluster import ClusterState
 
 LIFETIME_SECONDS: Final = 3600

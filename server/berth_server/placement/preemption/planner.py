@@ -17,9 +17,6 @@ from berth_server.groups.algorithm.surplus import remainder
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome, Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
-from berth_server.groups.preemption.choice import Choice, ClusterChangedError, choose
-from berth_server.groups.preemption.cost import Cost
-from berth_server.groups.preemption.units import Rules, Unit, Units, disruption_root
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import POD_GROUP
@@ -27,6 +24,9 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.preemption.search.choice import ClusterChangedError, VictimChoice, choose
+from berth_server.placement.preemption.search.cost import Cost
+from berth_server.placement.preemption.search.units import Unit, Units, VictimRules, disruption_root
 from berth_server.state.trial import Trial
 
 TRIES: Final = 3
@@ -47,7 +47,7 @@ class Options:
 
 @dataclass(frozen=True, slots=True)
 class InFlight:
-    """What earlier preemptions have done and the watches do not show. The fields are those of `Rules`."""
+    """What earlier preemptions have done and the watches do not show. The fields are those of `VictimRules`."""
 
     evicting: AbstractSet[str] = frozenset()
     stuck: AbstractSet[str] = frozenset()
@@ -178,7 +178,7 @@ class PreemptionPlanner:
                 return _preemption(units, choice)
         return NoPreemption(Obstacle.CLUSTER_CHANGED, f"the cluster changed during each of {TRIES} searches")
 
-    def _rules(self, preemptor_kinds: AbstractSet[str], priority: int) -> Rules:
+    def _rules(self, preemptor_kinds: AbstractSet[str], priority: int) -> VictimRules:
         kinds, options, flight = self.reader.kinds, self.options, self.in_flight()
         latest_start = (self.now or self.reader.clock.wall()) - options.min_run_time * SECOND
 
@@ -192,7 +192,7 @@ class PreemptionPlanner:
             # An unassignment fails if the item starts first, so a unit of such items could be split.
             return not (item.group and kind.unassigned("", "") and disruption_root(self.reader.state, item))
 
-        return Rules(
+        return VictimRules(
             blocking_keys=lambda placed, pending: kinds.of(pending).blocking_keys(placed, pending),
             unresolvable=frozenset().union(*(kinds[name].UNRESOLVABLE for name in preemptor_kinds)),
             can_evict=can_evict,
@@ -232,7 +232,7 @@ class PreemptionPlanner:
 _NEVER: Final = NoPreemption(Obstacle.NEVER, "its preemptionPolicy is Never")
 
 
-def _preemption(units: Units, choice: Choice) -> Preemption:
+def _preemption(units: Units, choice: VictimChoice) -> Preemption:
     charged = Counter(key for unit in choice.victims for keys in unit.budgets for key in keys)
     budgets = tuple(BudgetUse(units.budgets[key], units.allowed[key], charged[key]) for key in sorted(charged))
     return Preemption(units.priority, choice.placed, choice.victims, choice.awaited, choice.cost, budgets)

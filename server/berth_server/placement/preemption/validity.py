@@ -14,7 +14,6 @@ from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.assembly import ReadyTree, seat_of
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import leaves
-from berth_server.groups.preemption.units import Unit, disruption_root
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
@@ -22,6 +21,7 @@ from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.marks import running_members
 from berth_server.placement.preemption.nominator import is_waiting
 from berth_server.placement.preemption.planner import Preemption
+from berth_server.placement.preemption.search.units import Unit, disruption_root
 from berth_server.state.trial import Trial
 
 

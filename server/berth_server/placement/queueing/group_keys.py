@@ -35,7 +35,7 @@ from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.signature import signature
-from berth_server.queue.key import PendingState, QueueKey
+from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
 
@@ -324,7 +324,7 @@ class GroupKeys:
             key = self.key(uid)
         if key is None:
             # An attempt in flight may have reserved all members. In that case, Done removes or requeues the key.
-            if queue.state_of(uid) is not PendingState.IN_FLIGHT or top is None:
+            if queue.state_of(uid) is not KeyState.IN_FLIGHT or top is None:
                 queue.remove(uid, now)
             return
         if why is None:

@@ -23,6 +23,7 @@ from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.backoff import backoff
 from berth_server.queue.outcomes import (
     Conflict,
+    DidNotFit,
     Error,
     Forget,
     Held,
@@ -31,7 +32,6 @@ from berth_server.queue.outcomes import (
     Requeue,
     ReservedForOther,
     RetryAt,
-    Unschedulable,
 )
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.reservations import End, Reservations, State
@@ -110,7 +110,7 @@ class Requeuer:
                 return Left() if attempt.is_group else self._bound(attempt.uid)
             case CycleStatus.UNSCHEDULABLE | CycleStatus.NOT_JUDGED:
                 shared = status is CycleStatus.UNSCHEDULABLE and result.shared
-                return Unschedulable(result.reasons, result.message, shared, size, result.is_preempting)
+                return DidNotFit(result.reasons, result.message, shared, size, result.is_preempting)
             case CycleStatus.HELD:
                 return Held(result.reasons[0], result.message)
             case CycleStatus.RESERVED_BY_OTHER if attempt.is_group:
@@ -185,14 +185,14 @@ class Requeuer:
             metrics.sync["selection_error" if status is CycleStatus.SELECTION_ERROR else "error"].inc()
         elif status in _SYNC_RESULTS:
             metrics.sync[_SYNC_RESULTS[status]].inc()
-        if isinstance(requeue, Unschedulable):
+        if isinstance(requeue, DidNotFit):
             metrics.no_pods.inc()
 
     def _report(self, attempt: Attempt, requeue: Requeue) -> None:
         """Report in the items' status why they are pending. Members of an incomplete group get no message."""
         result, item = attempt.result, self._reader.state.items.get(attempt.uid)
         plugin_failed = result.status is CycleStatus.SELECTION_ERROR and item is not None and bool(result.message)
-        if not isinstance(requeue, (Unschedulable, Held, Error)) or (
+        if not isinstance(requeue, (DidNotFit, Held, Error)) or (
             isinstance(requeue, Error) and not (requeue.refused or plugin_failed)
         ):
             return

@@ -17,7 +17,7 @@ from berth_server.api.ports import Service
 from berth_server.auth.rate_limiter import RateLimiter
 from berth_server.observability.metrics import Metrics, ObserveCall
 from berth_server.placement.context.steps import ShortSteps
-from berth_server.rpc.admission import Admission
+from berth_server.rpc.admission import CallLimiter
 from berth_server.rpc.deadlines import Deadlines
 from berth_server.rpc.read_throttle import ReadThrottle
 from berth_server.rpc.stream.call import Call
@@ -36,11 +36,11 @@ PACE_SHARE: Final = 1 / 3
 _READS: Final = frozenset({"filter", "score"})
 
 
-class Rules:
+class StreamRules:
     """The limits, deadlines and metrics that all streams of a server share."""
 
     def __init__(
-        self, admission: Admission, pace: RateLimiter, turns: ReadThrottle, metrics: Metrics, deadlines: Deadlines
+        self, admission: CallLimiter, pace: RateLimiter, turns: ReadThrottle, metrics: Metrics, deadlines: Deadlines
     ) -> None:
         self.admission = admission
         self.pace = pace
@@ -62,7 +62,7 @@ class Rules:
 class StreamSession:
     """The state of one Drive stream. It cannot be reused."""
 
-    def __init__(self, service: Service, rules: Rules, identity: str, *, has_quota: bool) -> None:
+    def __init__(self, service: Service, rules: StreamRules, identity: str, *, has_quota: bool) -> None:
         """`identity` is the caller's, and `has_quota` is whether its calls are rate limited."""
         self._service = service
         self._rules = rules

@@ -3,8 +3,9 @@
 import msgspec
 import pytest
 
-from berth_server.kinds.pod import objects, preemption
+from berth_server.kinds.pod import preemption
 from berth_server.kinds.pod.devices import objects as devices
+from berth_server.kinds.pod.model import objects
 from berth_server.objects.changes import FREED
 from testkit.builders import metadata
 from testkit.devices import allocated, device_claim, device_class, device_slice, results_of, uses

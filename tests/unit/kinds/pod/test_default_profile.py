@@ -13,12 +13,12 @@ from berth_server.framework.profile import ProfileError, build
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.counting import room
 from berth_server.groups.algorithm.shapes import IncomparableError, Shapes
-from berth_server.kinds.pod.default_spread import spread_caveats
-from berth_server.kinds.pod.features import required_features
-from berth_server.kinds.pod.item import item_of
-from berth_server.kinds.pod.objects import Pod, PodSpec
+from berth_server.kinds.pod.model.features import required_features
+from berth_server.kinds.pod.model.objects import Pod, PodSpec
+from berth_server.kinds.pod.model.pod import item_of
+from berth_server.kinds.pod.model.pod_selectors import ReplicaSet, ReplicationController, ServiceResource, StatefulSet
 from berth_server.kinds.pod.plugins import PLUGINS
-from berth_server.kinds.pod.workloads import ReplicaSet, ReplicationController, Service, StatefulSet
+from berth_server.kinds.pod.plugins.default_spread import spread_caveats
 from berth_server.objects.item import Stage
 from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.state.trial import Trial
@@ -72,10 +72,12 @@ def placed(objects, reference=None, **arguments):
     ("objects", "reference", "want"),
     [
         pytest.param([], None, PILED, id="bare Pods"),
-        pytest.param([selecting(Service, WEB)], None, EVEN, id="Service"),
-        pytest.param([selecting(Service, WEB, "other")], None, PILED, id="Service of another namespace"),
-        pytest.param([selecting(Service, WEB | {"x": "y"})], None, PILED, id="Service of other Pods"),
-        pytest.param([selecting(Service, WEB), selecting(Service, {"x": "y"})], None, PILED, id="Service changed"),
+        pytest.param([selecting(ServiceResource, WEB)], None, EVEN, id="Service"),
+        pytest.param([selecting(ServiceResource, WEB, "other")], None, PILED, id="Service of another namespace"),
+        pytest.param([selecting(ServiceResource, WEB | {"x": "y"})], None, PILED, id="Service of other Pods"),
+        pytest.param(
+            [selecting(ServiceResource, WEB), selecting(ServiceResource, {"x": "y"})], None, PILED, id="Service changed"
+        ),
         pytest.param([selecting(ReplicaSet, SELECTOR)], owner("ReplicaSet"), EVEN, id="ReplicaSet"),
         pytest.param([selecting(ReplicaSet, SELECTOR)], None, PILED, id="ReplicaSet that is not the owner"),
         pytest.param([selecting(StatefulSet, SELECTOR)], owner("StatefulSet"), EVEN, id="StatefulSet"),
@@ -93,7 +95,7 @@ def test_default_spreading(objects, reference, want):
     ("constraints", "want"), [([], PILED), ([SOFT], EVEN), ([SOFT | {"topologyKey": "rack"}], PILED)]
 )
 def test_a_profile_replaces_the_defaults(constraints, want):
-    assert placed([selecting(Service, WEB)], defaultConstraints=constraints) == want
+    assert placed([selecting(ServiceResource, WEB)], defaultConstraints=constraints) == want
 
 
 @pytest.mark.parametrize(
@@ -106,7 +108,7 @@ def test_bad_default_constraints_are_named(bad):
 
 
 def test_members_of_a_service_are_counted_at_once_and_placed_one_by_one():
-    state = state_of(node("a", room={"cpu": "500m"}), node("b", room={"cpu": "250m"}), selecting(Service, WEB))
+    state = state_of(node("a", room={"cpu": "500m"}), node("b", room={"cpu": "250m"}), selecting(ServiceResource, WEB))
     members = [replace(replica(name), labels=WEB | {"index": name}) for name in "0123"]
     shapes = Shapes(PlacementContext(state, {"Pod": Engine(profile())}, PODS, Trial(state)), members[0])
     assert shapes.extend(members)

@@ -5,8 +5,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from berth_server.kinds.pod.objects import PodSpec, PodStatus
-from berth_server.kinds.pod.requests import asked_by
+from berth_server.kinds.pod.model.objects import PodSpec, PodStatus
+from berth_server.kinds.pod.model.requests import asked_by
 from berth_server.objects.faults import Faults
 
 MIB = 2**20

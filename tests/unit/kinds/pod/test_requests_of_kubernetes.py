@@ -11,11 +11,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from berth_server.kinds.pod.admission.quotas import charges
-from berth_server.kinds.pod.item import item_of
-from berth_server.kinds.pod.objects import Pod
-from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY
-from berth_server.kinds.pod.spec import needs_of
+from berth_server.kinds.pod.model.objects import Pod
+from berth_server.kinds.pod.model.pod import item_of
+from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.simulation.admission.quotas import charges
 from testkit.oracle.pods import requests as oracle
 
 TABLE = Path(__file__).parents[3] / "golden" / "pod_requests" / "pods.jsonl.gz"

@@ -5,9 +5,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from berth_server.kinds.pod.objects import Pod, PodSpec, PodStatus
-from berth_server.kinds.pod.spec import PodNeeds, parse_pod
-from berth_server.kinds.pod.workloads import PodMeta
+from berth_server.kinds.pod.model.objects import Pod, PodSpec, PodStatus
+from berth_server.kinds.pod.model.pod_selectors import PodMeta
+from berth_server.kinds.pod.model.spec import PodNeeds, parse_pod
 
 
 def parsed(spec: dict[str, Any], **metadata: Any) -> PodNeeds:

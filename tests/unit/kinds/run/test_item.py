@@ -13,7 +13,7 @@ from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.objects.resources import Pod
+from berth_server.objects.resources import BasePod
 from berth_server.objects.timestamps import instant, micros
 from testkit.builders import MONOTONIC, NOW, Json, ago, decoded, pod, run, workspace
 
@@ -28,7 +28,7 @@ def item_from(thing: Json, *, monotonic: float = MONOTONIC, before: Item | None 
 
 def candidate_from(thing: Json) -> Candidate | None:
     resource = decoded(thing)
-    assert isinstance(resource, Pod)
+    assert isinstance(resource, BasePod)
     return candidate_of(resource)
 
 

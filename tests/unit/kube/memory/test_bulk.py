@@ -8,7 +8,7 @@ import yaml
 
 from berth_server.api.ports import GoneError, ObjectRef
 from berth_server.kube.memory import bulk
-from berth_server.kube.memory.bundles import Reporter
+from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.memory.store import EmbeddedStore
@@ -101,5 +101,5 @@ async def test_writes_and_watches(monkeypatch):
 def test_progress(monkeypatch):
     lines = []
     monkeypatch.setattr("berth_server.kube.memory.bundles._PROGRESS_EVERY", 4)
-    loaded(AS_YAML, monkeypatch, 0, reporter=Reporter(progress=lines.append))
+    loaded(AS_YAML, monkeypatch, 0, reporter=LoadReporter(progress=lines.append))
     assert (lines[0], lines[-1]) == ("parsing stdin: 0%", "reading stdin: 4 objects")

@@ -11,7 +11,7 @@ from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.memory import bulk
-from berth_server.kube.memory.bundles import Reporter
+from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.memory.verbatim import Verbatim
@@ -41,7 +41,7 @@ def load(request, tmp_path, monkeypatch):
             Path(name).write_text(content if isinstance(content, str) else json.dumps(content, indent=4))
         notes = []
         first, *more = sources or ["."]
-        loaded = load_cluster(first, SCHEME, *more, reporter=Reporter(note=notes.append))
+        loaded = load_cluster(first, SCHEME, *more, reporter=LoadReporter(note=notes.append))
         return [each.whole() if isinstance(each, Verbatim) else each for each in loaded.objects], notes
 
     return write_and_load

@@ -9,7 +9,7 @@ from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedEr
 from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.outcome import Outcome
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 from berth_server.state.reservations import State
 from testkit.builders import Json
 from testkit.group_objects import member_run, pod_group, stage
@@ -55,7 +55,7 @@ async def test_an_attempt_that_is_over_changes_nothing() -> None:
     with pytest.raises(PlacementError) as caught:
         await harness.service.bind_group(BindGroupRequest(GROUP, "driver", popped.attempt_id))
     assert caught.value.reason is Reason.ATTEMPT_OVER
-    assert state(harness) is PendingState.BACKOFF
+    assert state(harness) is KeyState.BACKOFF
     await harness.advance(1)
     await harness.drive()
     assert len(harness.placements()) == 2
@@ -70,7 +70,7 @@ async def test_of_two_gangs_one_is_whole() -> None:
     assert {uid[:4] for uid in harness.placements()} == {"ns/g"}
     assert len(harness.placements()) == 4
     assert not harness.reservations
-    assert state(harness, "PodGroup/ns/h") is PendingState.UNSCHEDULABLE
+    assert state(harness, "PodGroup/ns/h") is KeyState.UNSCHEDULABLE
     assert state(harness, G) is None
 
 

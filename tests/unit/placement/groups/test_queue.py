@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 from testkit.builders import Json, pod, run
 from testkit.group_objects import composite, member_pod, member_run, pod_group, stage
 from testkit.harness import Harness
@@ -24,7 +24,7 @@ def room(count: int, name: str = "p1") -> Json:
     return pod(name, capacity={"runs": count})
 
 
-def state(harness: Harness, uid: str = G) -> PendingState | None:
+def state(harness: Harness, uid: str = G) -> KeyState | None:
     """Run the due timers, and return the queue state of a key."""
     harness.service.run_due_timers()
     return harness.service.queue.state_of(uid)
@@ -109,7 +109,7 @@ async def test_a_group_that_waits_holds_up_nobody() -> None:
     harness = await stage(pod_group(minimum=4), *gang(4), run("alone"), room(3))
     await harness.drive()
     assert set(harness.placements()) == {"ns/alone"}
-    assert state(harness) is PendingState.UNSCHEDULABLE
+    assert state(harness) is KeyState.UNSCHEDULABLE
 
 
 async def test_alike_gangs_cost_one_attempt_a_cure() -> None:
@@ -133,7 +133,7 @@ async def test_members_that_come_during_a_cycle_wait_for_its_end() -> None:
     await harness.service.reserve_group(ReserveGroupRequest(group, "driver", attempt_id=popped.attempt_id))
     harness.put(member_run("late"))
     harness.pump()
-    assert state(harness) is PendingState.IN_FLIGHT
+    assert state(harness) is KeyState.IN_FLIGHT
     await harness.service.bind_group(BindGroupRequest(group, "driver", popped.attempt_id))
     await harness.service.done(popped.attempt_id)
     assert len(harness.placements()) == 2

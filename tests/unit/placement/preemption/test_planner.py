@@ -1,4 +1,4 @@
-"""The planner: policies, options, and the effects of earlier preemptions. `groups/preemption` tests the search."""
+"""The planner: policies, options, and the effects of earlier preemptions. `test_choice.py` tests the search."""
 
 import pytest
 

@@ -8,7 +8,7 @@ import pytest
 from berth_server.api.ports import RefusedError
 from berth_server.api.requests import ReleaseRequest
 from berth_server.queue.class_probe import TURN_SECONDS
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 from testkit.builders import ago, pod, run
 from testkit.harness import Harness
 
@@ -34,7 +34,7 @@ async def waiting(**of_first: Any) -> Harness:
 
 async def quiet(harness: Harness) -> None:
     """Run the driver until no key is active."""
-    while await harness.drive() or harness.service.queue.counts()[PendingState.ACTIVE]:
+    while await harness.drive() or harness.service.queue.counts()[KeyState.ACTIVE]:
         pass
 
 

@@ -2,7 +2,7 @@
 
 from berth_server.kinds.run.messages import Availability
 from berth_server.objects.candidate import PoolKey
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 from testkit.builders import ago, pod, run
 from testkit.harness import Harness
 
@@ -28,7 +28,7 @@ async def test_a_thousand_pods() -> None:
     full = [pod(f"p{number}", capacity={"runs": 0}, stamp=ago(0)) for number in range(PODS)]
     harness = await Harness(run("a"), *full, standing=False).start()
     await harness.drive()
-    assert harness.service.queue.state_of("ns/a") is PendingState.UNSCHEDULABLE
+    assert harness.service.queue.state_of("ns/a") is KeyState.UNSCHEDULABLE
     before = activations(harness)
     for beat in range(1, 5):
         await harness.advance(PERIOD)

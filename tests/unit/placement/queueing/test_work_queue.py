@@ -8,7 +8,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import ConflictError, NotFoundError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.api.requests import BindRequest, PlanRequest, ReleaseRequest, ReserveRequest
 from berth_server.api.results import PoppedItem, Reserved
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 from berth_server.state.reservations import State
 from testkit.builders import ago, pod, run
 from testkit.harness import Harness
@@ -31,7 +31,7 @@ async def planned(harness: Harness) -> tuple[PoppedItem, str]:
     return popped, answer.result.reservation.id
 
 
-def state(harness: Harness, name: str = "a") -> PendingState | None:
+def state(harness: Harness, name: str = "a") -> KeyState | None:
     """Return the queue state of a Run's key."""
     return harness.service.queue.state_of(f"ns/{name}")
 
@@ -40,16 +40,14 @@ def state(harness: Harness, name: str = "a") -> PendingState | None:
     ("failure", "want_state", "want_wait"),
     [
         pytest.param(None, None, 0.0, id="bound: forgotten"),
-        pytest.param(ConflictError("changed"), PendingState.RETRY_DELAY, 1.0, id="409 on a view that is behind: waits"),
-        pytest.param(NotFoundError("gone"), PendingState.BACKOFF, 1.0, id="404: error backoff"),
-        pytest.param(
-            RefusedError("no", code=403, reason="Forbidden"), PendingState.BACKOFF, 1.0, id="403: error backoff"
-        ),
-        pytest.param(ThrottledError("later", retry_after=7.0), PendingState.BACKOFF, 7.0, id="429: Retry-After"),
-        pytest.param(OutcomeUnknownError("lost"), PendingState.UNSCHEDULABLE, 0.0, id="unknown: until it is settled"),
+        pytest.param(ConflictError("changed"), KeyState.RETRY_DELAY, 1.0, id="409 on a view that is behind: waits"),
+        pytest.param(NotFoundError("gone"), KeyState.BACKOFF, 1.0, id="404: error backoff"),
+        pytest.param(RefusedError("no", code=403, reason="Forbidden"), KeyState.BACKOFF, 1.0, id="403: error backoff"),
+        pytest.param(ThrottledError("later", retry_after=7.0), KeyState.BACKOFF, 7.0, id="429: Retry-After"),
+        pytest.param(OutcomeUnknownError("lost"), KeyState.UNSCHEDULABLE, 0.0, id="unknown: until it is settled"),
     ],
 )
-async def test_after_bind(failure: Exception | None, want_state: PendingState | None, want_wait: float) -> None:
+async def test_after_bind(failure: Exception | None, want_state: KeyState | None, want_wait: float) -> None:
     """The outcome of the bind determines the key's next queue state."""
     harness = await Harness(run("a"), P1).start()
     harness.store.failures = [failure] if failure else []
@@ -72,7 +70,7 @@ async def test_conflict_on_an_old_view_does_not_spin() -> None:
     assert attempts == 1
     assert harness.metric("kruntimes_scheduler_reservation_conflicts_total", stage="bind") == 1
     assert harness.pump() == 1
-    assert state(harness) is PendingState.ACTIVE
+    assert state(harness) is KeyState.ACTIVE
     await harness.drive()
     assert harness.placements() == {"ns/a": "ns/p1"}
 
@@ -98,7 +96,7 @@ async def test_conflict_behind_a_view_that_has_moved() -> None:
         await harness.service.bind(BindRequest(reservation, "driver", popped.attempt_id))
     harness.pump()
     await harness.service.done(popped.attempt_id)
-    assert state(harness) is PendingState.ACTIVE
+    assert state(harness) is KeyState.ACTIVE
 
 
 @pytest.mark.parametrize("end", ["candidate gone", "expired", "next attempt"])
@@ -117,7 +115,7 @@ async def test_reservation_ends_between_plan_and_done(end: str) -> None:
         await harness.service.bind(BindRequest(reservation, "driver", popped.attempt_id))
     assert caught.value.reason is Reason.UNKNOWN_RESERVATION
     await harness.service.done(popped.attempt_id)
-    assert state(harness) is PendingState.ACTIVE
+    assert state(harness) is KeyState.ACTIVE
 
 
 async def test_done_without_bind() -> None:
@@ -126,7 +124,7 @@ async def test_done_without_bind() -> None:
     popped, _ = await planned(harness)
     await harness.service.done(popped.attempt_id)
     assert not harness.reservations
-    assert state(harness) is PendingState.BACKOFF
+    assert state(harness) is KeyState.BACKOFF
 
 
 async def test_released_between_plan_and_done() -> None:
@@ -135,7 +133,7 @@ async def test_released_between_plan_and_done() -> None:
     popped, reservation = await planned(harness)
     assert await harness.service.release(ReleaseRequest(reservation, "driver"))
     await harness.service.done(popped.attempt_id)
-    assert state(harness) is PendingState.BACKOFF
+    assert state(harness) is KeyState.BACKOFF
 
 
 async def test_reserve_then_bind_in_an_attempt() -> None:
@@ -156,7 +154,7 @@ async def test_lost_at_reserve_in_an_attempt() -> None:
     with pytest.raises(PlacementError):
         await harness.service.reserve(question)
     await harness.service.done(popped.attempt_id)
-    assert state(harness) is PendingState.ACTIVE
+    assert state(harness) is KeyState.ACTIVE
     assert harness.metric("kruntimes_scheduler_reservation_conflicts_total", stage="reserve") == 1
 
 
@@ -170,7 +168,7 @@ class TestLease:
         await harness.reserve("a", hold=120.0)
         await harness.advance(60.5)
         assert not harness.reservations
-        assert state(harness) is PendingState.BACKOFF
+        assert state(harness) is KeyState.BACKOFF
         for call in (
             harness.service.done(popped.attempt_id),
             harness.service.plan(PlanRequest(popped.item, "driver", attempt_id=popped.attempt_id)),
@@ -219,7 +217,7 @@ class TestLease:
         await asyncio.gather(first, return_exceptions=True)
         harness.pump()
         await harness.service.done(again.attempt_id)
-        assert state(harness) is PendingState.ACTIVE
+        assert state(harness) is KeyState.ACTIVE
 
     async def test_unknown_before_the_next_attempt_binds(self) -> None:
         """The next attempt finds the outcome unknown, so the key waits until the write is settled."""
@@ -232,7 +230,7 @@ class TestLease:
             await harness.service.bind(BindRequest(reservation.id, "driver", again.attempt_id))
         assert caught.value.reason is Reason.BIND_IN_PROGRESS
         await harness.service.done(again.attempt_id)
-        assert state(harness) is PendingState.UNSCHEDULABLE
+        assert state(harness) is KeyState.UNSCHEDULABLE
 
     async def test_while_unknown(self) -> None:
         """While the reservation is UNCONFIRMED, the key is not retried until the write is settled."""
@@ -262,7 +260,7 @@ async def test_reset_seen_before_the_answer() -> None:
     await harness.relist("Run")
     await harness.store.answer(write)
     await harness.rest()
-    assert state(harness) is PendingState.ACTIVE
+    assert state(harness) is KeyState.ACTIVE
     harness.store.held = False
     await harness.drive()
     assert harness.status("a")["assignedPod"] == "p1"
@@ -288,7 +286,7 @@ class TestTerminalWrites:
         harness = await Harness(self.INVALID, P1).start()
         harness.store.failures = [failure]
         await harness.driver.step(wait=0)
-        assert state(harness) is PendingState.BACKOFF
+        assert state(harness) is KeyState.BACKOFF
         await harness.advance(1.0)
         await harness.drive()
         assert harness.status("a")["phase"] == "Failed"
@@ -299,7 +297,7 @@ class TestTerminalWrites:
         with monkeypatch.context() as patch:
             patch.setattr(harness.writer, "write", None)
             await harness.driver.step(wait=0)
-        assert state(harness) is PendingState.BACKOFF
+        assert state(harness) is KeyState.BACKOFF
         assert "internal error during an attempt" in [line for line, _ in harness.log.lines]
 
     async def test_cancelled_call(self) -> None:
@@ -311,7 +309,7 @@ class TestTerminalWrites:
         await harness.rest()
         done.cancel()
         await asyncio.gather(done, return_exceptions=True)
-        assert state(harness) is PendingState.BACKOFF
+        assert state(harness) is KeyState.BACKOFF
 
 
 async def test_retry_delay() -> None:
@@ -320,7 +318,7 @@ async def test_retry_delay() -> None:
     again = run("a", retryPolicy={"backoff": "4s"}, status={"attempt": 2, "conditions": ended})
     harness = await Harness(again, P1).start()
     await harness.drive()
-    assert state(harness) is PendingState.RETRY_DELAY
+    assert state(harness) is KeyState.RETRY_DELAY
     await harness.advance(3.9)
     assert await harness.drive() == 0
     await harness.advance(0.2)

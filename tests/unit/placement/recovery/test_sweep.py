@@ -5,7 +5,7 @@ import pytest
 from berth_server.framework.classes import ClassCache
 from berth_server.kinds.run.plugins.runtime_pod_availability import RuntimePodAvailability
 from berth_server.placement.recovery.sweep import Sweeper
-from berth_server.queue.key import PendingState
+from berth_server.queue.key import KeyState
 from testkit.builders import pod, run
 from testkit.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
@@ -18,7 +18,7 @@ async def full_pod_and_one_waiting() -> Harness:
     first = pod(capacity={"runs": 1})
     harness = await Harness(first, run("a", on=first), run("b")).start()
     await harness.drive()
-    assert harness.service.queue.state_of(harness.item("b").uid) is PendingState.UNSCHEDULABLE
+    assert harness.service.queue.state_of(harness.item("b").uid) is KeyState.UNSCHEDULABLE
     return harness
 
 

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from google.protobuf.struct_pb2 import Struct
 
-from berth_server.kinds.pod.admission.chain import admit
+from berth_server.kinds.pod.simulation.admission.chain import admit
 from berth_server.rpc.codec.manifest import hypothetical
 from berth_server.rpc.codec.violations import Violations
 from testkit.soaks.fuzz import MANIFESTS, VALUES

@@ -9,14 +9,14 @@ import msgspec
 from berth_server.kinds.pod.devices.allocator import Pick
 from berth_server.kinds.pod.devices.amounts import format_amount
 from berth_server.kinds.pod.devices.claims import Claim, Class, Option
-from berth_server.kinds.pod.devices.objects import Allocation, Result, Results
+from berth_server.kinds.pod.devices.objects import AllocatedDevice, AllocatedDevices, Allocation
 
 _TERMS: Final = "nodeSelectorTerms"
 
 
 def allocation_for(claim: Claim, picks: Sequence[Pick], node: str) -> Allocation:
     """Return the allocation without its timestamp and configuration. Equal arguments give equal share IDs."""
-    return Allocation(Results([_result(claim, each) for each in picks] or None), _node_selector(picks, node))
+    return Allocation(AllocatedDevices([_result(claim, each) for each in picks] or None), _node_selector(picks, node))
 
 
 def chosen_options(claim: Claim, allocation: Allocation) -> list[Option]:
@@ -36,11 +36,11 @@ def as_status(claim: Claim, allocation: Allocation, classes: Mapping[str, Class]
     return found
 
 
-def _result(claim: Claim, pick: Pick) -> Result:
+def _result(claim: Claim, pick: Pick) -> AllocatedDevice:
     device, option = pick.device, pick.option
     consumed = {device.capacity[name].name: format_amount(amount) for name, amount in (pick.share or {}).items()}
     share = f"{claim.uid}/{claim.namespace}/{claim.name}/{option.name}/{device.title}"
-    return Result(
+    return AllocatedDevice(
         option.name,
         *device.id,
         admin_access=option.admin or None,

@@ -54,7 +54,7 @@ class SearchLimitError(Exception):
     """The search used all of its backtracking steps."""
 
 
-class Search:
+class DeviceSearch:
     """One search on one Site. `steps` is the number of backtracking steps that are left."""
 
     def __init__(

@@ -12,7 +12,7 @@ from typing import Final
 
 from berth_server.kinds.pod.devices.claims import Claim, Class, Option
 from berth_server.kinds.pod.devices.inventory import DevicePool, Extent, entries_of
-from berth_server.kinds.pod.devices.selectors import Selector, Selectors, compiled, limitation
+from berth_server.kinds.pod.devices.selectors import CompiledSelector, Selectors, compiled, limitation
 
 MAX_SELECTORS: Final = 100
 """With more, the verdicts of one Pod would push each other out of a device's cache."""
@@ -70,7 +70,7 @@ class SelectorBudget:
         fix = "use fewer or simpler selectors, or attributes that many devices share"
         return max(total, key=total.__getitem__), f"{_TOO_EXPENSIVE} for {devices} devices; {fix}"
 
-    def _evaluations(self, selector: Selector) -> int:
+    def _evaluations(self, selector: CompiledSelector) -> int:
         """Return the most devices that the selector can tell apart."""
         if selector.names is None:
             return self._devices

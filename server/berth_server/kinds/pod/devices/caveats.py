@@ -8,11 +8,11 @@ from berth_server.kinds.pod.devices.budget import first_limitation, is_oversized
 from berth_server.kinds.pod.devices.claims import Claim, Class
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import is_hypothetical, pod_claims
-from berth_server.kinds.pod.devices.reasons import Refusal
+from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.resources import unlisted
 from berth_server.kinds.pod.devices.stored import DeviceClass, ResourceClaimTemplate
-from berth_server.kinds.pod.item import routing_of
-from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES, needs_of
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
@@ -33,7 +33,7 @@ def device_blockers(item: Item, view: View) -> Iterator[str]:
     """Yield the caveat that keeps a Pod with resource claims from being bound, if there is one."""
     why = f"cannot list {missing}" if (missing := unlisted(view)) else ""
     claims = [] if why else pod_claims(item, view)
-    if not isinstance(claims, Refusal):
+    if not isinstance(claims, DeviceRefusal):
         reasons = unevaluable(view.index(DeviceIndex), (each.claim for each in claims))
         why = why or next(iter(reasons.values()), "")
     if why := why or (_OFF if claims and not routing_of(item).allocates else ""):

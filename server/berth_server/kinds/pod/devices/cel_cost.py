@@ -12,7 +12,7 @@ from functools import reduce
 from math import inf
 from typing import Final
 
-from berth_server.kinds.pod.devices.cel_syntax import Call, Collection, Constant, Loop, Name, Node
+from berth_server.kinds.pod.devices.cel_syntax import CallNode, Collection, Constant, Loop, Name, Node
 from berth_server.kinds.pod.devices.inventory import Extent
 
 MAX_STEPS: Final = 500_000
@@ -128,7 +128,7 @@ class _Estimate:
                 return _union([self._device, scope.get(name[1:])])
             case Name(name):
                 return scope.get(name, _NOTHING)
-            case Call():
+            case CallNode():
                 return self._call(node, scope)
             case Collection():
                 return self._collection(node, scope)
@@ -167,7 +167,7 @@ class _Estimate:
         self._times = outer_times
         return self._size(loop.result, {**scope, loop.accumulator: built})
 
-    def _call(self, call: Call, scope: _Scope) -> _Size:
+    def _call(self, call: CallNode, scope: _Scope) -> _Size:
         function, arguments = call
         match arguments:
             case (Name("regex" | ".regex"), *rest) if f"regex.{function}" in _MATCHES:

@@ -23,7 +23,7 @@ class Name(NamedTuple):
     name: str
 
 
-class Call(NamedTuple):
+class CallNode(NamedTuple):
     """A function, operator or field selection. The receiver of a method is its first argument."""
 
     function: str
@@ -50,7 +50,7 @@ class Loop(NamedTuple):
     result: "Node"
 
 
-Node = Constant | Name | Call | Collection | Loop
+Node = Constant | Name | CallNode | Collection | Loop
 
 
 def tree_of(serialized: bytes) -> Node:
@@ -69,9 +69,9 @@ def _node(data: bytes) -> Node:
         case 4:
             return Name(_text(fields[1]))
         case 5:
-            return Call("_._", (_node(fields[1][0]), Constant(fields[2][0])))
+            return CallNode("_._", (_node(fields[1][0]), Constant(fields[2][0])))
         case 6:
-            return Call(_text(fields[2]).lstrip("."), tuple(map(_node, fields[1] + fields[3])))
+            return CallNode(_text(fields[2]).lstrip("."), tuple(map(_node, fields[1] + fields[3])))
         case 7:
             return Collection((), tuple(map(_node, fields[1])))
         case 8:

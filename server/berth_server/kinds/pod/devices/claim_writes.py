@@ -8,7 +8,7 @@ import msgspec
 
 from berth_server.framework.binding import Fail, PreBindStep, Send, Wait
 from berth_server.kinds.pod.devices.allocation import as_status, chosen_options
-from berth_server.kinds.pod.devices.allocator import Search
+from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
 from berth_server.kinds.pod.devices.conditions import awaited_condition, failed_condition
 from berth_server.kinds.pod.devices.extended import ExtendedClaim
@@ -16,11 +16,11 @@ from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.layout import selected
 from berth_server.kinds.pod.devices.objects import Allocation, Consumer
 from berth_server.kinds.pod.devices.pod_claims import PodClaim, group_of, pod_claims
-from berth_server.kinds.pod.devices.reasons import Refusal
+from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.stored import EXTENDED_ANNOTATION, ResourceClaim
 from berth_server.kinds.pod.devices.usage import devices_of
-from berth_server.kinds.pod.item import routing_of
-from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.objects import wire
 from berth_server.objects.assumptions import Assumption, Assumptions
 from berth_server.objects.clock import SECOND
@@ -43,7 +43,7 @@ _specs: Final = msgspec.json.Decoder(ExtendedClaim)
 def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
     """See Reserve.pre_bind. All claims are written first, and then their binding conditions are awaited."""
     own, row = pod_claims(item, view), view.columns.row_of_name.get(node)
-    if isinstance(own, Refusal):
+    if isinstance(own, DeviceRefusal):
         return Fail(own.message)
     if row is None:
         return Fail(f"Node {node} is gone")
@@ -167,7 +167,10 @@ def _lost(claim: Claim, allocation: Allocation, row: int, view: View) -> str:
     """Describe a chosen device that is no longer free, for example because another scheduler has allocated it."""
     index = view.index(DeviceIndex)
     site, options = index.layout(view).site(row), {each.name: each for each in chosen_options(claim, allocation)}
-    search, devices = Search((), index.classes, site, index.usage.uses, 0), {each.id: each for each in site.devices}
+    search, devices = (
+        DeviceSearch((), index.classes, site, index.usage.uses, 0),
+        {each.id: each for each in site.devices},
+    )
     for result in allocation.results:
         option, device = options[result.request], devices.get(result.device_id)
         if option.device_class not in index.classes:

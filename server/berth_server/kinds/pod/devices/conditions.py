@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from berth_server.kinds.pod.devices.claims import Claim
-from berth_server.kinds.pod.devices.objects import Result
+from berth_server.kinds.pod.devices.objects import AllocatedDevice
 
 
 def failed_condition(claim: Claim) -> str:
@@ -23,7 +23,7 @@ def awaited_condition(claim: Claim) -> str:
     return ""
 
 
-def _reported(claim: Claim) -> Iterator[tuple[Result, set[str]]]:
+def _reported(claim: Claim) -> Iterator[tuple[AllocatedDevice, set[str]]]:
     """Yield each result that has binding conditions, with the conditions of its device that are true."""
     for result in claim.allocation.results if claim.allocation is not None else ():
         if result.binding_conditions:

@@ -12,8 +12,8 @@ from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.allocation import allocation_for, chosen_options
 from berth_server.kinds.pod.devices.allocator import (
     AllocationError,
+    DeviceSearch,
     Pick,
-    Search,
     SearchLimitError,
     Site,
     UnusablePoolError,
@@ -22,15 +22,15 @@ from berth_server.kinds.pod.devices.claims import Claim, Option, allocation_of
 from berth_server.kinds.pod.devices.conditions import failed_condition
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import INCOMPLETE
-from berth_server.kinds.pod.devices.layout import UNKNOWN, Layout, Results, selected
+from berth_server.kinds.pod.devices.layout import UNKNOWN, Layout, SiteResults, selected
 from berth_server.kinds.pod.devices.objects import Allocation
 from berth_server.kinds.pod.devices.pod_claims import is_hypothetical, released_claims, unused_name
-from berth_server.kinds.pod.devices.reasons import Reason, Refusal
+from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
 from berth_server.kinds.pod.devices.stored import to_json
 from berth_server.kinds.pod.devices.usage import AssumedDevices, devices_of
-from berth_server.kinds.pod.item import routing_of
-from berth_server.kinds.pod.node_terms import Mask
-from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES
+from berth_server.kinds.pod.model.node_masks import Mask
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
@@ -63,7 +63,7 @@ class Variant:
 
 
 @dataclass(frozen=True, slots=True)
-class Solution:
+class DeviceSolution:
     """The result of the search on one Site."""
 
     code: int
@@ -79,7 +79,7 @@ class Demand:
     item: Item
     view: View
     _assumed: Mapping[ClaimKey, Assumption]
-    refusal: Refusal | None = None
+    refusal: DeviceRefusal | None = None
     variants: list[Variant] = field(default_factory=list)
     error: str = ""
     """The message of the last error that `filter` met."""
@@ -114,20 +114,20 @@ class Demand:
         for variant in self.variants:
             own = np.arange(len(rows)) if variant.rows is None else np.flatnonzero(variant.rows[rows])
             if variant.in_the_way is not None:
-                codes[own] = Reason.UNAVAILABLE
+                codes[own] = DeviceReason.UNAVAILABLE
                 continue
             if variant.declined:
-                codes[own] = Reason.SELECTOR_LIMIT
+                codes[own] = DeviceReason.SELECTOR_LIMIT
                 continue
             for claim, allocation in variant.allocated:
                 reaches = self.available(claim, allocation)[rows[own]]
-                codes[own[~reaches]] = Reason.UNAVAILABLE
+                codes[own[~reaches]] = DeviceReason.UNAVAILABLE
                 own = own[reaches]
             if variant.pending:
                 codes[own] = self._searched(variant, rows[own])
-        if (wrong := np.flatnonzero(codes == Reason.INVALID)).size:
+        if (wrong := np.flatnonzero(codes == DeviceReason.INVALID)).size:
             self.error = self.solve(int(rows[wrong[0]])).message
-            codes[:] = Reason.INVALID
+            codes[:] = DeviceReason.INVALID
         return codes
 
     def score(self, rows: Rows) -> Int64s:
@@ -171,15 +171,15 @@ class Demand:
             return np.zeros(len(self.view.columns), np.bool_)
         return selected(allocation.node_selector, self.view)
 
-    def searches(self, rows: Iterable[int]) -> Iterator[tuple[Sequence[Claim], Site, Search]]:
+    def searches(self, rows: Iterable[int]) -> Iterator[tuple[Sequence[Claim], Site, DeviceSearch]]:
         """Yield each row's pending claims, devices and search. They are valid until another Demand is used."""
         self._show()
         layout, classes, uses = self.index.layout(self.view), self.index.classes, self.index.usage.uses
         for row in rows:
             claims, site = self.variant(row).pending, layout.site(row)
-            yield claims, site, Search([each.requests for each in claims], classes, site, uses, NODE_STEPS)
+            yield claims, site, DeviceSearch([each.requests for each in claims], classes, site, uses, NODE_STEPS)
 
-    def solve(self, row: int) -> Solution:
+    def solve(self, row: int) -> DeviceSolution:
         """Search one Node without the cache."""
         ((claims, site, search),) = self.searches([row])
         return _solved(search, claims, site)
@@ -195,19 +195,19 @@ class Demand:
         assumed = devices_of(assumption)
         return allocation_of(assumed.allocation) if assumed.allocation and claim.is_meant_by(assumed.uid) else None
 
-    def _refusal(self, claim: Claim) -> Refusal | None:
+    def _refusal(self, claim: Claim) -> DeviceRefusal | None:
         """Return why a claim cannot be allocated on any Node."""
         if claim.requests.error:
-            return Refusal(Reason.INVALID, f"{claim.title}, {claim.requests.error}")
+            return DeviceRefusal(DeviceReason.INVALID, f"{claim.title}, {claim.requests.error}")
         if claim.key in self._assumed:
-            return Refusal(Reason.FULL, f"{claim.title} is in the process of being allocated")
+            return DeviceRefusal(DeviceReason.FULL, f"{claim.title} is in the process of being allocated")
         for option in (option for options in claim.requests.options for option in options):
             if option.device_class not in self.index.classes:
                 problem = f"request {option.name}: device class {option.device_class} does not exist"
-                return Refusal(Reason.NO_CLASS, f"{claim.title}, {problem}")
+                return DeviceRefusal(DeviceReason.NO_CLASS, f"{claim.title}, {problem}")
         return None
 
-    def _results(self, variant: Variant) -> tuple[Layout, Results]:
+    def _results(self, variant: Variant) -> tuple[Layout, SiteResults]:
         layout = self.index.layout(self.view)
         return layout, layout.results(tuple(each.requests for each in variant.pending))
 
@@ -219,32 +219,34 @@ class Demand:
         shape, classes, uses = [each.requests for each in variant.pending], self.index.classes, self.index.usage.uses
         for number in dict.fromkeys(sites[results.codes[sites] == UNKNOWN].tolist()):
             site, steps = layout.sites[number], NODE_STEPS if spent < _CALL_STEPS else _FEW_STEPS
-            found = _solved(Search(shape, classes, site, uses, steps), variant.pending, site)
+            found = _solved(DeviceSearch(shape, classes, site, uses, steps), variant.pending, site)
             spent += found.steps
-            if found.code != Reason.SEARCH_LIMIT or steps == NODE_STEPS:
+            if found.code != DeviceReason.SEARCH_LIMIT or steps == NODE_STEPS:
                 results.codes[number] = found.code
                 results.scores[number] = _rank(option for _, option in {(e.claim, e.option) for e in found.picks})
-            if found.code == Reason.INVALID:
+            if found.code == DeviceReason.INVALID:
                 break
         codes = results.codes[sites]
-        return np.where(codes == UNKNOWN, Reason.SEARCH_LIMIT, codes).astype(np.uint8)
+        return np.where(codes == UNKNOWN, DeviceReason.SEARCH_LIMIT, codes).astype(np.uint8)
 
 
-def _solved(search: Search, claims: Sequence[Claim], site: Site) -> Solution:
+def _solved(search: DeviceSearch, claims: Sequence[Claim], site: Site) -> DeviceSolution:
     budget = search.steps
     try:
         picks = search.run()
     except AllocationError as error:
-        code = Reason.BAD_POOL if isinstance(error, UnusablePoolError) else Reason.INVALID
-        return Solution(code, message=f"{claims[error.claim].title}, {error}")
+        code = DeviceReason.BAD_POOL if isinstance(error, UnusablePoolError) else DeviceReason.INVALID
+        return DeviceSolution(code, message=f"{claims[error.claim].title}, {error}")
     except SearchLimitError:
         message = f"the search for {', '.join(each.title for each in claims)} gave up after {budget} steps"
-        return Solution(Reason.SEARCH_LIMIT, message=message, steps=budget)
+        return DeviceSolution(DeviceReason.SEARCH_LIMIT, message=message, steps=budget)
     if picks is not None:
-        return Solution(0, picks, steps=budget - search.steps)
+        return DeviceSolution(0, picks, steps=budget - search.steps)
     if invalid := next((each for each in site.pools if each.problem not in ("", INCOMPLETE)), None):
-        return Solution(Reason.BAD_POOL, message=f"resource pool {'/'.join(invalid.id)} is {invalid.problem}")
-    return Solution(Reason.INSUFFICIENT, steps=budget - search.steps)
+        return DeviceSolution(
+            DeviceReason.BAD_POOL, message=f"resource pool {'/'.join(invalid.id)} is {invalid.problem}"
+        )
+    return DeviceSolution(DeviceReason.INSUFFICIENT, steps=budget - search.steps)
 
 
 def _rank(options: Iterable[Option]) -> int:

@@ -8,11 +8,11 @@ from typing import Final
 import numpy as np
 
 from berth_server.framework.contracts import Nearest
-from berth_server.kinds.pod.devices.allocator import Search, Site
+from berth_server.kinds.pod.devices.allocator import DeviceSearch, Site
 from berth_server.kinds.pod.devices.claims import MAX_DEVICES, Claim, Option
 from berth_server.kinds.pod.devices.conditions import failed_condition
 from berth_server.kinds.pod.devices.demand import Demand
-from berth_server.kinds.pod.devices.reasons import Reason
+from berth_server.kinds.pod.devices.reasons import DeviceReason
 from berth_server.state.view import Rows
 
 _MAX_EXPRESSION: Final = 120
@@ -45,13 +45,13 @@ def detail(demand: Demand, row: int, code: int) -> str:
     """Explain one Node's rejection."""
     if demand.refusal is not None:
         return demand.refusal.message
-    if code == Reason.UNAVAILABLE:
+    if code == DeviceReason.UNAVAILABLE:
         return _unavailable(demand, row)
-    if code == Reason.INSUFFICIENT:
+    if code == DeviceReason.INSUFFICIENT:
         return _shortage(demand, row)
-    if code == Reason.INVALID:
+    if code == DeviceReason.INVALID:
         return demand.error
-    if code == Reason.SELECTOR_LIMIT:
+    if code == DeviceReason.SELECTOR_LIMIT:
         return demand.variant(row).declined
     return demand.solve(row).message or "the search used up its steps on other Nodes"
 
@@ -59,10 +59,10 @@ def detail(demand: Demand, row: int, code: int) -> str:
 def nearest(demand: Demand, rows: Rows, code: int) -> Nearest:
     """Return the Node that misses the fewest devices. Other reasons have no nearest Node, only an example."""
     row = int(rows[0])
-    if demand.refusal is not None or code in (Reason.INVALID, Reason.SELECTOR_LIMIT):
+    if demand.refusal is not None or code in (DeviceReason.INVALID, DeviceReason.SELECTOR_LIMIT):
         missing_kind = "" if demand.refusal is None else demand.refusal.missing_kind
         return Nearest(-1, detail(demand, row, code), missing_kind=missing_kind)
-    if code == Reason.INSUFFICIENT:
+    if code == DeviceReason.INSUFFICIENT:
         _, firsts = np.unique(demand.index.layout(demand.view).site_of[rows], return_index=True)
         row = _least_short(demand, np.sort(rows[firsts]).tolist())
     return Nearest(row, detail(demand, row, code))
@@ -88,7 +88,7 @@ def _unavailable(demand: Demand, row: int) -> str:
     return failed_condition(claim) or f"{claim.title} is allocated from pool {pools}, for other Nodes"
 
 
-def _supplies(claims: Sequence[Claim], site: Site, search: Search) -> list[_Supply]:
+def _supplies(claims: Sequence[Claim], site: Site, search: DeviceSearch) -> list[_Supply]:
     """Return the nearest option of each request."""
     return [
         min((_supply(search, site, claim, option) for option in options), key=lambda each: each.distance[0])
@@ -97,7 +97,7 @@ def _supplies(claims: Sequence[Claim], site: Site, search: Search) -> list[_Supp
     ]
 
 
-def _supply(search: Search, site: Site, claim: Claim, option: Option) -> _Supply:
+def _supply(search: DeviceSearch, site: Site, claim: Claim, option: Option) -> _Supply:
     any_of_class = option.without_selectors()
     of_class = [each for each in site.devices if search.selects(any_of_class, each) is True]
     matching = (each for each in of_class if not option.selectors or search.selects(option, each) is True)

@@ -9,16 +9,16 @@ from typing import Final
 import msgspec
 import numpy as np
 
-from berth_server.kinds.pod.device_needs import ExtendedRequest
 from berth_server.kinds.pod.devices.budget import first_limitation
 from berth_server.kinds.pod.devices.claims import Claim, Class, Requests, requests_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.objects import DeviceClaim, DeviceRequest, ExactRequest
 from berth_server.kinds.pod.devices.resources import unlisted
 from berth_server.kinds.pod.devices.stored import to_json
-from berth_server.kinds.pod.item import routing_of
-from berth_server.kinds.pod.node_terms import Mask
-from berth_server.kinds.pod.spec import needs_of
+from berth_server.kinds.pod.model.device_needs import ExtendedRequest
+from berth_server.kinds.pod.model.node_masks import Mask
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 

@@ -16,8 +16,8 @@ from berth_server.kinds.pod.devices.budget import SelectorBudget
 from berth_server.kinds.pod.devices.claims import Requests
 from berth_server.kinds.pod.devices.inventory import Device, DevicePool, PoolId
 from berth_server.kinds.pod.devices.objects import Reach
-from berth_server.kinds.pod.node_terms import any_term
-from berth_server.kinds.pod.selection import compile_node_selector
+from berth_server.kinds.pod.model.node_masks import any_term
+from berth_server.kinds.pod.model.node_selectors import compile_node_selector
 from berth_server.objects.faults import Faults
 from berth_server.state.view import Rows, View
 
@@ -30,7 +30,7 @@ _Parts = tuple[tuple[DevicePool, int], ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Results:
+class SiteResults:
     """The results of one shape, with one entry for each Site."""
 
     codes: NDArray[np.int8]
@@ -40,15 +40,15 @@ class Results:
     """COLD, or on which devices `warm_up` has evaluated the selectors: FIRST_FREE or ALL_DEVICES."""
 
     @classmethod
-    def unknown(cls, sites: int) -> "Results":
+    def unknown(cls, sites: int) -> "SiteResults":
         """Return the results before any search."""
         return cls(np.full(sites, UNKNOWN, np.int8), np.zeros(sites, np.int64), np.full(sites, COLD, np.int8))
 
-    def renumbered(self, old: list[int]) -> "Results":
+    def renumbered(self, old: list[int]) -> "SiteResults":
         """Return the results of the Sites whose earlier numbers are `old`. A new Site has the number UNKNOWN."""
         # The index UNKNOWN selects the appended entry.
         codes, scores = np.append(self.codes, np.int8(UNKNOWN)), np.append(self.scores, 0)
-        return Results(codes[old], scores[old], np.append(self.warmth, np.int8(COLD))[old])
+        return SiteResults(codes[old], scores[old], np.append(self.warmth, np.int8(COLD))[old])
 
 
 class Layout:
@@ -61,7 +61,7 @@ class Layout:
         self.budget = SelectorBudget(())
         self._numbers: dict[_Parts, int] = {}
         self._reaching: dict[PoolId, list[int]] = {}
-        self._results: dict[Shape, Results] = {}
+        self._results: dict[Shape, SiteResults] = {}
 
     def rebuild(self, pools: Collection[DevicePool], view: View) -> None:
         """Lay out the view's Nodes. Sites that have not changed keep their results."""
@@ -86,11 +86,11 @@ class Layout:
         site: Site = self.sites[self.site_of[row]]
         return site
 
-    def results(self, shape: Shape) -> Results:
+    def results(self, shape: Shape) -> SiteResults:
         """Return the cached results of a shape. The caller fills in those that it needs."""
         found = self._results.pop(shape, None)
         if found is None:
-            found = Results.unknown(len(self.sites))
+            found = SiteResults.unknown(len(self.sites))
             if len(self._results) >= _MAX_SHAPES:
                 del self._results[next(iter(self._results))]
         self._results[shape] = found

@@ -209,7 +209,7 @@ class ClaimSpec(Fields, frozen=True):
     devices: DeviceClaim = DeviceClaim()
 
 
-class Result(Fields, frozen=True):
+class AllocatedDevice(Fields, frozen=True):
     """One allocated device."""
 
     request: str = ""
@@ -229,21 +229,21 @@ class Result(Fields, frozen=True):
         return self.driver, self.pool, self.device
 
 
-class Results(Fields, frozen=True):
+class AllocatedDevices(Fields, frozen=True):
     """`devices` of an allocation, without its configuration."""
 
-    results: list[Result] | None = None
+    results: list[AllocatedDevice] | None = None
 
 
 class Allocation(Fields, frozen=True):
     """`status.allocation` of a ResourceClaim."""
 
-    devices: Results = Results()
+    devices: AllocatedDevices = AllocatedDevices()
     node_selector: Any = None
     allocation_timestamp: str | None = None
 
     @property
-    def results(self) -> list[Result]:
+    def results(self) -> list[AllocatedDevice]:
         """The allocated devices."""
         return self.devices.results or []
 
@@ -274,7 +274,7 @@ class DeviceStatus(Fields, frozen=True):
     conditions: list[DeviceCondition] | None = None
 
 
-class ClaimStatus(Fields, frozen=True):
+class DeviceClaimStatus(Fields, frozen=True):
     """`status` of a ResourceClaim."""
 
     allocation: Allocation | None = None

@@ -6,10 +6,10 @@ from itertools import count
 
 from berth_server.kinds.pod.devices.claims import MAX_CONSUMERS, Claim, Requests, requests_of_template
 from berth_server.kinds.pod.devices.index import DeviceIndex
-from berth_server.kinds.pod.devices.reasons import Reason, Refusal
+from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
 from berth_server.kinds.pod.devices.stored import ResourceClaimTemplate
-from berth_server.kinds.pod.item import routing_of
-from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES, needs_of
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
 from berth_server.objects.assumptions import OF_GROUP, Assumption, ClaimKey
 from berth_server.objects.group import ClaimEntry, Group
 from berth_server.objects.item import Item
@@ -40,20 +40,22 @@ def is_hypothetical(item: Item) -> bool:
     return not item.uid or not item.version
 
 
-def pod_claims(item: Item, view: View) -> list[PodClaim] | Refusal:
+def pod_claims(item: Item, view: View) -> list[PodClaim] | DeviceRefusal:
     """Return the Pod's claims in the order of its spec, or why the Pod cannot use one of them."""
     index, group = view.index(DeviceIndex), group_of(item, view)
     found: dict[ClaimKey, PodClaim] = {}
     for entry in needs_of(item).resource_claims:
         sharing = group if group is not None and entry in group.claims else None
         claim = _named(index, item, entry.claim) if entry.claim else _from_template(index, item, entry, sharing, view)
-        if isinstance(claim, Refusal):
+        if isinstance(claim, DeviceRefusal):
             return claim
         if claim is None:
             continue
         one = found.setdefault(claim.key, PodClaim(claim, sharing))
         if len(claim.consumers) >= MAX_CONSUMERS and not one.is_reserved(item):
-            return Refusal(Reason.FULL, f"{claim.title} already has {MAX_CONSUMERS} consumers, which is the limit")
+            return DeviceRefusal(
+                DeviceReason.FULL, f"{claim.title} already has {MAX_CONSUMERS} consumers, which is the limit"
+            )
     return list(found.values())
 
 
@@ -74,16 +76,20 @@ def unused_name(item: Item, suffix: str, assumed: Mapping[ClaimKey, Assumption])
     return next(name for name in names if (item.namespace, name) not in assumed)
 
 
-def _named(index: DeviceIndex, item: Item, name: str) -> Claim | Refusal:
+def _named(index: DeviceIndex, item: Item, name: str) -> Claim | DeviceRefusal:
     claim = index.claims.get((item.namespace, name))
     if claim is None:
-        return Refusal(Reason.NOT_FOUND, f'resourceclaim "{name}" not found')
-    return Refusal(Reason.DELETING, f'resourceclaim "{name}" is being deleted') if claim.stored.deleting else claim
+        return DeviceRefusal(DeviceReason.NOT_FOUND, f'resourceclaim "{name}" not found')
+    return (
+        DeviceRefusal(DeviceReason.DELETING, f'resourceclaim "{name}" is being deleted')
+        if claim.stored.deleting
+        else claim
+    )
 
 
 def _from_template(
     index: DeviceIndex, item: Item, entry: ClaimEntry, group: Group | None, view: View
-) -> Claim | Refusal | None:
+) -> Claim | DeviceRefusal | None:
     """Return None if the Pod needs no claim for this entry, or if Berth may not read the template."""
     name = dict(routing_of(item).made_claims).get(entry.name)
     if name == "":
@@ -94,8 +100,8 @@ def _from_template(
         return claim
     template = view.related(ResourceClaimTemplate.kind, item.namespace, entry.template)
     is_unknown = template is None and view.is_forbidden(ResourceClaimTemplate.kind)
-    missing = Refusal(
-        Reason.NOT_FOUND, f'resourceclaimtemplate "{entry.template}" not found', ResourceClaimTemplate.kind
+    missing = DeviceRefusal(
+        DeviceReason.NOT_FOUND, f'resourceclaimtemplate "{entry.template}" not found', ResourceClaimTemplate.kind
     )
     if is_hypothetical(item):
         if template is not None:
@@ -104,9 +110,9 @@ def _from_template(
             return _imagined(index, item, entry, group, claim.requests, view)
         return None if is_unknown else missing
     if isinstance(claim, Claim):
-        return Refusal(Reason.NOT_OWNED, f"{claim.title} was not created for this Pod or its PodGroup")
+        return DeviceRefusal(DeviceReason.NOT_OWNED, f"{claim.title} was not created for this Pod or its PodGroup")
     waits = f'waiting for the resourceclaim controller to create a claim from template "{entry.template}"'
-    return claim or (missing if template is None and not is_unknown else Refusal(Reason.NOT_FOUND, waits))
+    return claim or (missing if template is None and not is_unknown else DeviceRefusal(DeviceReason.NOT_FOUND, waits))
 
 
 def _imagined(

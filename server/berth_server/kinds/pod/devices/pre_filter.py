@@ -9,10 +9,10 @@ from berth_server.kinds.pod.devices.caveats import unevaluable
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
-from berth_server.kinds.pod.devices.reasons import Refusal
+from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.resources import unlisted
-from berth_server.kinds.pod.item import routing_of
-from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES, needs_of
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
 from berth_server.objects.assumptions import Assumption, ClaimKey
 from berth_server.objects.item import Item
 from berth_server.state.view import View
@@ -22,7 +22,7 @@ def demand_of(item: Item, view: View, assumed: Mapping[ClaimKey, Assumption] | N
     """Return None if the Pod needs no devices. Claims that Berth cannot evaluate are skipped, and get a caveat."""
     index, classes, routing = view.index(DeviceIndex), extended.delegated(item, view), routing_of(item)
     own = pod_claims(item, view) if needs_of(item).resource_claims and not unlisted(view) else []
-    if isinstance(own, Refusal):
+    if isinstance(own, DeviceRefusal):
         return Demand(item, view, {}, own)
     skipped = unevaluable(index, (each.claim for each in own))
     claims = [each.claim for each in own if each.claim not in skipped]

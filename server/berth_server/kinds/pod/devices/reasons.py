@@ -5,7 +5,7 @@ from enum import IntEnum
 from typing import Final
 
 
-class Reason(IntEnum):
+class DeviceReason(IntEnum):
     """The filter's codes."""
 
     NOT_FOUND = 1
@@ -22,41 +22,49 @@ class Reason(IntEnum):
 
 
 WORDS: Final = {
-    Reason.NOT_FOUND: ("ResourceClaimNotFound", "resourceclaim not found", "its ResourceClaim created"),
-    Reason.DELETING: (
+    DeviceReason.NOT_FOUND: ("ResourceClaimNotFound", "resourceclaim not found", "its ResourceClaim created"),
+    DeviceReason.DELETING: (
         "ResourceClaimDeleting",
         "resourceclaim is being deleted",
         "a new ResourceClaim in place of the one that is being deleted",
     ),
-    Reason.NOT_OWNED: (
+    DeviceReason.NOT_OWNED: (
         "ResourceClaimNotOwned",
         "resourceclaim was not created for pod (pod is not owner)",
         "a ResourceClaim of its own, which a recreated Pod gets",
     ),
-    Reason.FULL: ("ResourceClaimInUse", "resourceclaim in use", "fewer consumers of its ResourceClaim"),
-    Reason.NO_CLASS: ("DeviceClassNotFound", "device class does not exist", "the DeviceClass of its claim created"),
-    Reason.INVALID: (
+    DeviceReason.FULL: ("ResourceClaimInUse", "resourceclaim in use", "fewer consumers of its ResourceClaim"),
+    DeviceReason.NO_CLASS: (
+        "DeviceClassNotFound",
+        "device class does not exist",
+        "the DeviceClass of its claim created",
+    ),
+    DeviceReason.INVALID: (
         "InvalidDeviceRequest",
         "invalid device request or selector",
         "a fix to the request or selector of its claim",
     ),
-    Reason.UNAVAILABLE: (
+    DeviceReason.UNAVAILABLE: (
         "ResourceClaimUnavailable",
         "resourceclaim not available on the node",
         "a usable Node that reaches the devices that its claim already has",
     ),
-    Reason.INSUFFICIENT: ("InsufficientDevices", "cannot allocate all claims", "more matching devices free on a Node"),
-    Reason.BAD_POOL: (
+    DeviceReason.INSUFFICIENT: (
+        "InsufficientDevices",
+        "cannot allocate all claims",
+        "more matching devices free on a Node",
+    ),
+    DeviceReason.BAD_POOL: (
         "InvalidDevicePool",
         "invalid resource pools were encountered",
         "complete and valid ResourceSlices from the driver",
     ),
-    Reason.SEARCH_LIMIT: (
+    DeviceReason.SEARCH_LIMIT: (
         "DeviceSearchLimit",
         "too many combinations of devices to search",
         "a claim with fewer alternatives or narrower selectors",
     ),
-    Reason.SELECTOR_LIMIT: (
+    DeviceReason.SELECTOR_LIMIT: (
         "DeviceSelectorLimit",
         "device selectors are too expensive to evaluate",
         "simpler selectors in its claim or DeviceClass",
@@ -68,10 +76,10 @@ REMEDIES: Final = {name: remedy for name, _, remedy in WORDS.values()}
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
+class DeviceRefusal:
     """A reason that applies to every Node, with a message that names the claim, class or selector."""
 
-    reason: Reason
+    reason: DeviceReason
     message: str
     missing_kind: str = ""
     """See `Nearest.missing_kind`."""

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.claim_writes import deallocated, deleted, is_idle
 from berth_server.kinds.pod.devices.demand import Demand
-from berth_server.kinds.pod.item import routing_of
+from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.objects.writes import ObjectWrite
 from berth_server.state.view import Rows
 

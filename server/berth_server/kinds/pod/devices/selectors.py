@@ -30,7 +30,7 @@ UNKNOWN_FUNCTION: Final = "a selector uses a CEL function that Berth does not ha
 
 
 @dataclass(frozen=True, slots=True)
-class Selector:
+class CompiledSelector:
     """A compiled expression."""
 
     evaluate: Callable[[Properties], bool | str]
@@ -79,7 +79,7 @@ def limitation(expression: str) -> str:
     return compiled(expression).limitation
 
 
-def compiled(expression: str) -> Selector:
+def compiled(expression: str) -> CompiledSelector:
     """Compile an expression. A program is hundreds of times larger than its text, so fewer long ones are cached."""
     return _short_selectors(expression) if len(expression) <= _SHORT else _long_selectors(expression)
 
@@ -96,7 +96,7 @@ def _names_read(expression: str) -> frozenset[str] | None:
     return frozenset(f"{domain}/{name}" for domain, name in reads) if is_plain else None
 
 
-def _compile(expression: str) -> Selector:
+def _compile(expression: str) -> CompiledSelector:
     if not has_library():
         return _failing(NO_LIBRARY, NO_LIBRARY)
     if len(expression.encode(errors="replace")) > _MAX_BYTES:
@@ -108,15 +108,15 @@ def _compile(expression: str) -> Selector:
     except cel.UnsupportedError as error:
         return _failing(str(error), UNKNOWN_FUNCTION)
     except cel_cost.TooExpensiveError:
-        return Selector(lambda _: "the expression is too expensive", lambda _: inf)
+        return CompiledSelector(lambda _: "the expression is too expensive", lambda _: inf)
     except ValueError as error:
         return _failing(f"it does not compile: {error}")
-    return Selector(program.evaluate, program.steps, _names_read(expression))
+    return CompiledSelector(program.evaluate, program.steps, _names_read(expression))
 
 
 _short_selectors: Final = lru_cache(maxsize=1024)(_compile)
 _long_selectors: Final = lru_cache(maxsize=64)(_compile)
 
 
-def _failing(message: str, limitation: str = "") -> Selector:
-    return Selector(lambda _: message, lambda _: 0, limitation=limitation)
+def _failing(message: str, limitation: str = "") -> CompiledSelector:
+    return CompiledSelector(lambda _: message, lambda _: 0, limitation=limitation)

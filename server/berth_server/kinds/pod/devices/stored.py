@@ -7,16 +7,16 @@ from typing import ClassVar, Final
 import msgspec
 from msgspec.structs import replace
 
-from berth_server.kinds.pod.candidate import NODES
 from berth_server.kinds.pod.devices.objects import (
     ClaimSpec,
-    ClaimStatus,
     ClassSpec,
     DeviceClaim,
+    DeviceClaimStatus,
     Fields,
     RuleSpec,
     SliceSpec,
 )
+from berth_server.kinds.pod.model.node import NODES
 from berth_server.objects.related import DEVICE_CLASS, Related
 from berth_server.objects.resources import ObjectMeta, Resource
 from berth_server.objects.sensitive import OMITTED
@@ -25,17 +25,17 @@ EXTENDED_ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
 _ENTRY_ANNOTATION: Final = "resource.kubernetes.io/pod-claim-name"
 
 
-class Owner(Fields, frozen=True):
+class StoredOwner(Fields, frozen=True):
     """An entry of `metadata.ownerReferences`."""
 
     uid: str = ""
     controller: bool | None = None
 
 
-class ClaimMeta(ObjectMeta, frozen=True, rename="camel"):
+class DeviceClaimMeta(ObjectMeta, frozen=True, rename="camel"):
     """`metadata` of a ResourceClaim."""
 
-    owner_references: list[Owner] | None = None
+    owner_references: list[StoredOwner] | None = None
     finalizers: list[str] | None = None
 
 
@@ -64,9 +64,9 @@ class ResourceClaim(Resource, frozen=True):
     """A request for devices, and its allocation."""
 
     kind: ClassVar[str] = "ResourceClaim"
-    metadata: ClaimMeta
+    metadata: DeviceClaimMeta
     spec: ClaimSpec = ClaimSpec()
-    status: ClaimStatus | None = None
+    status: DeviceClaimStatus | None = None
 
 
 class TemplateSpec(Fields, frozen=True):
@@ -93,7 +93,7 @@ class StoredClaim(Fields, frozen=True):
     """What the state keeps of a ResourceClaim."""
 
     devices: DeviceClaim
-    status: ClaimStatus = ClaimStatus()
+    status: DeviceClaimStatus = DeviceClaimStatus()
     controller: str = ""
     """The UID of the controlling owner."""
     finalizers: list[str] | None = None
@@ -143,7 +143,7 @@ def _stored_claim(claim: ResourceClaim) -> StoredClaim:
     metadata = claim.metadata
     return StoredClaim(
         replace(claim.spec.devices, config=None),
-        claim.status or ClaimStatus(),
+        claim.status or DeviceClaimStatus(),
         next((each.uid for each in metadata.owner_references or () if each.controller), ""),
         metadata.finalizers,
         metadata.deletion_timestamp is not None,

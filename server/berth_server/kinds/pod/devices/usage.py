@@ -10,7 +10,7 @@ from berth_server.kinds.pod.devices.allocator import Share
 from berth_server.kinds.pod.devices.amounts import amount_of, qualified
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
 from berth_server.kinds.pod.devices.inventory import DeviceId, PoolId
-from berth_server.kinds.pod.devices.objects import Allocation, Result
+from berth_server.kinds.pod.devices.objects import AllocatedDevice, Allocation
 from berth_server.objects.assumptions import Assumption, ClaimKey
 
 _Use = tuple[DeviceId, Share | None]
@@ -92,7 +92,7 @@ def uses_of(allocation: Allocation | None) -> Iterator[_Use]:
             yield result.device_id, _share(result)
 
 
-def _share(result: Result) -> Share | None:
+def _share(result: AllocatedDevice) -> Share | None:
     """Return the capacity that a result consumes, or None if it is exclusive. A malformed share counts as exclusive."""
     if result.share_id is not None:
         with suppress(ValueError):

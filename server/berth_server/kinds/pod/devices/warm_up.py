@@ -11,15 +11,15 @@ from typing import Final
 import numpy as np
 
 from berth_server.kinds.pod.devices import extended
-from berth_server.kinds.pod.devices.allocator import Search, Site
+from berth_server.kinds.pod.devices.allocator import DeviceSearch, Site
 from berth_server.kinds.pod.devices.budget import is_oversized, selectors_of
 from berth_server.kinds.pod.devices.claims import Claim, Option
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.layout import ALL_DEVICES, COLD, FIRST_FREE
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
-from berth_server.kinds.pod.devices.reasons import Refusal
+from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.selectors import compiled
-from berth_server.kinds.pod.spec import needs_of
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
@@ -31,7 +31,7 @@ def warm_up(item: Item, current_view: Callable[[], View]) -> Iterator[None]:
     """Yield before each piece of work. The cluster may change at each yield."""
     view = current_view()
     own = pod_claims(item, view) if needs_of(item).resource_claims else []
-    if isinstance(own, Refusal):
+    if isinstance(own, DeviceRefusal):
         return
     claims = [each.claim for each in own if each.claim.allocation is None]
     backed = extended.delegated(item, view)
@@ -66,14 +66,14 @@ def _of_claims(claims: Sequence[Claim], current_view: Callable[[], View]) -> Ite
     enough = sum(options[0].count for each in shape for options in each.options) if is_greedy else inf
     for number in cold:
         site = sites[number]
-        search = Search(shape, classes, site, index.usage.uses, steps=0)
+        search = DeviceSearch(shape, classes, site, index.usage.uses, steps=0)
         wanted = enough if len(site.devices) <= _FEW_DEVICES else inf
         for option in options:
             yield from _of_option(search, site, option, wanted)
         warmth[number] = ALL_DEVICES if wanted == inf else FIRST_FREE
 
 
-def _of_option(search: Search, site: Site, option: Option, enough: float) -> Iterator[None]:
+def _of_option(search: DeviceSearch, site: Site, option: Option, enough: float) -> Iterator[None]:
     for device in site.devices:
         yield
         if search.selects(option, device) is True and not device.counters and not search.obstacle(option, device):

@@ -12,12 +12,12 @@ from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.pre_filter import demand_of
-from berth_server.kinds.pod.devices.reasons import REASONS, WORDS, Reason, Refusal
+from berth_server.kinds.pod.devices.reasons import REASONS, WORDS, DeviceReason, DeviceRefusal
 from berth_server.kinds.pod.devices.release import release
-from berth_server.kinds.pod.item import routing_of
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED, GONE
-from berth_server.kinds.pod.spec import DYNAMIC_RESOURCES, needs_of
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.changes import ChangeKind
@@ -42,7 +42,9 @@ class DynamicResources(Flat):
     REASONS: ClassVar[tuple[str, ...]] = REASONS
     MESSAGES: ClassVar[tuple[str, ...]] = tuple(message for _, message, _ in WORDS.values())
     # Preemption looks for victims only where the removal of a Pod is a hint.
-    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _EVENTS) | {WORDS[Reason.INSUFFICIENT][0]: _EVENTS | GONE}
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _EVENTS) | {
+        WORDS[DeviceReason.INSUFFICIENT][0]: _EVENTS | GONE
+    }
 
     def prepare(self, item: Item, view: View) -> Demand | None:
         """Find the Pod's claims."""
@@ -65,7 +67,7 @@ class DynamicResources(Flat):
             return None
         own, routing = pod_claims(item, view), routing_of(item)
         if (
-            isinstance(own, Refusal)
+            isinstance(own, DeviceRefusal)
             or (item.group and own)
             or any(each.claim.allocation or each.claim.stored.controller != item.uid for each in own)
             or extended.existing(view.index(DeviceIndex), item)

@@ -9,8 +9,8 @@ from typing import ClassVar, Final
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE
-from berth_server.kinds.pod.candidate import facts_of
-from berth_server.kinds.pod.spec import needs_of
+from berth_server.kinds.pod.model.node import facts_of
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s

@@ -17,11 +17,11 @@ from typing import Any, ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
+from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import TARGETS
 from berth_server.kinds.pod.related import NAMESPACE, namespace_labels
-from berth_server.kinds.pod.spec import needs_of
-from berth_server.kinds.pod.terms import Affinities, PlacedTerm, Term, TermRole
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import EVERYTHING
 from berth_server.queue.events import QueueingHints

@@ -7,11 +7,11 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
-from berth_server.kinds.pod.node_terms import term_rows
+from berth_server.kinds.pod.model.node_masks import term_rows
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED
 from berth_server.kinds.pod.plugins.nodes import Mask, selected
-from berth_server.kinds.pod.spec import needs_of
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s

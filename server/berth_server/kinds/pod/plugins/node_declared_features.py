@@ -7,10 +7,10 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import Codes
-from berth_server.kinds.pod.candidate import facts_of
+from berth_server.kinds.pod.model.node import facts_of
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED
-from berth_server.kinds.pod.spec import needs_of
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View

@@ -6,10 +6,10 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import Codes
+from berth_server.kinds.pod.model.spec import HostPort, needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import GONE
 from berth_server.kinds.pod.plugins.nodes import Mask, conflicting
-from berth_server.kinds.pod.spec import HostPort, needs_of
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View

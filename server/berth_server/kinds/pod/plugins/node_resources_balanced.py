@@ -6,8 +6,8 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE
+from berth_server.kinds.pod.model.requests import CPU, MEMORY
 from berth_server.kinds.pod.plugins.shares import Capacities, Float64s, by_use, capacities, used, used_of
-from berth_server.kinds.pod.requests import CPU, MEMORY
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s, of_rows
 from berth_server.state.view import Rows, View

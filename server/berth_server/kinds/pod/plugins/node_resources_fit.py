@@ -8,6 +8,8 @@ import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lack, Nearest
 from berth_server.kinds.pod.devices.extended import delegated, lacking
+from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import ROOM
 from berth_server.kinds.pod.plugins.shares import (
@@ -19,8 +21,6 @@ from berth_server.kinds.pod.plugins.shares import (
     used,
     used_of,
 )
-from berth_server.kinds.pod.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
-from berth_server.kinds.pod.spec import needs_of
 from berth_server.objects.item import Item, Requests
 from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s, of_rows

@@ -6,12 +6,12 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import Codes
-from berth_server.kinds.pod.candidate import facts_of
+from berth_server.kinds.pod.model.node import facts_of
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.model.taints import UNSCHEDULABLE, tolerated
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED, READABLE
 from berth_server.kinds.pod.plugins.nodes import any_unschedulable, unschedulable
-from berth_server.kinds.pod.spec import needs_of
-from berth_server.kinds.pod.taints import UNSCHEDULABLE, tolerated
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View

@@ -11,12 +11,12 @@ from typing import ClassVar, Final
 import numpy as np
 
 from berth_server.framework.contracts import Codes, Nearest
-from berth_server.kinds.pod.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
+from berth_server.kinds.pod.model.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
+from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import VOLUMES
 from berth_server.kinds.pod.plugins.nodes import Mask, conflicting
-from berth_server.kinds.pod.spec import ClaimUse, needs_of
-from berth_server.kinds.pod.volumes.claims import UNBOUND_IMMEDIATE, Refusal, refusal
+from berth_server.kinds.pod.volumes.claims import UNBOUND_IMMEDIATE, VolumeRefusal, refusal
 from berth_server.kinds.pod.volumes.facts import NodeDrivers, VolumeFacts, claim_of, volume_of
 from berth_server.kinds.pod.volumes.limits import by_csi_node, crowded, missing_drivers, planned_slots, slots_of
 from berth_server.kinds.pod.volumes.sites import reaching
@@ -47,13 +47,13 @@ _GA_LABELS: Final = {BETA_ZONE: ZONE, BETA_REGION: REGION}
 
 
 @dataclass(frozen=True, slots=True)
-class _Verdict:
+class _Filtered:
     """The filter result for all Nodes, and the names for its messages."""
 
     codes: Codes
     causes: Sequence[tuple[int, Mask, str]] = ()
     """A code, the rows that it applies to, and the claim or driver that causes it."""
-    refusal: Refusal | None = None
+    refusal: VolumeRefusal | None = None
     """The rejection of all Nodes, if a claim is refused."""
 
     def cause(self, row: int, code: int) -> str:
@@ -71,7 +71,7 @@ class NodeVolumes(Flat):
     MESSAGES: ClassVar[tuple[str, ...]] = tuple(_MESSAGES.values())
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, VOLUMES)
 
-    def prepare(self, item: Item, view: View) -> _Verdict | None:
+    def prepare(self, item: Item, view: View) -> _Filtered | None:
         """Compute the filter result for all Nodes. The checks run backwards, so that the first failure remains."""
         needs = needs_of(item)
         if not (needs.claims or needs.disks or needs.claim_templates):
@@ -79,7 +79,7 @@ class NodeVolumes(Flat):
         codes = np.zeros(len(view.columns), np.uint8)
         if refused := refusal(item, view):
             codes[:] = _CODES[refused.reason]
-            return _Verdict(codes, refusal=refused)
+            return _Filtered(codes, refusal=refused)
         uses = existing_claims(item)
         volumes = {use: volume for use in uses if (volume := volume_of(view, claim_of(view, use)))}
         causes: list[tuple[int, Mask, str]] = []
@@ -102,31 +102,31 @@ class NodeVolumes(Flat):
                 reject("ClaimInUse", _in_use(view, use), f"claim {use.name}")
         if needs.disks:
             codes[_conflicting(view, needs.disks)] = _CODES["DiskConflict"]
-        return _Verdict(codes, causes)
+        return _Filtered(codes, causes)
 
     def class_key(self, item: Item) -> Hashable:
         """Return the claims and disks, and the Pod's UID if it must own a claim."""
         needs = needs_of(item)
         return needs.claims, needs.disks, needs.claim_templates, item.uid if needs.ephemeral else ""
 
-    def filter(self, prepared: _Verdict, view: View, rows: Rows | slice) -> Codes:
+    def filter(self, prepared: _Filtered, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
         del view
         return prepared.codes[rows]
 
-    def words(self, prepared: _Verdict, view: View, row: int, code: int) -> tuple[str, ...]:
+    def words(self, prepared: _Filtered, view: View, row: int, code: int) -> tuple[str, ...]:
         """Return kube-scheduler's message, with the name of the claim, volume or driver."""
         del view
         if code == _CODES["DriverNotInstalled"]:
             return (f"{prepared.cause(row, code)} {self.MESSAGES[code - 1]}",)
         return (self.MESSAGES[code - 1] if prepared.refusal is None else prepared.refusal.message,)
 
-    def detail(self, prepared: _Verdict, view: View, row: int, code: int) -> str:
+    def detail(self, prepared: _Filtered, view: View, row: int, code: int) -> str:
         """Return kube-scheduler's message, followed by the claim if the message does not name it."""
         (message,), cause = self.words(prepared, view, row, code), prepared.cause(row, code)
         return f"{message}: {cause}" if cause and code != _CODES["DriverNotInstalled"] else message
 
-    def nearest(self, prepared: _Verdict, view: View, rows: Rows, code: int) -> Nearest | None:
+    def nearest(self, prepared: _Filtered, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the first Node as an example."""
         row, missing_kind = int(rows[0]), "" if prepared.refusal is None else prepared.refusal.missing_kind
         return Nearest(row, self.detail(prepared, view, row, code), missing_kind=missing_kind)

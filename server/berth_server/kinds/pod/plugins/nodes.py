@@ -11,10 +11,10 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.kinds.pod.candidate import facts_of
-from berth_server.kinds.pod.node_terms import any_term
-from berth_server.kinds.pod.spec import PodNeeds
-from berth_server.kinds.pod.taints import Taint, Toleration, first_untolerated
+from berth_server.kinds.pod.model.node import facts_of
+from berth_server.kinds.pod.model.node_masks import any_term
+from berth_server.kinds.pod.model.spec import PodNeeds
+from berth_server.kinds.pod.model.taints import Taint, Toleration, first_untolerated
 from berth_server.objects.candidate import Candidate
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View

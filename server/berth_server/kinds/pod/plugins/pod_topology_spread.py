@@ -14,12 +14,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes
-from berth_server.kinds.pod.default_spread import SYSTEM_DEFAULTS, default_selector
+from berth_server.kinds.pod.model.affinity import HOSTNAME, Spread, TermOwner, parse_spreads
+from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
+from berth_server.kinds.pod.plugins.default_spread import SYSTEM_DEFAULTS, default_selector
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED, TARGETS
 from berth_server.kinds.pod.plugins.nodes import Mask, selected, tolerated
-from berth_server.kinds.pod.spec import PodNeeds, needs_of
-from berth_server.kinds.pod.terms import HOSTNAME, Owner, Spread, parse_spreads
 from berth_server.objects.faults import Faults
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
@@ -258,7 +258,7 @@ def _by_domain(
 def _configured(raw: object) -> tuple[Spread, ...]:
     """Parse the argument `defaultConstraints`. Raises ArgumentError."""
     faults = Faults()
-    hard, soft = parse_spreads(raw, Owner("", {}), faults, "defaultConstraints")
+    hard, soft = parse_spreads(raw, TermOwner("", {}), faults, "defaultConstraints")
     if fault := faults.first():
         raise ArgumentError(f"{fault.path}: not a valid topology spread constraint ({fault.message})")
     if hard:

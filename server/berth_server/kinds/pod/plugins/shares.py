@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.contracts import MAX_NODE_SCORE
-from berth_server.kinds.pod.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
+from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
 from berth_server.state.pool import Int64s, of_rows
 from berth_server.state.view import Rows, View
 

@@ -7,12 +7,12 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.model.taints import PREFER_NO_SCHEDULE, Taint, Toleration, first_untolerated, tolerated
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED
 from berth_server.kinds.pod.plugins.nodes import Mask, by_taints
 from berth_server.kinds.pod.plugins.nodes import tolerated as tolerated_rows
-from berth_server.kinds.pod.spec import needs_of
-from berth_server.kinds.pod.taints import PREFER_NO_SCHEDULE, Taint, Toleration, first_untolerated, tolerated
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s

@@ -11,9 +11,9 @@ import numpy as np
 
 from berth_server.framework.binding import PreBindStep
 from berth_server.framework.contracts import Codes, Nearest
+from berth_server.kinds.pod.model.spec import VOLUME_BINDING, needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import STORAGE
-from berth_server.kinds.pod.spec import VOLUME_BINDING, needs_of
 from berth_server.kinds.pod.volumes.choices import next_step
 from berth_server.kinds.pod.volumes.facts import VOLUME
 from berth_server.kinds.pod.volumes.planning import VolumePlan, waiting_claims

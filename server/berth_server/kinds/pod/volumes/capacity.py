@@ -10,8 +10,8 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from berth_server.kinds.pod.node_terms import Mask
-from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.model.node_masks import Mask
+from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.volumes.facts import CapacityReport
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity

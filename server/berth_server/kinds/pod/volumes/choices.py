@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from berth_server.framework.binding import Fail, PreBindStep, Send, Wait
-from berth_server.kinds.pod.spec import ClaimUse
+from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.facts import CLAIM, SELECTED_NODE, VOLUME, ClaimFacts, VolumeFacts, volume_of
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.related import Related

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from berth_server.kinds.pod.spec import VOLUME_BINDING, ClaimUse, needs_of
+from berth_server.kinds.pod.model.spec import VOLUME_BINDING, ClaimUse, needs_of
 from berth_server.kinds.pod.volumes.facts import (
     CLAIM,
     NO_PROVISIONER,
@@ -23,7 +23,7 @@ from berth_server.state.view import View
 UNBOUND_IMMEDIATE: Final = "pod has unbound immediate PersistentVolumeClaims"
 
 
-class Refusal(NamedTuple):
+class VolumeRefusal(NamedTuple):
     """A reason of the NodeVolumes plugin, with kube-scheduler's message."""
 
     reason: str
@@ -34,7 +34,7 @@ class Refusal(NamedTuple):
     """See `Nearest.missing_kind`."""
 
 
-def refusal(item: Item, view: View) -> Refusal | None:
+def refusal(item: Item, view: View) -> VolumeRefusal | None:
     """Return the first problem with the Pod's claims, in the order in which kube-scheduler looks for them."""
     if view.is_forbidden(CLAIM):
         return None
@@ -47,10 +47,10 @@ def refusal(item: Item, view: View) -> Refusal | None:
         if why := _not_waiting(view, claim):
             lacks_class = not claim.volume and claim.storage_class and class_of(view, claim) is None
             missing_kind = StorageClass.kind if lacks_class else ""
-            return Refusal("ClaimUnbound", UNBOUND_IMMEDIATE, f"claim {use.name} {why}", missing_kind)
+            return VolumeRefusal("ClaimUnbound", UNBOUND_IMMEDIATE, f"claim {use.name} {why}", missing_kind)
     for claim in () if view.is_forbidden(VOLUME) else stored.values():
         if claim.volume and volume_of(view, claim) is None:
-            return Refusal("VolumeNotFound", f'persistentvolume "{claim.volume}" not found')
+            return VolumeRefusal("VolumeNotFound", f'persistentvolume "{claim.volume}" not found')
     return None
 
 
@@ -90,18 +90,18 @@ def _unlisted(view: View, claim: ClaimFacts) -> str:
     return "csistoragecapacities" if is_reported and view.is_forbidden(CSIStorageCapacity.kind) else ""
 
 
-def _unusable(item: Item, use: ClaimUse, claim: ClaimFacts | None) -> Refusal | None:
+def _unusable(item: Item, use: ClaimUse, claim: ClaimFacts | None) -> VolumeRefusal | None:
     named, is_ephemeral = f'persistentvolumeclaim "{use.name}"', use in needs_of(item).ephemeral
     if claim is None:
         waiting = f"waiting for ephemeral volume controller to create the {named}"
-        return Refusal("ClaimNotFound", waiting if is_ephemeral else f"{named} not found")
+        return VolumeRefusal("ClaimNotFound", waiting if is_ephemeral else f"{named} not found")
     if claim.is_lost:
-        return Refusal("ClaimLost", f'{named} bound to non-existent persistentvolume "{claim.volume}"')
+        return VolumeRefusal("ClaimLost", f'{named} bound to non-existent persistentvolume "{claim.volume}"')
     if claim.is_deleting:
-        return Refusal("ClaimDeleting", f"{named} is being deleted")
+        return VolumeRefusal("ClaimDeleting", f"{named} is being deleted")
     if is_ephemeral and not claim.is_provisional and claim.controller != item.uid:
         pod = f"{item.namespace}/{item.name}"
-        return Refusal(
+        return VolumeRefusal(
             "ClaimNotOwned", f"PVC {use.namespace}/{use.name} was not created for pod {pod} (pod is not owner)"
         )
     return None

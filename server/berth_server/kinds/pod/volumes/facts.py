@@ -5,16 +5,16 @@ from dataclasses import dataclass, field
 from math import ceil
 from typing import Any, Final
 
-from berth_server.kinds.pod import disks
-from berth_server.kinds.pod.objects import (
+from berth_server.kinds.pod.model import disks
+from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm, compile_node_selector
+from berth_server.kinds.pod.model.objects import (
     CSINode,
     PersistentVolume,
     PersistentVolumeClaim,
     PersistentVolumeClaimSpec,
     PersistentVolumeSpec,
 )
-from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm, compile_node_selector
-from berth_server.kinds.pod.spec import ClaimUse
+from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.objects import CSIDriver, CSIStorageCapacity, StorageClass, VolumeAttachment
 from berth_server.objects.faults import Faults
 from berth_server.objects.quantity import MAX_UNITS, parse_quantity

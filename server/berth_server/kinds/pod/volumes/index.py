@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.kinds.pod.selection import NodeTerm
-from berth_server.kinds.pod.spec import ClaimUse
+from berth_server.kinds.pod.model.node_selectors import NodeTerm
+from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.facts import (
     CLAIM,
     CSI_NODE,

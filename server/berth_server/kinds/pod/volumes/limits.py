@@ -6,9 +6,9 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from berth_server.kinds.pod.disks import DRIVER_OF_PLUGIN, InlineDisk
-from berth_server.kinds.pod.node_terms import Mask
-from berth_server.kinds.pod.spec import ClaimUse, NewClaim, needs_of
+from berth_server.kinds.pod.model.disks import DRIVER_OF_PLUGIN, InlineDisk
+from berth_server.kinds.pod.model.node_masks import Mask
+from berth_server.kinds.pod.model.spec import ClaimUse, NewClaim, needs_of
 from berth_server.kinds.pod.volumes.facts import (
     CSI_NODE,
     VOLUME,

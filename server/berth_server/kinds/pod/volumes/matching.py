@@ -8,7 +8,7 @@ from typing import Final
 
 import numpy as np
 
-from berth_server.kinds.pod.spec import ClaimUse
+from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.facts import ClaimFacts, VolumeFacts
 from berth_server.kinds.pod.volumes.index import FreeVolumes, StorageIndex, serves
 from berth_server.kinds.pod.volumes.sites import cached, pairs

@@ -13,8 +13,8 @@ import numpy as np
 
 from berth.amounts import amount
 from berth_server.framework.contracts import MAX_NODE_SCORE
-from berth_server.kinds.pod.node_terms import Mask
-from berth_server.kinds.pod.spec import VOLUME_BINDING, ClaimUse
+from berth_server.kinds.pod.model.node_masks import Mask
+from berth_server.kinds.pod.model.spec import VOLUME_BINDING, ClaimUse
 from berth_server.kinds.pod.volumes.capacity import ClassCapacity
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
 from berth_server.kinds.pod.volumes.claims import waiting_class

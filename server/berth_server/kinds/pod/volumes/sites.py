@@ -5,8 +5,8 @@ from typing import Any, Final, TypeVar
 
 import numpy as np
 
-from berth_server.kinds.pod.node_terms import Mask, any_term
-from berth_server.kinds.pod.selection import NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.model.node_masks import Mask, any_term
+from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.volumes.index import Site
 from berth_server.objects.candidate import Candidate
 from berth_server.state.view import Rows, View

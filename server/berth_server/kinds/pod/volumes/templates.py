@@ -5,8 +5,8 @@ from functools import lru_cache
 
 import msgspec
 
-from berth_server.kinds.pod.objects import PersistentVolumeClaim
-from berth_server.kinds.pod.spec import ClaimUse, NewClaim, needs_of
+from berth_server.kinds.pod.model.objects import PersistentVolumeClaim
+from berth_server.kinds.pod.model.spec import ClaimUse, NewClaim, needs_of
 from berth_server.kinds.pod.volumes.facts import ClaimFacts, claim_facts, claim_of, default_class
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.objects.item import Item

@@ -20,7 +20,7 @@ _LOST_PHASES = frozenset({"Lost", "Released"})
 
 
 @dataclass(frozen=True, slots=True)
-class _Verdict:
+class _Filtered:
     """The filter result: every row (Runtime Pod) is rejected with `code`, except the row `pinned_to`.
 
     `pinned_to` is -1 if all rows are rejected.
@@ -61,7 +61,7 @@ class WorkspacePlacement:
     def __init__(self, unbound: str = "ignore") -> None:
         self._wait = unbound == "wait"
 
-    def prepare(self, item: Item, view: View) -> _Verdict | None:
+    def prepare(self, item: Item, view: View) -> _Filtered | None:
         """Look up the workspace, and compute the result for all rows."""
         spec = parsed(item)
         name = spec.workspace_name
@@ -69,13 +69,13 @@ class WorkspacePlacement:
             return None
         workspace: Workspace | None = view.related(PersistentWorkspace.kind, item.namespace, name)
         if workspace is None:
-            return _Verdict(_NOT_FOUND, -1, f"workspace {name} does not exist") if self._wait else None
+            return _Filtered(_NOT_FOUND, -1, f"workspace {name} does not exist") if self._wait else None
         if workspace.runtime != spec.runtime:
-            return _Verdict(_MISMATCH, -1, f"workspace {name} belongs to runtime {workspace.runtime or '(none)'}")
+            return _Filtered(_MISMATCH, -1, f"workspace {name} belongs to runtime {workspace.runtime or '(none)'}")
         if workspace.phase in _LOST_PHASES:
-            return _Verdict(_LOST, -1, f"workspace {name} is {workspace.phase}")
+            return _Filtered(_LOST, -1, f"workspace {name} is {workspace.phase}")
         if workspace.phase != "Bound" or not workspace.bound_pod:
-            return _Verdict(_PENDING, -1, f"workspace {name} is not bound yet") if self._wait else None
+            return _Filtered(_PENDING, -1, f"workspace {name} is not bound yet") if self._wait else None
         return _bound(workspace, view)
 
     def class_key(self, item: Item) -> Hashable:
@@ -83,27 +83,29 @@ class WorkspacePlacement:
         spec = parsed(item)
         return spec.workspace_name, spec.runtime
 
-    def filter(self, prepared: _Verdict, view: View, rows: Rows | slice) -> Codes:
+    def filter(self, prepared: _Filtered, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
         numbers = np.arange(len(view.columns))[rows]
         return np.where(numbers == prepared.pinned_to, np.uint8(0), np.uint8(prepared.code))
 
-    def detail(self, prepared: _Verdict, view: View, row: int, code: int) -> str:
+    def detail(self, prepared: _Filtered, view: View, row: int, code: int) -> str:
         """Describe the workspace's state, or name the Pod to which the workspace is bound."""
         del view, row, code
         return prepared.detail
 
-    def nearest(self, prepared: _Verdict, view: View, rows: Rows, code: int) -> Nearest | None:
+    def nearest(self, prepared: _Filtered, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return None: no Pod is closer to fitting than another."""
         del prepared, view, rows, code
         return None
 
 
-def _bound(workspace: Workspace, view: View) -> _Verdict:
+def _bound(workspace: Workspace, view: View) -> _Filtered:
     candidate = view.candidate_named(workspace.bound_pod)
     if candidate is None:
-        return _Verdict(_LOST, -1, f"workspace {workspace.name} is bound to {workspace.bound_pod}, which is gone")
+        return _Filtered(_LOST, -1, f"workspace {workspace.name} is bound to {workspace.bound_pod}, which is gone")
     if workspace.bound_pod_uid and workspace.bound_pod_uid != candidate.uid:
-        return _Verdict(_LOST, -1, f"workspace {workspace.name} is bound to a previous Pod named {workspace.bound_pod}")
+        return _Filtered(
+            _LOST, -1, f"workspace {workspace.name} is bound to a previous Pod named {workspace.bound_pod}"
+        )
     row = view.columns.row_of_uid.get(candidate.uid, -1)
-    return _Verdict(_PINNED, row, f"workspace {workspace.name} is bound to {workspace.bound_pod}")
+    return _Filtered(_PINNED, row, f"workspace {workspace.name} is bound to {workspace.bound_pod}")

@@ -6,13 +6,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from berth_server.kinds.pod.candidate import candidate_of
 from berth_server.kinds.pod.devices import stored
-from berth_server.kinds.pod.devices.allocator import Search, SearchLimitError
+from berth_server.kinds.pod.devices.allocator import DeviceSearch, SearchLimitError
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.selectors import UNKNOWN_FUNCTION, limitation, verdict
-from berth_server.kinds.pod.item import item_of
-from berth_server.kinds.pod.objects import Node, Pod
+from berth_server.kinds.pod.model.node import candidate_of
+from berth_server.kinds.pod.model.objects import Node, Pod
+from berth_server.kinds.pod.model.pod import item_of
 from berth_server.objects.decode import Decoder
 from berth_server.state.cluster import ClusterState
 from testkit.devices import RECORDED, recorded
@@ -132,7 +132,7 @@ def search_for_too_many(*, distinct):
     constraints = [{"distinctAttribute": "d/id"}] if distinct else []
     claim = manifest("ResourceClaim", devices={"requests": requests, "constraints": constraints})
     index = index_of([slice_of(devices), manifest("DeviceClass"), claim])
-    return Search([index.claims["", "x"].requests], index.classes, site_of(index), index.usage.uses, 100).run()
+    return DeviceSearch([index.claims["", "x"].requests], index.classes, site_of(index), index.usage.uses, 100).run()
 
 
 def test_interchangeable_devices_are_tried_once():

@@ -3,7 +3,7 @@
 import pytest
 
 from berth_server.api.requests import ExistingItem, FilterRequest, GroupRef, PlanGroupRequest
-from berth_server.groups.model.outcome import Search
+from berth_server.groups.model.outcome import SearchEnd
 from testkit.devices import RECORDED, recorded
 from testkit.group_objects import stage
 
@@ -27,4 +27,4 @@ async def test_a_gang_that_other_devices_could_fit_is_not_called_impossible():
     group = next(each["metadata"] for each in world["objects"] if each["kind"] == "PodGroup")
     harness = await stage(*world["objects"])
     answer = await harness.service.plan_group(PlanGroupRequest(GroupRef("PodGroup", group["namespace"], group["name"])))
-    assert answer.message.endswith(Search.NOT_PROVEN.value)
+    assert answer.message.endswith(SearchEnd.NOT_PROVEN.value)

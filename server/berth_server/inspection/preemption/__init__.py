@@ -1,1 +1,0 @@
-"""Previews of preemption: who would be evicted for an item or a group. Nothing here changes the state."""

@@ -1,0 +1,1 @@
+"""Pods and Nodes as the scheduler sees them: their structs, and the parsers of the fields that affect placement."""

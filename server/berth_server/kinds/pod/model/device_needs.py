@@ -1,0 +1,56 @@
+"""Parses the parts of a Pod that ask for devices."""
+
+from dataclasses import dataclass
+from math import ceil
+from typing import Any
+
+from berth_server.kinds.pod.model.affinity import mapping
+from berth_server.kinds.pod.model.objects import PodSpec
+from berth_server.kinds.pod.model.requests import requests_of
+from berth_server.objects.faults import Faults
+from berth_server.objects.group import ClaimEntry
+
+
+@dataclass(frozen=True, slots=True)
+class ExtendedRequest:
+    """One container's request for an extended resource, which a DeviceClass may back."""
+
+    resource: str
+    count: int
+    container: str
+    position: int
+    """The container's index, with init containers first."""
+    rank: int
+    """The resource's index among the container's sorted requests."""
+    exits: bool
+    """Whether the container is an init container that exits before the later ones start."""
+
+
+def claim_entries(raw: Any, reason: str, faults: Faults) -> tuple[ClaimEntry, ...]:
+    """Parse `spec.resourceClaims`. A malformed entry is reported with `reason`."""
+    path = "spec.resourceClaims"
+    if not isinstance(raw, list | None):
+        faults.unsupported(path, raw)
+        return ()
+    found = []
+    for index, one in enumerate(raw or ()):
+        entry = ClaimEntry.of(dict(mapping(one, f"{path}[{index}]", faults)))
+        if entry is None:
+            problem = "set name, and either resourceClaimName or resourceClaimTemplateName"
+            faults.invalid(reason, f"{path}[{index}]", problem)
+        else:
+            found.append(entry)
+    return tuple(found)
+
+
+def extended_requests(spec: PodSpec) -> tuple[ExtendedRequest, ...]:
+    """Return the containers' requests for extended resources. Malformed amounts are reported elsewhere."""
+    init = spec.init_containers or ()
+    found = []
+    for position, container in enumerate((*init, *(spec.containers or ()))):
+        exits = position < len(init) and container.restart_policy != "Always"
+        name = container.name if isinstance(container.name, str) else ""
+        for rank, (resource, amount) in enumerate(sorted(requests_of(container.resources, "", Faults()).items())):
+            if amount and "/" in resource:
+                found.append(ExtendedRequest(resource, ceil(amount), name, position, rank, exits))
+    return tuple(found)

@@ -1,0 +1,59 @@
+"""Infers which features a Node must list in `status.declaredFeatures` to run a Pod.
+
+The features are those that kube-scheduler 1.38 infers from a Pod's spec.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, Final
+
+from berth_server.kinds.pod.model.objects import Container, PodSpec, SecurityContext
+
+_ML_DSA_KEYS: Final = ("MLDSA44", "MLDSA65", "MLDSA87")
+
+
+def required_features(spec: PodSpec) -> frozenset[str]:
+    """Return the names of the features that the Pod needs. Never raises."""
+    return frozenset(name for name, is_needed in FEATURES.items() if is_needed(spec))
+
+
+def _containers(spec: PodSpec) -> tuple[Container, ...]:
+    # Ephemeral containers are left out, because they can be added only to a Pod that already exists.
+    return (*(spec.init_containers or ()), *(spec.containers or ()))
+
+
+def _contexts(spec: PodSpec) -> Iterator[SecurityContext]:
+    return (each.security_context for each in _containers(spec) if each.security_context is not None)
+
+
+def _field(raw: Any, name: str) -> Any:
+    return raw.get(name) if isinstance(raw, dict) else None
+
+
+def _restarts_all(spec: PodSpec) -> bool:
+    rules = (each.restart_policy_rules for each in _containers(spec) if isinstance(each.restart_policy_rules, list))
+    return any(_field(rule, "action") == "RestartAllContainers" for some in rules for rule in some)
+
+
+def _has_oci_profile(spec: PodSpec) -> bool:
+    contexts = (spec.security_context, *_contexts(spec))
+    return any(each is not None and _field(each.seccomp_profile, "type") == "OCI" for each in contexts)
+
+
+def _has_ml_dsa_key(spec: PodSpec) -> bool:
+    return any(_field(each, "keyType") in _ML_DSA_KEYS for volume in spec.volumes or () for each in volume.certificates)
+
+
+FEATURES: Final[Mapping[str, Callable[[PodSpec], bool]]] = {
+    "CgroupNamespacesSupport": lambda spec: any(each.host_cgroup_namespace is not None for each in _containers(spec)),
+    "CgroupOptions": lambda spec: any(_field(each.cgroup_options, "mountMode") is not None for each in _contexts(spec)),
+    "NetworkIsolatedPods": lambda spec: bool(spec.pod_network == "Isolated"),
+    "PerPodPIDLimit": lambda spec: _field(_field(spec.resources, "limits"), "pids") is not None,
+    "PodCertificateMLDSA": _has_ml_dsa_key,
+    "RestartAllContainersOnContainerExits": _restarts_all,
+    "SecurityProfileOCI": _has_oci_profile,
+    "UserNamespacesHostNetworkSupport": lambda spec: spec.host_network is True and spec.host_users is False,
+    "VolumeBindMountOptions": lambda spec: any(
+        mount.bind_mount_options for each in _containers(spec) for mount in each.volume_mounts or ()
+    ),
+}
+"""For each feature, whether a Pod needs it."""

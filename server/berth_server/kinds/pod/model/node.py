@@ -1,0 +1,91 @@
+"""Translates a Node's allocatable resources, taints and images to a Candidate."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import IntEnum
+from math import ceil
+from sys import intern
+from typing import Final
+
+from berth_server.kinds.pod.model.objects import NODE, POD, Node, NodeSpec, NodeStatus
+from berth_server.kinds.pod.model.requests import TALLIED, amounts, is_counted
+from berth_server.kinds.pod.model.taints import Taint, parse_taints
+from berth_server.objects.candidate import Candidate, PoolKey
+from berth_server.objects.faults import Fault, Faults
+from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.sensitive import PSEUDONYM
+
+_MAX_IMAGE: Final = 2**40
+"""The cap on an image's size, in bytes. The ImageLocality score saturates far below it."""
+NODES: Final = PoolKey(POD, "", "")
+"""The key of the single pool (set of candidates) that holds all Nodes."""
+_CONDITION_TAINT: Final = "node.kubernetes.io/"
+
+
+class Unavailable(IntEnum):
+    """The values of `Candidate.unavailable`: why a Node accepts no Pod at all."""
+
+    NO = 0
+    INVALID_NODE = 1
+    """The Node's allocatable resources or taints are malformed."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeFacts:
+    """The Node-specific fields of a candidate, stored in `Candidate.status`."""
+
+    taints: tuple[Taint, ...] = ()
+    unschedulable: bool = False
+    images: Mapping[str, int] | None = field(default=None, metadata=PSEUDONYM)
+    """The size in bytes of each image, by name. Read-only."""
+    fault: Fault | None = None
+    features: frozenset[str] = frozenset()
+    """`status.declaredFeatures`."""
+
+    @property
+    def restriction(self) -> str:
+        """`Cordoned`, the condition for which Kubernetes has tainted the Node (such as `NotReady`), or ""."""
+        if self.unschedulable:
+            return "Cordoned"
+        keys = (each.key for each in self.taints if each.repels and each.key.startswith(_CONDITION_TAINT))
+        return next(keys, "").removeprefix(_CONDITION_TAINT).title().replace("-", "")
+
+
+def facts_of(candidate: Candidate) -> NodeFacts:
+    """Return the NodeFacts of a Node."""
+    facts: NodeFacts = candidate.status
+    return facts
+
+
+def candidate_of(node: Node) -> Candidate:
+    """Translate a Node. A malformed Node is unavailable, and `NodeFacts.fault` holds the error."""
+    metadata, spec, status = node.metadata, node.spec or NodeSpec(), node.status or NodeStatus()
+    faults = Faults()
+    allocatable = amounts(status.allocatable, "status.allocatable", faults)
+    taints = parse_taints(spec.taints, faults)
+    fault = faults.first()
+    images = {
+        intern(name): min(max(image.size_bytes or 0, 0), _MAX_IMAGE)
+        for image in status.images or ()
+        for name in image.names or ()
+    }
+    return Candidate(
+        uid=metadata.uid,
+        kind=NODE,
+        pool=NODES,
+        name=metadata.name,
+        version=metadata.version,
+        capacity={name: min(ceil(amount), MAX_UNITS) for name, amount in allocatable.items() if is_counted(name)},
+        unavailable=Unavailable.INVALID_NODE if fault else Unavailable.NO,
+        labels=metadata.labels or {},
+        node=metadata.name,
+        tallied=TALLIED,
+        by_name=True,
+        status=NodeFacts(
+            taints,
+            bool(spec.unschedulable),
+            images or None,
+            fault,
+            frozenset(map(intern, status.declared_features or ())),
+        ),
+    )

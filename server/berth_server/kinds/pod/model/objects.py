@@ -1,0 +1,397 @@
+"""The resources that Pod placement reads, as msgspec structs, and the list of resources to watch.
+
+Fields that may be malformed in a manifest (selectors, quantities, tolerations) stay untyped, so that the `spec` and
+`candidate` modules can report the error with its path. Unused fields are skipped while decoding. This module only
+decodes.
+"""
+
+from operator import attrgetter
+from typing import Any, ClassVar, Final
+
+import msgspec
+
+from berth_server.kinds.pod.model.pod_selectors import WORKLOADS, PodMeta
+from berth_server.objects import resources
+from berth_server.objects.followed import Api, Followed, Role
+from berth_server.objects.resources import Resource
+
+POD: Final = "Pod"
+"""The kind of the items."""
+NODE: Final = "Node"
+"""The kind of the candidates."""
+
+
+class SecurityContext(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """The fields of a Pod's or container's security context that need a feature of the Node."""
+
+    seccomp_profile: Any = None
+    cgroup_options: Any = None
+
+
+class VolumeMount(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """The field of a volume mount that needs a feature of the Node. The name differs from Pod to Pod, so is skipped."""
+
+    bind_mount_options: Any = None
+
+
+class ProjectionSource(msgspec.Struct, frozen=True, rename="camel"):
+    """One source of a projected volume."""
+
+    pod_certificate: Any = None
+
+
+class Projection(msgspec.Struct, frozen=True):
+    """A projected volume."""
+
+    sources: list[ProjectionSource] | None = None
+
+
+class Container(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """A container or init container. An init container whose restart policy is Always is a sidecar."""
+
+    name: Any = None
+    image: Any = None
+    resources: Any = None
+    ports: Any = None
+    restart_policy: Any = None
+    restart_policy_rules: Any = None
+    host_cgroup_namespace: Any = None
+    security_context: SecurityContext | None = None
+    volume_mounts: list[VolumeMount] | None = None
+
+
+class Volume(msgspec.Struct, frozen=True, rename="camel"):
+    """The fields of a volume that affect placement."""
+
+    name: Any = None
+    persistent_volume_claim: Any = None
+    ephemeral: Any = None
+    image: Any = None
+    gce_persistent_disk: Any = None
+    aws_elastic_block_store: Any = None
+    azure_disk: Any = None
+    cinder: Any = None
+    portworx_volume: Any = None
+    iscsi: Any = None
+    rbd: Any = None
+    projected: Projection | None = None
+
+    @property
+    def certificates(self) -> list[Any]:
+        """The podCertificate sources of a projected volume."""
+        sources = self.projected.sources if self.projected is not None else None
+        return [each.pod_certificate for each in sources or () if each.pod_certificate is not None]
+
+    @property
+    def bears(self) -> bool:
+        """Whether the volume affects filtering or the ImageLocality score."""
+        sources = _SOURCES(self)
+        return sources.count(None) < len(sources) or bool(self.certificates)
+
+
+INLINE_DISKS: Final = (
+    "gce_persistent_disk",
+    "aws_elastic_block_store",
+    "azure_disk",
+    "cinder",
+    "portworx_volume",
+    "iscsi",
+    "rbd",
+)
+"""The Volume fields that declare a disk inline."""
+_SOURCES: Final = attrgetter("persistent_volume_claim", "ephemeral", "image", *INLINE_DISKS)
+
+
+class PodSpec(resources.BasePodSpec, frozen=True, rename="camel"):
+    """The unvalidated `spec` of a Pod."""
+
+    scheduler_name: str | None = None
+    scheduling_gates: Any = None
+    scheduling_group: Any = None
+    priority: int | None = None
+    preemption_policy: Any = None
+    active_deadline_seconds: Any = None
+    node_selector: Any = None
+    affinity: Any = None
+    tolerations: Any = None
+    topology_spread_constraints: Any = None
+    overhead: Any = None
+    resources: Any = None
+    resource_claims: Any = None
+    host_network: Any = None
+    host_users: Any = None
+    pod_network: Any = None
+    security_context: SecurityContext | None = None
+    containers: list[Container] | None = None
+    init_containers: list[Container] | None = None
+    volumes: list[Volume] | None = None
+
+
+class Running(msgspec.Struct, frozen=True):
+    """The state of a running container. Its start time differs from Pod to Pod, so is skipped."""
+
+
+class ContainerState(msgspec.Struct, frozen=True):
+    """The state of a container, as far as it says whether the container runs."""
+
+    running: Running | None = None
+
+
+class ContainerStatus(msgspec.Struct, frozen=True, rename="camel"):
+    """The resources that the kubelet reports for a container. They differ from the spec during a resize."""
+
+    name: Any = None
+    allocated_resources: Any = None
+    resources: Any = None
+    state: ContainerState | None = None
+
+
+class ExtraResources(msgspec.Struct, frozen=True, rename="camel"):
+    """What the devices of a container, or of the whole Pod, take of the Node's own resources."""
+
+    container_name: str | None = None
+    requests: Any = None
+
+
+class PodCondition(resources.Condition, frozen=True, rename="camel"):
+    """One entry of `status.conditions` of a Pod."""
+
+    message: str | None = None
+    observed_generation: int | None = None
+
+
+class ClaimStatus(msgspec.Struct, frozen=True, rename="camel"):
+    """The ResourceClaim that was created for a Pod. It has no name if the Pod needs none."""
+
+    name: str = ""
+    resource_claim_name: str | None = None
+
+
+class PodStatus(resources.BasePodStatus, frozen=True, rename="camel"):
+    """The fields that Berth reads from the `status` of a Pod."""
+
+    conditions: list[PodCondition] | None = None  # type: ignore[assignment]  # PodCondition extends Condition
+    nominated_node_name: str | None = None
+    start_time: str | None = None
+    container_statuses: list[ContainerStatus] | None = None
+    init_container_statuses: list[ContainerStatus] | None = None
+    resources: Any = None
+    allocated_resources: Any = None
+    extra_node_allocatable_resources: list[ExtraResources] | None = None
+    resource_claim_statuses: list[ClaimStatus] | None = None
+    extended_resource_claim_status: ClaimStatus | None = None
+
+    def of_resources(self) -> "PodStatus | None":
+        """Return a copy with only the resource fields, or None if none of them is set.
+
+        Without the other fields, the statuses of Pods from one template compare equal.
+        """
+        resizing = [
+            PodCondition(each.type, reason=each.reason) for each in self.conditions or () if each.type == RESIZE_PENDING
+        ]
+        found = PodStatus(
+            conditions=resizing or None,
+            container_statuses=self.container_statuses,
+            init_container_statuses=self.init_container_statuses,
+            resources=self.resources,
+            allocated_resources=self.allocated_resources,
+            extra_node_allocatable_resources=self.extra_node_allocatable_resources,
+        )
+        return None if found == _NO_RESOURCES else found
+
+
+RESIZE_PENDING: Final = "PodResizePending"
+_NO_RESOURCES: Final = PodStatus()
+
+
+class Pod(resources.BasePod, frozen=True, rename="camel"):
+    """A Pod, with all fields that affect placement."""
+
+    metadata: PodMeta
+    spec: PodSpec | None = None
+    status: PodStatus | None = None
+
+    def raw_conditions(self) -> bytes:
+        """See Resource. Returns only PodScheduled, because the API server merges conditions by type."""
+        scheduled = None if self.status is None else pod_scheduled(self.status)
+        return b"" if scheduled is None else msgspec.json.encode([scheduled])
+
+
+def pod_scheduled(status: PodStatus) -> PodCondition | None:
+    """Return the PodScheduled condition, which is the only one that Berth writes."""
+    return next((each for each in status.conditions or () if each.type == "PodScheduled"), None)
+
+
+class NodeSpec(msgspec.Struct, frozen=True, rename="camel"):
+    """The fields that Berth reads from the `spec` of a Node."""
+
+    unschedulable: bool | None = None
+    taints: Any = None
+
+
+class ContainerImage(msgspec.Struct, frozen=True, rename="camel"):
+    """An image that is present on a Node."""
+
+    names: list[str] | None = None
+    size_bytes: int | None = None
+
+
+class NodeStatus(msgspec.Struct, frozen=True, rename="camel"):
+    """The fields that Berth reads from the `status` of a Node."""
+
+    allocatable: Any = None
+    images: list[ContainerImage] | None = None
+    declared_features: list[str] | None = None
+
+
+class Node(resources.BaseNode, frozen=True, rename="camel"):
+    """A Node, with all fields that affect placement."""
+
+    spec: NodeSpec | None = None
+    status: NodeStatus | None = None
+
+
+class Namespace(Resource, frozen=True, rename="camel"):
+    """A Namespace. Berth reads its labels to evaluate namespaceSelector."""
+
+    kind: ClassVar[str] = "Namespace"
+
+
+class PersistentVolumeClaimSpec(msgspec.Struct, frozen=True, rename="camel"):
+    """The fields that Berth reads from the `spec` of a PersistentVolumeClaim."""
+
+    volume_name: str | None = None
+    access_modes: list[str] | None = None
+    storage_class_name: str | None = None
+    resources: Any = None
+    selector: Any = None
+    volume_mode: str | None = None
+    volume_attributes_class_name: str | None = None
+
+
+class StorageStatus(msgspec.Struct, frozen=True):
+    """The field that Berth reads from the `status` of a PersistentVolumeClaim or a PersistentVolume."""
+
+    phase: str | None = None
+
+
+class ClaimOwner(msgspec.Struct, frozen=True):
+    """One entry of a claim's `metadata.ownerReferences`."""
+
+    uid: str | None = None
+    controller: bool | None = None
+
+
+class ClaimMeta(resources.ObjectMeta, frozen=True, rename="camel"):
+    """The fields of a claim's `metadata` that Berth reads."""
+
+    owner_references: list[ClaimOwner] | None = None
+
+
+class PersistentVolumeClaim(Resource, frozen=True, rename="camel"):
+    """A claim. It is bound if it names a volume and the volume controller has completed the binding."""
+
+    kind: ClassVar[str] = "PersistentVolumeClaim"
+    metadata: ClaimMeta
+    spec: PersistentVolumeClaimSpec | None = None
+    status: StorageStatus | None = None
+
+
+class CSIVolumeSource(msgspec.Struct, frozen=True, rename="camel"):
+    """The CSI driver of a volume, and the driver's ID for that volume."""
+
+    driver: str = ""
+    volume_handle: str = ""
+
+
+class ClaimReference(msgspec.Struct, frozen=True):
+    """The claim that a volume is bound to or reserved for."""
+
+    namespace: str | None = None
+    name: str | None = None
+    uid: str | None = None
+
+
+class PersistentVolumeSpec(msgspec.Struct, frozen=True, rename="camel"):
+    """The fields that Berth reads from the `spec` of a PersistentVolume."""
+
+    capacity: Any = None
+    access_modes: list[str] | None = None
+    claim_ref: ClaimReference | None = None
+    storage_class_name: str | None = None
+    volume_mode: str | None = None
+    volume_attributes_class_name: str | None = None
+    node_affinity: Any = None
+    csi: CSIVolumeSource | None = None
+    gce_persistent_disk: Any = None
+    aws_elastic_block_store: Any = None
+    azure_disk: Any = None
+    cinder: Any = None
+    portworx_volume: Any = None
+
+
+class PersistentVolume(Resource, frozen=True, rename="camel"):
+    """A volume. Its node affinity and its zone and region labels restrict the Nodes of the Pods that use it."""
+
+    kind: ClassVar[str] = "PersistentVolume"
+    spec: PersistentVolumeSpec | None = None
+    status: StorageStatus | None = None
+
+
+class CSINodeDriver(msgspec.Struct, frozen=True, rename="camel"):
+    """One CSI driver on a Node. `allocatable["count"]` is its attach limit."""
+
+    name: str = ""
+    allocatable: Any = None
+
+
+class CSINodeSpec(msgspec.Struct, frozen=True, rename="camel"):
+    """`spec` of a CSINode."""
+
+    drivers: list[CSINodeDriver] | None = None
+
+
+class CSINode(Resource, frozen=True, rename="camel"):
+    """The CSI drivers and attach limits of the Node with the same name."""
+
+    kind: ClassVar[str] = "CSINode"
+    spec: CSINodeSpec | None = None
+
+
+_NO_VOLUMES: Final = "Pods with persistent volume claims are not bound"
+
+FOLLOWS: Final = (
+    Followed(
+        Api("Namespace", plural="namespaces", namespaced=False),
+        Namespace,
+        Role.RELATED,
+        metadata_only=True,
+        limitation="Pods that a required affinity term with a namespaceSelector affects are not bound",
+    ),
+    # Nodes need no heartbeat handling: a kubelet renews a Lease and writes the Node status only every five minutes.
+    Followed(Api("Node", plural="nodes", namespaced=False), Node, Role.CANDIDATE, moderation=0.04),
+    Followed(
+        Api("CSINode", "storage.k8s.io", "v1", "csinodes", namespaced=False, has_status=False),
+        CSINode,
+        Role.RELATED,
+        limitation="Pods with CSI volumes are not bound",
+    ),
+    Followed(
+        Api("PersistentVolume", plural="persistentvolumes", namespaced=False),
+        PersistentVolume,
+        Role.RELATED,
+        limitation=_NO_VOLUMES,
+        writes=(("patch", ""),),
+        write_limitation="Pods whose claims need an existing volume are not bound",
+    ),
+    Followed(
+        Api("PersistentVolumeClaim", plural="persistentvolumeclaims"),
+        PersistentVolumeClaim,
+        Role.RELATED,
+        limitation=_NO_VOLUMES,
+        writes=(("patch", ""),),
+        write_limitation="Pods whose claims need a new volume are not bound",
+    ),
+    *WORKLOADS,
+    Followed(Api("Pod", plural="pods", merges_conditions=True), Pod, Role.ITEM),
+)

@@ -1,0 +1,40 @@
+"""Finds the workloads that a Pod belongs to, from the Pod alone.
+
+A Pod names only its direct controller. The controllers above it follow from the names and labels that they generate, so
+Berth needs no right to read them, and a dump need not contain them.
+"""
+
+import re
+from functools import lru_cache
+from typing import Final
+
+from berth_server.kinds.pod.model.pod_selectors import PodMeta
+
+_OF_CRON_JOB: Final = re.compile(r"(.+)-[2-9][0-9]{7}")
+"""A CronJob names a Job after itself and the scheduled time, in minutes since 1970."""
+_LABELS: Final = {
+    "jobset.sigs.k8s.io/jobset-name": "JobSet",
+    "leaderworkerset.sigs.k8s.io/name": "LeaderWorkerSet",
+}
+_READ: Final = ("pod-template-hash", *_LABELS)
+
+
+def owners_of(metadata: PodMeta) -> tuple[str, ...]:
+    """Return the `Kind/name` of the workloads that a Pod belongs to, top first."""
+    for each in metadata.owner_references or ():
+        if each.controller:
+            return _owners(each.kind, each.name, *map((metadata.labels or {}).get, _READ))
+    return ()
+
+
+@lru_cache(maxsize=8192)
+def _owners(kind: str | None, name: str | None, template_hash: str | None, *named: str | None) -> tuple[str, ...]:
+    """The result is cached, so that the Pods of one controller share it. `named` has the values of _LABELS."""
+    if not (kind and name):
+        return ()
+    above = [f"{owner}/{value}" for owner, value in zip(_LABELS.values(), named, strict=True) if value is not None]
+    if kind == "ReplicaSet" and name.endswith(suffix := f"-{template_hash}"):
+        above.append(f"Deployment/{name.removesuffix(suffix)}")
+    elif kind == "Job" and (generated := _OF_CRON_JOB.fullmatch(name)):
+        above.append(f"CronJob/{generated[1]}")
+    return (*above, f"{kind}/{name}")

@@ -1,0 +1,149 @@
+"""Translates a Pod to an Item, so that the rest of the scheduler does not depend on the Pod API."""
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from typing import Final
+
+from berth_server.kinds.pod.model.node import NODES
+from berth_server.kinds.pod.model.objects import POD, Pod, PodCondition, PodSpec, PodStatus, pod_scheduled
+from berth_server.kinds.pod.model.owners import owners_of
+from berth_server.kinds.pod.model.spec import PodNeeds, parse_pod
+from berth_server.objects.conditions import TRUE
+from berth_server.objects.item import Item, Stage
+from berth_server.objects.resources import ObjectMeta
+from berth_server.objects.timestamps import micros
+
+GROUP_EVICTION: Final = "berth.dev/GroupEviction"
+"""Carries the mark of an `all` unit. DisruptionTarget cannot, because Kubernetes resets it after two minutes."""
+_MARK: Final = re.compile(r".*\(([0-9]{1,12}-[0-9a-f]{16})\)")
+
+RUNTIME_LABEL: Final = "runtime"
+"""The label of kruntimes' Runtime Pods, which are the candidates for Runs."""
+
+_STAGE_OF_PHASE: Final = {
+    "": Stage.PENDING,
+    "Pending": Stage.PENDING,
+    "Succeeded": Stage.TERMINAL,
+    "Failed": Stage.TERMINAL,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Routing:
+    """The Pod fields that decide which scheduler places it, and when."""
+
+    scheduler: str
+    gates: tuple[str, ...] = ()
+    is_runtime: bool = False
+    made_claims: tuple[tuple[str, str], ...] = ()
+    """The claim that was created for each entry with a template, or "" if none is needed."""
+    extended_claim: str = ""
+    """The claim for extended resources that the status names."""
+    allocates: bool = True
+    """False if the Pod is this server's, and the server may not allocate devices."""
+    holds_devices: bool = False
+    """Whether this server allocates the Pod's devices, and so holds them while the Pod is nominated."""
+
+
+def routing_of(item: Item) -> Routing:
+    """Return the Routing of a Pod."""
+    routing: Routing = item.status
+    return routing
+
+
+def item_of(pod: Pod, *, before: Item | None = None) -> Item:
+    """Translate a Pod. `before` is the previous version of the item with the same UID, if any."""
+    metadata, spec, status = pod.metadata, pod.spec or PodSpec(), pod.status or PodStatus()
+    needs = parse_pod(spec, metadata, status)
+    node, phase = spec.node_name or "", status.phase or ""
+    stage = _stage(phase, assigned=bool(node))
+    waits, grouped = stage is Stage.PENDING, _group(spec)
+    scheduled = pod_scheduled(status) if waits else None
+    return Item(
+        uid=metadata.uid,
+        kind=POD,
+        namespace=_shared_text(metadata.namespace),
+        name=metadata.name,
+        version=metadata.version,
+        pool=NODES,
+        requests=needs.requests,
+        tally=needs.tally,
+        labels=_shared_labels(tuple(sorted((metadata.labels or {}).items()))),
+        stage=stage,
+        spec=before.spec if before is not None and before.spec == needs else needs,
+        status=_routing(needs, metadata, status),
+        phase=_shared_text(phase),
+        priority=needs.priority,
+        arrival=micros(metadata.creation_timestamp) or 0,
+        terminating=metadata.deletion_timestamp is not None,
+        assigned_name=_shared_text(node),
+        group=grouped,
+        terms=needs.terms,
+        nominated=_shared_text(status.nominated_node_name or ""),
+        message=(scheduled.message or "") if scheduled is not None and scheduled.status == "False" else "",
+        conditions=b"" if scheduled is None else pod.raw_conditions(),
+        generation=metadata.generation,
+        max_run_time=_max_run_time(spec),
+        started=micros(status.start_time),
+        owners=owners_of(metadata),
+        gone_by=None if metadata.deletion_timestamp is None else micros(metadata.deletion_timestamp),
+        eviction_mark=_eviction_mark(status.conditions) if grouped and node and status.conditions else "",
+    )
+
+
+def _stage(phase: str, *, assigned: bool) -> Stage:
+    stage = _STAGE_OF_PHASE.get(phase, Stage.ACTIVE if assigned else Stage.UNKNOWN)
+    return Stage.ACTIVE if assigned and stage is Stage.PENDING else stage
+
+
+def _max_run_time(spec: PodSpec) -> int | None:
+    """Return activeDeadlineSeconds if it is in the range that an API server accepts."""
+    seconds = spec.active_deadline_seconds
+    return seconds if type(seconds) is int and 0 < seconds < 2**31 else None
+
+
+def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus) -> Routing:
+    is_runtime = bool((metadata.labels or {}).get(RUNTIME_LABEL))
+    routing = _shared_routing(needs.scheduler_name, needs.gates, is_runtime)
+    made, extended = status.resource_claim_statuses, status.extended_resource_claim_status
+    if not made and extended is None:
+        return routing
+    return replace(
+        routing,
+        made_claims=tuple((each.name, each.resource_claim_name or "") for each in made or ()),
+        extended_claim="" if extended is None else extended.resource_claim_name or "",
+    )
+
+
+def _group(spec: PodSpec) -> str | None:
+    name = spec.scheduling_group.get("podGroupName") if isinstance(spec.scheduling_group, dict) else None
+    return name if isinstance(name, str) and name else None
+
+
+# Thousands of Pods have equal values, so intern them. The caches are bounded, so that unused values are freed.
+
+
+@lru_cache(maxsize=8192)
+def _shared_text(text: str) -> str:
+    return text
+
+
+@lru_cache(maxsize=8192)
+def _shared_labels(labels: tuple[tuple[str, str], ...]) -> dict[str, str]:
+    return dict(labels)
+
+
+@lru_cache(maxsize=1024)
+def _shared_routing(scheduler: str, gates: tuple[str, ...], is_runtime: bool) -> Routing:  # noqa: FBT001
+    return Routing(scheduler, gates, is_runtime)
+
+
+def _eviction_mark(conditions: Iterable[PodCondition]) -> str:
+    """Return the mark that `writes.eviction` has written, or "" if there is none."""
+    for condition in conditions:
+        is_marked = condition.type == GROUP_EVICTION and condition.status == TRUE
+        if is_marked and (mark := _MARK.fullmatch(condition.message or "")):
+            return mark[1]
+    return ""

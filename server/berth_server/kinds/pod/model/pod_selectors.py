@@ -1,0 +1,123 @@
+"""Services and controllers, whose selectors say which Pods default topology spreading keeps apart.
+
+The state stores one Selector for each object. An object that selects nothing, or everything, is not stored.
+"""
+
+from dataclasses import dataclass
+from typing import Any, ClassVar, Final
+
+import msgspec
+
+from berth_server.objects.faults import Faults
+from berth_server.objects.followed import Api, Followed, Role
+from berth_server.objects.resources import ObjectMeta, Resource
+from berth_server.objects.selectors import Selector, compile_selector
+
+
+class SelectingSpec(msgspec.Struct, frozen=True):
+    """The one field that Berth reads from the `spec` of a Service or controller."""
+
+    selector: Any = None
+
+
+class Selecting(Resource, frozen=True, rename="camel"):
+    """An object that selects Pods."""
+
+    has_label_map: ClassVar[bool] = False
+    """Whether `spec.selector` is a map of labels. Otherwise it is a LabelSelector."""
+    spec: SelectingSpec | None = None
+
+    def selector(self) -> Selector | None:
+        """Return the selector, or None if it is absent, empty or malformed."""
+        raw = None if self.spec is None else self.spec.selector
+        return _compiled({"matchLabels": raw} if self.has_label_map else raw)
+
+
+class ServiceResource(Selecting, frozen=True):
+    """A Service. It applies to every Pod of its namespace that it selects."""
+
+    kind: ClassVar[str] = "Service"
+    has_label_map: ClassVar[bool] = True
+
+
+class ReplicationController(Selecting, frozen=True):
+    """A ReplicationController. It applies to the Pods that name it as their controller."""
+
+    kind: ClassVar[str] = "ReplicationController"
+    has_label_map: ClassVar[bool] = True
+
+
+class ReplicaSet(Selecting, frozen=True):
+    """A ReplicaSet. It applies to the Pods that name it as their controller."""
+
+    kind: ClassVar[str] = "ReplicaSet"
+
+
+class StatefulSet(Selecting, frozen=True):
+    """A StatefulSet. It applies to the Pods that name it as their controller."""
+
+    kind: ClassVar[str] = "StatefulSet"
+
+
+class OwnerReference(msgspec.Struct, frozen=True, rename="camel"):
+    """One entry of `metadata.ownerReferences`."""
+
+    api_version: str | None = None
+    kind: str | None = None
+    name: str | None = None
+    controller: bool | None = None
+    selector: Any = None
+    """The owner's LabelSelector, in a Pod that Berth builds from a manifest. Kubernetes has no such field."""
+
+
+class PodMeta(ObjectMeta, frozen=True, rename="camel"):
+    """The fields of a Pod's `metadata` that Berth reads."""
+
+    owner_references: list[OwnerReference] | None = None
+
+    def controller(self) -> OwnerReference | None:
+        """Return the reference to the Pod's controller, if default spreading applies to that kind of controller."""
+        for owner in self.owner_references or ():
+            if owner.controller:
+                return owner if (owner.api_version, owner.kind) in _CONTROLLERS else None
+        return None
+
+
+@dataclass(frozen=True, slots=True)
+class Controller:
+    """The ReplicaSet, StatefulSet or ReplicationController of a Pod."""
+
+    kind: str
+    name: str
+    selector: Selector | None = None
+    """The selector of a controller that comes from a manifest. If None, the cluster's object has the selector."""
+
+
+def controller_of(owner: OwnerReference | None) -> Controller | None:
+    """Translate the result of `PodMeta.controller`."""
+    return None if owner is None else Controller(owner.kind or "", owner.name or "", _compiled(owner.selector))
+
+
+def _compiled(raw: Any) -> Selector | None:
+    found = compile_selector(raw, "", Faults())
+    return found if found is not None and found.requirements else None
+
+
+def _followed(struct: type[Selecting], group: str = "") -> Followed:
+    return Followed(
+        Api(struct.kind, group, plural=f"{struct.kind.lower()}s"),
+        struct,
+        Role.RELATED,
+        limitation=f"the Pods of a {struct.kind} may not be spread by default",
+    )
+
+
+WORKLOADS: Final = (
+    _followed(ServiceResource),
+    _followed(ReplicationController),
+    _followed(ReplicaSet, "apps"),
+    _followed(StatefulSet, "apps"),
+)
+_CONTROLLERS: Final = frozenset(
+    {("v1", ReplicationController.kind), ("apps/v1", ReplicaSet.kind), ("apps/v1", StatefulSet.kind)}
+)

@@ -1,0 +1,351 @@
+"""Parses a Pod's scheduling requirements into one value, which Pods with equal requirements share.
+
+Parsing never raises. A malformed field becomes the Pod's `fault`, with a path and a message. A constraint that Berth
+cannot evaluate becomes a caveat. This module does not read Nodes.
+"""
+
+from collections.abc import Hashable, Mapping
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Any, Final
+
+import msgspec
+
+from berth_server.kinds.pod.model.affinity import (
+    Affinities,
+    Spread,
+    TermOwner,
+    mapping,
+    parse_affinities,
+    parse_spreads,
+    parse_weight,
+)
+from berth_server.kinds.pod.model.device_needs import ExtendedRequest, claim_entries, extended_requests
+from berth_server.kinds.pod.model.disks import InlineDisk, inline_disks
+from berth_server.kinds.pod.model.features import required_features
+from berth_server.kinds.pod.model.node_selectors import NodeTerm, compile_node_selector, compile_term
+from berth_server.kinds.pod.model.objects import Container, PodSpec, PodStatus, Volume
+from berth_server.kinds.pod.model.pod_selectors import Controller, OwnerReference, PodMeta, controller_of
+from berth_server.kinds.pod.model.requests import Asked, asked_by
+from berth_server.kinds.pod.model.taints import Toleration, parse_tolerations
+from berth_server.objects.faults import Fault, Faults
+from berth_server.objects.group import ClaimEntry
+from berth_server.objects.item import Item, Requests
+from berth_server.objects.sensitive import PSEUDONYM
+
+INVALID_PORTS: Final = "InvalidPorts"
+INVALID_SPEC: Final = "InvalidSpec"
+DEFAULT_SCHEDULER: Final = "default-scheduler"
+DYNAMIC_RESOURCES: Final = "DynamicResources"
+VOLUME_BINDING: Final = "VolumeBinding"
+
+_MAX_CONTAINERS: Final = 512
+_MAX_PORT: Final = 65535
+_ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 -- the API's wildcard address; no socket is bound here
+_MAX_KEPT: Final = 16 * 1024
+"""The largest manifest to cache, in bytes. Larger ones are parsed each time, which bounds the cache's memory."""
+
+
+@dataclass(frozen=True, slots=True)
+class HostPort:
+    """A host port that a Pod uses. Stored in `Item.terms`."""
+
+    address: str
+    protocol: str
+    port: int
+
+    def conflicts(self, other: "HostPort") -> bool:
+        """Whether the two have the same protocol and port, and their addresses are equal or one is the wildcard."""
+        return (self.protocol, self.port) == (other.protocol, other.port) and (
+            self.address == other.address or _ANY_ADDRESS in (self.address, other.address)
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimUse:
+    """A PersistentVolumeClaim that a Pod uses. Stored in `Item.terms`, to count the volumes on each Node."""
+
+    namespace: str
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class NewClaim:
+    """A claim that would be created for a hypothetical Pod. Stored in `Item.terms`; each occurrence is one volume."""
+
+    template: bytes = b""
+    """The claim as JSON, unless `like` is set."""
+    like: ClaimUse | None = None
+    """For the copy of a Pod, the original's ephemeral claim."""
+
+
+@dataclass(frozen=True, slots=True)
+class PodNeeds:
+    """The scheduling requirements of a Pod."""
+
+    asked: Asked
+    selector: tuple[tuple[str, str], ...]
+    """`spec.nodeSelector`, sorted."""
+    nodes: tuple[NodeTerm, ...] | None
+    """The required node affinity, or None if there is none."""
+    preferred_nodes: tuple[tuple[int, NodeTerm], ...]
+    """The preferred node affinity terms, with their weights."""
+    tolerations: tuple[Toleration, ...]
+    affinities: Affinities
+    spreads: tuple[Spread, ...]
+    preferred_spreads: tuple[Spread, ...]
+    host_ports: tuple[HostPort, ...]
+    images: tuple[str, ...] = field(metadata=PSEUDONYM)
+    """The normalized image name of each container and image volume."""
+    claims: tuple[ClaimUse, ...]
+    scheduler_name: str
+    gates: tuple[str, ...]
+    priority: int
+    fault: Fault | None
+    """The error that prevents the Pod from being placed, if any."""
+    caveats: tuple[str, ...]
+    """The constraints that Berth cannot evaluate, as phrases from a fixed list."""
+    controller: Controller | None = None
+    """The controller whose Pods default topology spreading counts."""
+    features: frozenset[str] = frozenset()
+    """The features that a Node must declare."""
+    preempts: bool = True
+    """False if the preemption policy is Never."""
+    ephemeral: tuple[ClaimUse, ...] = ()
+    """The claims of ephemeral volumes, which the Pod must own. They are also in `claims`."""
+    disks: tuple[InlineDisk, ...] = ()
+    claim_templates: tuple[tuple[str, bytes], ...] = ()
+    """Only in a manifest: the name of each volume whose claim a controller would create, and that claim as JSON."""
+    metadata: tuple[str | int | None, ...] = field(default=(), metadata=PSEUDONYM)
+    """What custom plugins read of the metadata. See `framework.metadata`."""
+    resource_claims: tuple[ClaimEntry, ...] = ()
+    extended: tuple[ExtendedRequest, ...] = ()
+
+    @property
+    def requests(self) -> Requests:
+        """The requests that must fit on the Node, including `pods: 1`. cpu is in millicores."""
+        return self.asked.requests
+
+    @property
+    def tally(self) -> Requests:
+        """See `Item.tally`."""
+        return self.asked.tally
+
+    @property
+    def terms(self) -> tuple[Hashable, ...]:
+        """The affinity terms, host ports and volumes through which the Pod affects other Pods. See `Item.terms`."""
+        terms = (*self.affinities.bearings, *self.host_ports, *self.claims, *self.disks)
+        return (*terms, *(NewClaim(each) for _, each in self.claim_templates)) if self.claim_templates else terms
+
+
+def needs_of(item: Item) -> PodNeeds:
+    """Return the scheduling requirements of a Pod."""
+    needs: PodNeeds = item.spec
+    return needs
+
+
+class _Manifest(msgspec.Struct, frozen=True):
+    """The parse cache's key. It holds only the fields parsed here, so Pods from one template have equal keys."""
+
+    spec: PodSpec
+    kubelet: PodStatus | None
+    namespace: str
+    name: str
+    labels: dict[str, str]
+    controller: OwnerReference | None
+
+
+_manifests: Final = msgspec.json.Decoder(_Manifest)
+
+
+def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None) -> PodNeeds:
+    """Parse a Pod. `status` provides the resources that a bound Pod holds. Never raises, for any JSON."""
+    volumes = [volume for volume in spec.volumes or () if volume.bears]
+    names_claims = any(volume.ephemeral is not None for volume in volumes)
+    looks_at_labels = spec.affinity is not None or spec.topology_spread_constraints is not None
+    manifest = _Manifest(
+        msgspec.structs.replace(spec, node_name=None, scheduling_group=None, volumes=volumes),
+        # A pending Pod holds nothing. Extra resources in its status are left from a binding that failed.
+        status.of_resources() if status is not None and spec.node_name else None,
+        metadata.namespace,
+        metadata.name if names_claims else "",
+        (metadata.labels or {}) if looks_at_labels else {},
+        metadata.controller(),
+    )
+    data = msgspec.json.encode(manifest)
+    return _shared(_parse(manifest)) if len(data) > _MAX_KEPT else _parse_template(data)
+
+
+@lru_cache(maxsize=2048)
+def _parse_template(data: bytes) -> PodNeeds:
+    """Parse an encoded manifest. The result is cached, because thousands of Pods often share a few templates."""
+    return _shared(_parse(_manifests.decode(data)))
+
+
+@lru_cache(maxsize=4096)
+def _shared(needs: PodNeeds) -> PodNeeds:
+    """Intern the value, so that different manifests with equal requirements share one object."""
+    return needs
+
+
+def _parse(manifest: _Manifest) -> PodNeeds:
+    faults = Faults()
+    spec, owner = manifest.spec, TermOwner(manifest.namespace, manifest.labels)
+    containers = (*(spec.init_containers or ()), *(spec.containers or ()))
+    if len(containers) > _MAX_CONTAINERS:
+        faults.invalid(INVALID_SPEC, "spec.containers", f"{len(containers)} containers; the limit is {_MAX_CONTAINERS}")
+        spec = PodSpec()
+        containers = ()
+    affinity = mapping(spec.affinity, "spec.affinity", faults)
+    path = "spec.affinity.nodeAffinity"
+    node_affinity = mapping(affinity.get("nodeAffinity"), path, faults)
+    hard, soft = parse_spreads(spec.topology_spread_constraints, owner, faults)
+    volumes = manifest.spec.volumes or []
+    return PodNeeds(
+        asked=asked_by(spec, manifest.kubelet, faults),
+        selector=_node_selector(spec.node_selector, faults),
+        nodes=compile_node_selector(
+            node_affinity.get("requiredDuringSchedulingIgnoredDuringExecution"),
+            f"{path}.requiredDuringSchedulingIgnoredDuringExecution",
+            faults,
+        ),
+        preferred_nodes=_preferred_nodes(node_affinity, path, faults),
+        tolerations=parse_tolerations(spec.tolerations, faults),
+        affinities=parse_affinities(affinity, owner, faults),
+        spreads=hard,
+        preferred_spreads=soft,
+        host_ports=_host_ports(spec, faults),
+        images=_images(spec, containers),
+        claims=_claims(manifest, volumes),
+        claim_templates=tuple(
+            (str(each.name), msgspec.json.encode(each.persistent_volume_claim["template"]))
+            for each in volumes
+            if isinstance(each.persistent_volume_claim, dict) and "template" in each.persistent_volume_claim
+        ),
+        scheduler_name=spec.scheduler_name or DEFAULT_SCHEDULER,
+        gates=_gates(spec.scheduling_gates, faults),
+        priority=spec.priority or 0,
+        preempts=spec.preemption_policy != "Never",
+        resource_claims=claim_entries(spec.resource_claims, INVALID_SPEC, faults),
+        extended=extended_requests(spec),
+        fault=faults.first(),
+        caveats=_caveats(spec),
+        controller=controller_of(manifest.controller),
+        features=required_features(spec),
+        ephemeral=_claims(manifest, [each for each in volumes if each.ephemeral is not None]),
+        disks=inline_disks(volumes),
+    )
+
+
+def image_name(name: str) -> str:
+    """Return the image name as Nodes list it: append `:latest` if it has no tag."""
+    return name if name.rfind(":") > name.rfind("/") else f"{name}:latest"
+
+
+def _node_selector(raw: Any, faults: Faults) -> tuple[tuple[str, str], ...]:
+    path = "spec.nodeSelector"
+    found = mapping(raw, path, faults)
+    for key, value in found.items():
+        if not isinstance(value, str):
+            faults.unsupported(f"{path}.{key}", value)
+            return ()
+    return tuple(sorted(found.items()))
+
+
+def _preferred_nodes(affinity: Mapping[str, Any], path: str, faults: Faults) -> tuple[tuple[int, NodeTerm], ...]:
+    name = "preferredDuringSchedulingIgnoredDuringExecution"
+    raw = affinity.get(name)
+    if raw is None:
+        return ()
+    if not isinstance(raw, list):
+        faults.unsupported(f"{path}.{name}", raw)
+        return ()
+    found = []
+    for index, one in enumerate(raw):
+        where = f"{path}.{name}[{index}]"
+        entry = mapping(one, where, faults)
+        weight = parse_weight(entry.get("weight"), f"{where}.weight", faults)
+        term = compile_term(entry.get("preference"), f"{where}.preference", faults)
+        if weight is not None:
+            found.append((weight, term))
+    return tuple(found)
+
+
+def _host_ports(spec: PodSpec, faults: Faults) -> tuple[HostPort, ...]:
+    """Return the host ports of containers and sidecars. Other init containers exit early and are ignored."""
+    sources = [
+        *((one, f"spec.containers[{index}]") for index, one in enumerate(spec.containers or ())),
+        *(
+            (one, f"spec.initContainers[{index}]")
+            for index, one in enumerate(spec.init_containers or ())
+            if one.restart_policy == "Always"
+        ),
+    ]
+    found: dict[HostPort, None] = {}
+    for container, path in sources:
+        for index, raw in enumerate(container.ports if isinstance(container.ports, list) else ()):
+            port = _host_port(mapping(raw, f"{path}.ports[{index}]", faults), f"{path}.ports[{index}]", faults)
+            if port is not None:
+                found[port] = None
+        if not isinstance(container.ports, list | None):
+            faults.unsupported(f"{path}.ports", container.ports)
+    return tuple(found)
+
+
+def _host_port(raw: Mapping[str, Any], path: str, faults: Faults) -> HostPort | None:
+    number = raw.get("hostPort") or 0
+    if isinstance(number, bool) or not isinstance(number, int) or not 0 <= number <= _MAX_PORT:
+        faults.invalid(INVALID_PORTS, f"{path}.hostPort", f"a port is a number from 1 to {_MAX_PORT}")
+        return None
+    address, protocol = raw.get("hostIP") or _ANY_ADDRESS, raw.get("protocol") or "TCP"
+    if not isinstance(address, str) or not isinstance(protocol, str):
+        faults.invalid(INVALID_PORTS, path, "hostIP and protocol must be strings")
+        return None
+    return HostPort(address, protocol, number) if number else None
+
+
+def _images(spec: PodSpec, containers: tuple[Container, ...]) -> tuple[str, ...]:
+    volumes = [each.image.get("reference") for each in spec.volumes or () if isinstance(each.image, dict)]
+    names = [container.image for container in containers] + volumes
+    return tuple(image_name(name) if isinstance(name, str) else "" for name in names)
+
+
+def _claims(manifest: _Manifest, volumes: list[Volume]) -> tuple[ClaimUse, ...]:
+    found: dict[ClaimUse, None] = {}
+    for volume in volumes:
+        claim = volume.persistent_volume_claim
+        name = claim.get("claimName") if isinstance(claim, dict) else None
+        if volume.ephemeral is not None:
+            name = f"{manifest.name}-{volume.name}"
+        if isinstance(name, str) and name:
+            found[ClaimUse(manifest.namespace, name)] = None
+    return tuple(found)
+
+
+def _gates(raw: Any, faults: Faults) -> tuple[str, ...]:
+    path = "spec.schedulingGates"
+    if raw is None:
+        return ()
+    if not isinstance(raw, list):
+        faults.unsupported(path, raw)
+        return ()
+    names = [mapping(one, f"{path}[{index}]", faults).get("name") for index, one in enumerate(raw)]
+    return tuple(name for name in names if isinstance(name, str))
+
+
+def _caveats(spec: PodSpec) -> tuple[str, ...]:
+    """Return the caveats that follow from the spec alone. The `caveats` module adds the others."""
+    found = []
+    # A claim without a name occurs in a manifest that has not been submitted yet.
+    unmade = sum(
+        isinstance(claim := volume.persistent_volume_claim, dict)
+        and not (claim.get("claimName") or "template" in claim)
+        for volume in spec.volumes or ()
+    )
+    if unmade:
+        found.append(f"{VOLUME_BINDING} ({_many(unmade, 'claim')} to be made)")
+    return tuple(found)
+
+
+def _many(count: int, what: str) -> str:
+    return f"{count} {what}{'' if count == 1 else 's'}"

@@ -1,0 +1,138 @@
+"""Parses and matches taints and tolerations, by the rules of `Toleration.ToleratesTaint` in k8s.io/api."""
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from berth_server.kinds.pod.model.node_selectors import integer
+from berth_server.objects.faults import Faults
+
+NO_SCHEDULE: Final = "NoSchedule"
+NO_EXECUTE: Final = "NoExecute"
+PREFER_NO_SCHEDULE: Final = "PreferNoSchedule"
+INVALID_TOLERATION: Final = "InvalidToleration"
+INVALID_TAINT: Final = "InvalidTaint"
+
+_EFFECTS: Final = ("", NO_SCHEDULE, PREFER_NO_SCHEDULE, NO_EXECUTE)
+_OPERATORS: Final = ("", "Equal", "Exists", "Lt", "Gt")
+_DECIMAL: Final = re.compile(r"0|-?[1-9][0-9]*")
+_MAX_TOLERATIONS: Final = 256
+
+
+@dataclass(frozen=True, slots=True)
+class Taint:
+    """One taint of a Node."""
+
+    key: str
+    value: str
+    effect: str
+
+    @property
+    def repels(self) -> bool:
+        """Whether the taint rejects Pods that do not tolerate it."""
+        return self.effect in (NO_SCHEDULE, NO_EXECUTE)
+
+    def __str__(self) -> str:
+        return f"{self.key}: {self.value}"
+
+
+@dataclass(frozen=True, slots=True)
+class Toleration:
+    """One toleration. An empty key matches every key, and an empty effect matches every effect."""
+
+    key: str
+    operator: str
+    value: str
+    effect: str
+
+    def tolerates(self, taint: Taint) -> bool:
+        """Whether the toleration matches the taint. A stored Pod has Lt or Gt only if their feature gate is on."""
+        if self.effect and self.effect != taint.effect:
+            return False
+        if self.key and self.key != taint.key:
+            return False
+        if self.operator in ("", "Equal"):
+            return self.value == taint.value
+        if self.operator == "Exists":
+            return True
+        found, bound = (integer(each) if _DECIMAL.fullmatch(each) else None for each in (taint.value, self.value))
+        if found is None or bound is None:
+            return False
+        return found > bound if self.operator == "Gt" else found < bound
+
+
+UNSCHEDULABLE: Final = Taint("node.kubernetes.io/unschedulable", "", NO_SCHEDULE)
+"""The taint that a cordoned Node is assumed to have, even before the node controller adds it."""
+
+
+def tolerated(taint: Taint, tolerations: Iterable[Toleration]) -> bool:
+    """Whether any of the tolerations matches the taint."""
+    return any(toleration.tolerates(taint) for toleration in tolerations)
+
+
+def first_untolerated(taints: Sequence[Taint], tolerations: Sequence[Toleration]) -> Taint | None:
+    """Return the first NoSchedule or NoExecute taint that is not tolerated."""
+    return next((taint for taint in taints if taint.repels and not tolerated(taint, tolerations)), None)
+
+
+def parse_tolerations(raw: Any, faults: Faults) -> tuple[Toleration, ...]:
+    """Read `spec.tolerations`."""
+    path = "spec.tolerations"
+    if raw is None:
+        return ()
+    if not isinstance(raw, list):
+        faults.unsupported(path, raw)
+        return ()
+    if len(raw) > _MAX_TOLERATIONS:
+        faults.invalid(INVALID_TOLERATION, path, f"{len(raw)} tolerations; the limit is {_MAX_TOLERATIONS}")
+        return ()
+    found = [_toleration(one, f"{path}[{index}]", faults) for index, one in enumerate(raw)]
+    return tuple(each for each in found if each is not None)
+
+
+def parse_taints(raw: Any, faults: Faults) -> tuple[Taint, ...]:
+    """Read `spec.taints` of a Node."""
+    path = "spec.taints"
+    if raw is None:
+        return ()
+    if not isinstance(raw, list):
+        faults.unsupported(path, raw)
+        return ()
+    found = []
+    for index, one in enumerate(raw):
+        texts = _texts(one, ("key", "value", "effect"), f"{path}[{index}]", faults)
+        if texts is None:
+            continue
+        if not texts[0] or texts[2] not in _EFFECTS[1:]:
+            faults.invalid(INVALID_TAINT, f"{path}[{index}]", "a taint needs a key and a known effect")
+            continue
+        found.append(Taint(*texts))
+    return tuple(found)
+
+
+def _toleration(raw: Any, path: str, faults: Faults) -> Toleration | None:
+    texts = _texts(raw, ("key", "operator", "value", "effect"), path, faults)
+    if texts is None:
+        return None
+    key, operator, _, effect = texts
+    if operator not in _OPERATORS:
+        faults.unsupported(f"{path}.operator", operator)
+    elif effect not in _EFFECTS:
+        faults.unsupported(f"{path}.effect", effect)
+    elif not key and operator != "Exists":
+        faults.invalid(INVALID_TOLERATION, f"{path}.operator", "a toleration without a key needs operator Exists")
+    else:
+        return Toleration(*texts)
+    return None
+
+
+def _texts(raw: Any, names: Sequence[str], path: str, faults: Faults) -> list[str] | None:
+    if not isinstance(raw, dict):
+        faults.unsupported(path, raw)
+        return None
+    for name in names:
+        if not isinstance(raw.get(name), str | None):
+            faults.unsupported(f"{path}.{name}", raw[name])
+            return None
+    return [raw.get(name) or "" for name in names]

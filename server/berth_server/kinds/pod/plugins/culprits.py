@@ -1,0 +1,101 @@
+"""Names the label, port or term for which Nodes reject a Pod. kube-scheduler's messages name only the filter.
+
+A row is the index of a Node in the view.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+from typing import Final
+
+import numpy as np
+
+from berth_server.framework.contracts import Nearest
+from berth_server.kinds.pod.model.affinity import HOSTNAME, Term
+from berth_server.kinds.pod.model.node_masks import Mask, term_rows
+from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.model.spec import HostPort, PodNeeds
+from berth_server.state.view import Rows, View
+
+_MOST: Final = 4
+"""The longest list in a message."""
+_LONGEST: Final = 400
+_SIGNS: Final = {NodeOperator.IN: "=", NodeOperator.NOT_IN: "!=", NodeOperator.GT: ">", NodeOperator.LT: "<"}
+
+
+def culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | None:
+    """See Kind."""
+    row, text = int(rows[0]), ""
+    match reason:
+        case "NodeAffinity":
+            row, text = _missing_labels(needs, view, rows)
+        case "PortsTaken":
+            text = _listed(_ports_in_use(needs.host_ports, view, row))
+            text = text and f"host port {text} is in use"
+        case "MissingTopologyLabel":
+            keys = (each.topology_key for each in needs.spreads if not view.domains(each.topology_key).present[row])
+            text = f"lacks the topology label {_listed(keys)}"
+        case "TopologySpread":
+            limits = (f"maxSkew {each.max_skew} over {each.topology_key}" for each in needs.spreads)
+            text = f"would exceed {_listed(limits, ' or ')}"
+        case "PodAffinity":
+            text = f"needs {_listed(map(_neighbour, needs.affinities.required), ' and ')}"
+        case "PodAntiAffinity":
+            text = f"must avoid {_listed(map(_neighbour, needs.affinities.repelled), ' and ')}"
+    return Nearest(row, text if len(text) <= _LONGEST else f"{text[:_LONGEST]}...") if text else None
+
+
+def _missing_labels(needs: PodNeeds, view: View, rows: Rows) -> tuple[int, str]:
+    """Find the row and the affinity term with the fewest unmet conditions. The row is -1 if no Node meets them."""
+    selector = [NodeTerm((NodeRequirement(key, NodeOperator.IN, (value,)),)) for key, value in needs.selector]
+    best: tuple[int, list[tuple[NodeTerm, Mask]]] | None = None
+    for alternative in [[]] if needs.nodes is None else filter(None, map(_conditions, needs.nodes)):
+        met = [(each, term_rows(view, each)) for each in (*selector, *alternative)]
+        row = int(rows[np.argmax(sum(mask[rows].astype(np.int64) for _, mask in met))])
+        unmet = [(each, mask) for each, mask in met if not mask[row]]
+        if best is None or len(unmet) < len(best[1]):
+            best = row, unmet
+    if best is None or not best[1]:
+        return int(rows[0]), ""
+    row, unmet = best
+    if nowhere := [each for each, mask in unmet if not mask.any()]:
+        others = _other_values(nowhere[0], view) if len(nowhere) == 1 else ""
+        return -1, f"no Node has {_listed(map(_text, nowhere), ' or ')}{others}"
+    return row, f"lacks {_listed(_text(each) for each, _ in unmet)}"
+
+
+def _conditions(term: NodeTerm) -> list[NodeTerm]:
+    """Split a term into terms with one condition each."""
+    return [*(NodeTerm((each,)) for each in term.requirements), *(NodeTerm(names=(each,)) for each in term.names)]
+
+
+def _text(condition: NodeTerm) -> str:
+    if condition.names:
+        name, equal = condition.names[0]
+        return f"the name {name}" if equal else f"a name other than {name}"
+    rule = condition.requirements[0]
+    if rule.operator not in _SIGNS:
+        return f"the label {rule.key}" if rule.operator is NodeOperator.EXISTS else f"!{rule.key}"
+    if len(rule.values) == 1:
+        return f"{rule.key}{_SIGNS[rule.operator]}{rule.values[0]}"
+    return f"{rule.key} {rule.operator.lower()} ({_listed(rule.values)})"
+
+
+def _other_values(condition: NodeTerm, view: View) -> str:
+    """List the values that Nodes do have, which shows a typing error at a glance."""
+    values = sorted(view.domains(condition.requirements[0].key).values) if condition.requirements else []
+    return f" (Nodes have {_listed(values)})" if values else ""
+
+
+def _ports_in_use(wanted: Sequence[HostPort], view: View, row: int) -> Iterator[str]:
+    used = view.terms(lambda term: isinstance(term, HostPort) and any(map(term.conflicts, wanted)), wanted)
+    return (f"{port.port}/{port.protocol}" for port, counts in used if counts[row])
+
+
+def _neighbour(term: Term) -> str:
+    where = "on the same Node" if term.topology_key == HOSTNAME else f"in the same {term.topology_key}"
+    return f"a Pod with {term.selector} {where}"
+
+
+def _listed(texts: Iterable[str], separator: str = ", ") -> str:
+    shown = list(islice(dict.fromkeys(texts), _MOST + 1))
+    return separator.join([*shown[:_MOST], "..."] if len(shown) > _MOST else shown)

@@ -1,0 +1,40 @@
+"""Default topology spreading, which applies to a Pod that has no spread constraints of its own."""
+
+from collections.abc import Iterator
+from functools import reduce
+from operator import and_
+from typing import Final
+
+from berth_server.kinds.pod.model.affinity import HOSTNAME, Spread
+from berth_server.kinds.pod.model.pod_selectors import ServiceResource
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.objects.item import Item
+from berth_server.objects.selectors import EVERYTHING, Selector
+from berth_server.state.view import View
+
+SYSTEM_DEFAULTS: Final = (Spread(HOSTNAME, 3, EVERYTHING), Spread("topology.kubernetes.io/zone", 5, EVERYTHING))
+"""kube-scheduler's built-in ScheduleAnyway constraints. `default_selector` replaces their selectors."""
+
+
+def default_selector(item: Item, view: View) -> Selector | None:
+    """Return the conjunction of the selectors of the Pod's Services and controller, or None if there are none."""
+    found = view.selecting(ServiceResource.kind, item.namespace, item.labels)
+    controller = needs_of(item).controller
+    if controller is not None:
+        selector = controller.selector or view.related(controller.kind, item.namespace, controller.name)
+        if selector is not None:
+            found.append(selector)
+    return reduce(and_, found) if found else None
+
+
+def spread_caveats(item: Item, view: View) -> Iterator[str]:
+    """Yield a caveat for each resource that `default_selector` needs and Berth may not list."""
+    needs = needs_of(item)
+    if needs.spreads or needs.preferred_spreads:
+        return
+    kinds = [ServiceResource.kind] if item.labels else []
+    if needs.controller is not None and needs.controller.selector is None:
+        kinds.append(needs.controller.kind)
+    for kind in kinds:
+        if view.is_forbidden(kind):
+            yield f"PodTopologySpread (cannot list {kind.lower()}s; affects scores only)"

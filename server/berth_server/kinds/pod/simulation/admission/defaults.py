@@ -1,0 +1,63 @@
+"""The API server's defaults for a Pod, as far as they affect placement. Each function changes `spec` in place."""
+
+from math import ceil
+from typing import Any, Final
+
+from berth.amounts import of_item
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.requests import CPU, MEMORY, Amounts
+from berth_server.kinds.pod.simulation.admission.policies import JSON
+from berth_server.kinds.pod.simulation.admission.values import at, containers, entries, fill, of_containers
+
+_GRACE_SECONDS: Final = 300
+_TOLERATED: Final = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
+
+
+def default_containers(spec: JSON) -> None:
+    """Default requests to limits and, under hostNetwork, host ports to container ports."""
+    for each in containers(spec):
+        fill(each, ("resources", "requests"), at(each, "resources", "limits"))
+        for port in entries(each.get("ports")) if spec.get("hostNetwork") is True else ():
+            if not port.get("hostPort"):
+                port["hostPort"] = port.get("containerPort")
+
+
+def default_pod_resources(spec: JSON) -> None:
+    """Default Pod-level requests to those of the containers, or else to the Pod-level limits.
+
+    Since Kubernetes 1.37 this happens after admission, so the defaults of a LimitRange count.
+    """
+    requests, limits = at(spec, "resources", "requests"), at(spec, "resources", "limits")
+    if not requests and not limits:
+        return
+    pages = {name: each for name, each in of_containers(spec, "limits").items() if name.startswith("hugepages-")}
+    fill(spec, ("resources", "limits"), _written({name: each for name, each in pages.items() if name not in requests}))
+    asked = {name: each for name, each in of_containers(spec, "requests").items() if name in (CPU, MEMORY)}
+    fill(spec, ("resources", "requests"), {**at(spec, "resources", "limits"), **_written(asked)})
+
+
+def default_tolerations(spec: JSON) -> None:
+    """Tolerate a Node that is not ready or unreachable for five minutes, as DefaultTolerationSeconds does."""
+    given = entries(spec.get("tolerations"))
+    add_tolerations(
+        spec,
+        [
+            {"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": _GRACE_SECONDS}
+            for key in _TOLERATED
+            if not any(each.get("key") in (key, "", None) and each.get("effect") in _EVICTING for each in given)
+        ],
+    )
+
+
+_EVICTING: Final = ("NoExecute", "", None)
+
+
+def add_tolerations(spec: JSON, more: list[JSON]) -> None:
+    """Append the tolerations that the Pod does not have yet."""
+    given: Any = spec.get("tolerations")
+    if more and isinstance(given, list | None):
+        spec["tolerations"] = [*(given or ()), *(each for each in more if each not in (given or ()))]
+
+
+def _written(amounts: Amounts) -> JSON:
+    return {name: of_item(POD, name, ceil(amount)) for name, amount in amounts.items()}

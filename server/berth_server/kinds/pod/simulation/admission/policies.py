@@ -1,0 +1,123 @@
+"""The resources that admission reads: LimitRanges, ResourceQuotas, RuntimeClasses and PriorityClasses.
+
+They affect only manifests, because stored Pods have passed admission already. So their changes wake no waiting Pod.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, ClassVar, Final
+
+import msgspec
+
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.followed import Api, Followed, Role
+from berth_server.objects.related import Related
+from berth_server.objects.resources import Resource
+from berth_server.objects.sensitive import OMITTED
+
+JSON = dict[str, Any]
+_NO_POOL: Final = PoolKey(POD, "", "admission")
+
+
+class PolicyResource(Resource, frozen=True, rename="camel"):
+    """An object that admission reads. Its fields stay untyped, because few of them are ever used."""
+
+
+class LimitRange(PolicyResource, frozen=True, rename="camel"):
+    """The default, smallest and largest resources of the Pods in a namespace."""
+
+    kind: ClassVar[str] = "LimitRange"
+    spec: Any = None
+
+
+class ResourceQuota(PolicyResource, frozen=True, rename="camel"):
+    """The total resources of the Pods in a namespace."""
+
+    kind: ClassVar[str] = "ResourceQuota"
+    spec: Any = None
+    status: Any = None
+
+
+class RuntimeClass(PolicyResource, frozen=True, rename="camel"):
+    """The overhead, node selector and tolerations of the Pods that name it."""
+
+    kind: ClassVar[str] = "RuntimeClass"
+    overhead: Any = None
+    scheduling: Any = None
+
+
+class PriorityClass(PolicyResource, frozen=True, rename="camel"):
+    """The priority of the Pods that name it."""
+
+    kind: ClassVar[str] = "PriorityClass"
+    value: Any = None
+    global_default: Any = None
+    preemption_policy: Any = None
+
+
+def _followed(struct: type[Resource], api: Api, effect: str) -> Followed:
+    return Followed(api, struct, Role.RELATED, limitation=f"answers about manifests ignore {effect}")
+
+
+FOLLOWS: Final = (
+    _followed(LimitRange, Api("LimitRange", plural="limitranges", has_status=False), "default requests"),
+    _followed(ResourceQuota, Api("ResourceQuota", plural="resourcequotas"), "quotas"),
+    _followed(
+        RuntimeClass,
+        Api("RuntimeClass", "node.k8s.io", "v1", "runtimeclasses", namespaced=False, has_status=False),
+        "runtimeClassName",
+    ),
+    _followed(
+        PriorityClass,
+        Api("PriorityClass", "scheduling.k8s.io", "v1", "priorityclasses", namespaced=False, has_status=False),
+        "priorityClassName",
+    ),
+)
+KINDS: Final = frozenset(each.kind for each in FOLLOWS)
+
+
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """The stored value of a PolicyResource."""
+
+    content: str = field(default="{}", metadata=OMITTED)
+    """The object without its metadata, as JSON."""
+
+    def decoded(self) -> JSON:
+        """Return a new copy of the content."""
+        found: JSON = msgspec.json.decode(self.content)
+        return found
+
+
+def policy_of(resource: PolicyResource) -> Related:
+    """Translate an object that admission reads."""
+    metadata, content = resource.metadata, msgspec.to_builtins(resource)
+    del content["metadata"]
+    return Related(
+        _NO_POOL, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, _policy(content)
+    )
+
+
+def with_usage(quota: Related, before: Related) -> Related:
+    """Return a ResourceQuota with the status of its previous version."""
+    return replace(quota, value=_policy({**quota.value.decoded(), "status": before.value.decoded().get("status")}))
+
+
+def _policy(content: JSON) -> Policy:
+    return Policy(msgspec.json.encode(content).decode())
+
+
+class Policies:
+    """The policies of a cluster, by kind and namespace."""
+
+    def __init__(self, every: Iterable[Related]) -> None:
+        self._found: dict[tuple[str, str], dict[str, Policy]] = {}
+        for each in every:
+            if each.kind in KINDS:
+                self._found.setdefault((each.kind, each.namespace), {})[each.name] = each.value
+
+    def of(self, struct: type[PolicyResource], namespace: str = "") -> Mapping[str, JSON]:
+        """Return the content of the objects of one kind, in name order."""
+        found = self._found.get((struct.kind, namespace), {})
+        return {name: found[name].decoded() for name in sorted(found)}

@@ -1,0 +1,92 @@
+"""The ResourceQuota admission plugin: which quotas cover a Pod, and what the Pod counts against them."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, added
+from berth_server.kinds.pod.simulation.admission.policies import JSON
+from berth_server.kinds.pod.simulation.admission.values import at, containers, entries, of_pod, parsed
+from berth_server.objects.admission import Charge
+
+_REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
+_PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
+
+
+def covering(spec: JSON, quotas: Mapping[str, JSON]) -> dict[str, JSON]:
+    """Return the quotas whose scopes all match the Pod."""
+
+    def scopes(quota: JSON) -> list[JSON]:
+        plain = at(quota, "spec").get("scopes")
+        named = [{"scopeName": each, "operator": "Exists"} for each in plain] if isinstance(plain, list) else []
+        return [*named, *entries(at(quota, "spec", "scopeSelector").get("matchExpressions"))]
+
+    return {name: quota for name, quota in quotas.items() if all(_in_scope(spec, each) for each in scopes(quota))}
+
+
+def violations(spec: JSON, quotas: Mapping[str, JSON]) -> Iterator[str]:
+    """Yield a reason for each container that lacks a cpu or memory value which a quota limits."""
+    if at(spec, "resources", "requests") or at(spec, "resources", "limits"):
+        return
+    for name, quota in quotas.items():
+        for limit in at(quota, "spec", "hard"):
+            field, resource = _counted(limit)
+            for each in containers(spec) if resource in (CPU, MEMORY) else ():
+                if resource not in at(each, "resources", field):
+                    yield f"ResourceQuota {name}: container {each.get('name')} must set resources.{field}.{resource}"
+
+
+def charges(spec: JSON, namespace: str, quotas: Mapping[str, JSON]) -> Iterator[Charge]:
+    """Yield what the Pod counts against each limit of the quotas."""
+    if not quotas:
+        return
+    overhead, limits = parsed(spec.get("overhead")), of_pod(spec, "limits")
+    totals = {
+        "requests": {**added(of_pod(spec, "requests"), overhead), PODS: 1},
+        "limits": added(limits, {name: amount for name, amount in overhead.items() if name in limits}),
+    }
+    for name, quota in quotas.items():
+        for limit, quantity in at(quota, "spec", "hard").items():
+            field, resource = _counted(limit)
+            hard = parsed({resource: quantity}).get(resource)
+            used = parsed({resource: at(quota, "status", "used").get(limit)}).get(resource)
+            if used is None and (field == "limits" or at(quota, "spec").keys() & {"scopes", "scopeSelector"}):
+                used = 0
+            if hard is not None and (amount := totals[field].get(resource)):
+                yield Charge(f"{namespace}/{name}", limit, resource, amount, hard, used)
+
+
+def _counted(limit: str) -> tuple[str, str]:
+    """Return the field and the resource that a key of `spec.hard` counts. The resource is "" if Pods do not count."""
+    field, _, resource = limit.partition(".")
+    if field == "requests" or (field == "limits" and resource in (CPU, MEMORY, EPHEMERAL_STORAGE)):
+        return field, resource
+    if limit in (CPU, MEMORY, EPHEMERAL_STORAGE) or limit.startswith("hugepages-"):
+        return "requests", limit
+    return "requests", PODS if limit in (PODS, "count/pods") else ""
+
+
+def _in_scope(spec: JSON, scope: JSON) -> bool:
+    match scope.get("scopeName"):
+        case "Terminating" | "NotTerminating" as name:
+            return (spec.get("activeDeadlineSeconds") is not None) == bool(name == "Terminating")
+        case "BestEffort" | "NotBestEffort" as name:
+            asks = any(of_pod(spec, field).get(each) for field in ("requests", "limits") for each in (CPU, MEMORY))
+            return asks == bool(name == "NotBestEffort")
+        case "PriorityClass":
+            return _selects(scope, spec.get("priorityClassName"))
+        case "CrossNamespacePodAffinity":
+            return any(each.get("namespaces") or each.get("namespaceSelector") is not None for each in _terms(spec))
+    return False
+
+
+def _selects(scope: JSON, name: Any) -> bool:
+    operator, values = scope.get("operator"), scope.get("values")
+    found = bool(name) and (operator in ("Exists", "DoesNotExist") or (isinstance(values, list) and name in values))
+    return found == (operator in ("In", "Exists"))
+
+
+def _terms(spec: JSON) -> Iterator[JSON]:
+    for side in ("podAffinity", "podAntiAffinity"):
+        affinity = at(spec, "affinity", side)
+        yield from entries(affinity.get(_REQUIRED))
+        yield from (at(each, "podAffinityTerm") for each in entries(affinity.get(_PREFERRED)))

@@ -1,0 +1,63 @@
+"""Tolerant access to the JSON of a manifest, and sums of its resources."""
+
+from collections.abc import Iterator
+from typing import Any
+
+from berth_server.kinds.pod.model.requests import Amounts, added, amounts, largest
+from berth_server.kinds.pod.simulation.admission.policies import JSON
+from berth_server.objects.faults import Faults
+
+
+def at(value: Any, *path: str) -> JSON:
+    """Return the object at a path, or a new empty one if there is none."""
+    for step in path:
+        value = value.get(step) if isinstance(value, dict) else None
+    return value if isinstance(value, dict) else {}
+
+
+def entries(value: Any) -> list[JSON]:
+    """Return the objects in a list, or none if the value is not a list."""
+    return [each for each in value if isinstance(each, dict)] if isinstance(value, list) else []
+
+
+def containers(spec: JSON) -> Iterator[JSON]:
+    """Yield the containers and init containers of a Pod."""
+    yield from entries(spec.get("containers"))
+    yield from entries(spec.get("initContainers"))
+
+
+def fill(parent: JSON, path: tuple[str, ...], defaults: JSON) -> None:
+    """Add the missing keys of `defaults` to the object at a path. Creates the object, but replaces no other value."""
+    if not defaults:
+        return
+    for step in path:
+        if parent.get(step) is None:
+            parent[step] = {}
+        if not isinstance(parent[step], dict):
+            return
+        parent = parent[step]
+    parent.update({key: value for key, value in defaults.items() if key not in parent})
+
+
+def parsed(quantities: Any) -> Amounts:
+    """Parse a ResourceList, leaving out malformed quantities."""
+    return amounts(quantities, "", Faults())
+
+
+def of_containers(spec: JSON, field: str) -> Amounts:
+    """Return the peak of the containers' `requests` or `limits`. Init containers run beside the earlier sidecars."""
+    running: Amounts = {}
+    peak: Amounts = {}
+    for each in entries(spec.get("initContainers")):
+        total = added(running, parsed(at(each, "resources", field)))
+        peak = largest(peak, total)
+        if each.get("restartPolicy") == "Always":
+            running = total
+    for each in entries(spec.get("containers")):
+        running = added(running, parsed(at(each, "resources", field)))
+    return largest(running, peak)
+
+
+def of_pod(spec: JSON, field: str) -> Amounts:
+    """Return a Pod's `requests` or `limits`, without overhead. Pod-level resources replace those of the containers."""
+    return {**of_containers(spec, field), **parsed(at(spec, "resources", field))}

@@ -1,0 +1,144 @@
+"""The Nodes and related objects that a simulation adds or changes. Pure."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from math import ceil
+from typing import Final
+
+import msgspec
+import numpy as np
+
+from berth_server.kinds.pod.devices.stored import replica_slices
+from berth_server.kinds.pod.model.affinity import HOSTNAME
+from berth_server.kinds.pod.model.node import NodeFacts, facts_of
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.requests import amounts, is_counted
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.model.taints import NO_SCHEDULE, Taint
+from berth_server.kinds.pod.plugins.nodes import selected, tolerated
+from berth_server.kinds.pod.related import NAMESPACE
+from berth_server.kinds.pod.simulation.admission.policies import ResourceQuota, with_usage
+from berth_server.kinds.pod.simulation.admission.values import at, entries, fill
+from berth_server.kinds.pod.volumes.capacity import replica_reports
+from berth_server.kinds.pod.volumes.facts import CLAIM, CSI_NODE, UNSUBMITTED, default_class
+from berth_server.kinds.pod.volumes.objects import StorageClass
+from berth_server.objects.admission import Admitted
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.faults import Faults
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related, RelatedKey
+from berth_server.state.view import View
+
+_CONDITION: Final = "node.kubernetes.io/"
+_REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
+_TRANSIENT: Final = (
+    _CONDITION,
+    "node.cloudprovider.kubernetes.io/",
+    "ToBeDeletedByClusterAutoscaler",
+    "DeletionCandidateOfClusterAutoscaler",
+    "karpenter.sh/disrupt",
+    "karpenter.sh/unregistered",
+    "cloud.google.com/impending-node-termination",
+    "aws-node-termination-handler/",
+)
+"""Taints with these prefixes say that one particular Node is unhealthy, starting or being removed."""
+_NAME_LABELS: Final = ("/hostname", "/node", "/nodename", "/nodeid")
+"""The endings of labels that can hold a Node's name. Drivers of local storage select a Node by such a label."""
+_CONTROL_PLANE: Final = frozenset({"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"})
+_BOUND_ONCE: Final = ("PersistentVolumeClaim", "PersistentVolume", "ResourceClaim")
+"""Applying a manifest over an object of these kinds changes neither its binding nor its allocation."""
+_CORDON: Final = Taint(f"{_CONDITION}unschedulable", "", NO_SCHEDULE)
+
+
+def replica(node: Candidate, name: str, related: Mapping[RelatedKey, Related]) -> tuple[Candidate, list[Related]]:
+    """See Kind. It copies the labels, features, devices, volume limits, storage capacity and lasting taints."""
+    taints = tuple(each for each in facts_of(node).taints if not each.key.startswith(_TRANSIENT))
+    facts = NodeFacts(taints, features=facts_of(node).features)
+    labels = {HOSTNAME: node.name, **(node.labels or {})}
+    own = {
+        key: value
+        for key, value in labels.items()
+        if key.endswith(_NAME_LABELS) and value in (node.name, labels[HOSTNAME])
+    }
+    new = replace(node, name=name, node=name, labels=labels | dict.fromkeys(own, name), status=facts)
+    limits = related.get((POD, CSI_NODE, "", node.name))
+    copies = [*replica_slices(node.name, name, related.values()), *replica_reports(own, name, related.values())]
+    return new, copies if limits is None else [*copies, replace(limits, name=name)]
+
+
+def replica_rank(node: Candidate) -> int:
+    """See Kind. Healthy workers come first, then other workers, then the control plane."""
+    facts = facts_of(node)
+    keys = [each.key for each in facts.taints]
+    is_unwell = bool(node.unavailable) or facts.unschedulable or any(key.startswith(_TRANSIENT) for key in keys)
+    return is_unwell + 2 * (not _CONTROL_PLANE.isdisjoint([*(node.labels or ()), *keys]))
+
+
+def daemon_nodes(item: Item, view: View) -> list[int]:
+    """See Kind. The DaemonSet controller considers only the node selector, node affinity and taints."""
+    needs = needs_of(item)
+    rows: list[int] = np.flatnonzero(selected(view, needs) & tolerated(view, needs.tolerations)).tolist()
+    return rows
+
+
+def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+    """See Kind.admit. A Namespace gets a label with its name.
+
+    A claim gets the default StorageClass if it names none. It is also marked, because no controller has seen it.
+    """
+    content = msgspec.json.decode(manifest)
+    if resource == NAMESPACE:
+        fill(content, ("metadata", "labels"), {"kubernetes.io/metadata.name": content["metadata"]["name"]})
+    elif resource == CLAIM:
+        fill(content, ("metadata", "annotations"), {UNSUBMITTED: ""})
+        if default := default_class(
+            {each.name: each.value for each in related.values() if each.kind == StorageClass.kind}
+        ):
+            fill(content, ("spec",), {"storageClassName": default})
+    return Admitted(msgspec.json.encode(content))
+
+
+def applied(new: Related, before: Related) -> Related:
+    """See Kind. `kubectl apply` keeps the labels of a Namespace that the manifest does not mention."""
+    if new.kind == NAMESPACE:
+        return replace(new, value={**before.value, **new.value})
+    if new.kind == ResourceQuota.kind:
+        return with_usage(new, before)
+    return before if new.kind in _BOUND_ONCE else new
+
+
+def cordoned(node: Candidate) -> Candidate:
+    """See Kind. Also adds the unschedulable taint, as the node controller does.
+
+    The taint affects topology spread constraints that set nodeTaintsPolicy to Honor.
+    """
+    facts = facts_of(node)
+    return replace(node, status=replace(facts, unschedulable=True, taints=(*facts.taints, _CORDON)))
+
+
+def units(resource: str, quantity: str) -> int | None:
+    """See Kind."""
+    amount = amounts({resource: quantity}, "", Faults()).get(resource)
+    return ceil(amount) if amount is not None and is_counted(resource) else None
+
+
+def pinned(manifest: bytes) -> bytes:
+    """Rewrite a Pod with `spec.nodeName`, so that the filters check what the kubelet of that Node would.
+
+    No scheduler sees such a Pod. The kubelet checks resources, ports, node affinity and NoExecute taints, and ignores
+    NoSchedule taints, the Pod's affinity to other Pods, and topology spread.
+    """
+    pod = msgspec.json.decode(manifest)
+    pod.pop("status", None)
+    spec = pod["spec"]
+    is_named = {"key": "metadata.name", "operator": "In", "values": [spec.pop("nodeName")]}
+    required = at(spec, "affinity", "nodeAffinity", _REQUIRED)
+    terms = [
+        term | {"matchFields": [*entries(term.get("matchFields")), is_named]}
+        for term in entries(required.get("nodeSelectorTerms")) or [{}]
+    ]
+    spec["affinity"] = {"nodeAffinity": {_REQUIRED: {"nodeSelectorTerms": terms}}}
+    spec["tolerations"] = [*entries(spec.get("tolerations")), {"operator": "Exists", "effect": "NoSchedule"}]
+    spec["preemptionPolicy"] = "Never"
+    spec.pop("topologySpreadConstraints", None)
+    return msgspec.json.encode(pod)

@@ -1,0 +1,197 @@
+"""Chooses the victims and the placement of one preemptor: the cheaper of Berth's search and kube-scheduler's answer."""
+
+from collections.abc import Container, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from math import inf
+from typing import Final
+
+from berth_server.groups.algorithm.context import PlacementContext, chunks
+from berth_server.groups.algorithm.feasibility import is_unresolvable
+from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.objects.item import Item
+from berth_server.placement.preemption.search import upstream
+from berth_server.placement.preemption.search.cost import Cost, Solution, cost_of
+from berth_server.placement.preemption.search.index import Occupants, occupants
+from berth_server.placement.preemption.search.problem import Problem, resources_of
+from berth_server.placement.preemption.search.scenario import Scenario, needed
+from berth_server.placement.preemption.search.steps import LayoutChangedError
+from berth_server.placement.preemption.search.units import Unit, Units
+from berth_server.placement.preemption.search.victim_search import VictimSearch
+
+MAX_SAMPLE: Final = 100
+"""On how many candidates kube-scheduler's answer for an item without a group is computed."""
+
+
+class ClusterChangedError(Exception):
+    """The cluster changed during the choice, so that its result is not valid. Try again."""
+
+
+@dataclass(frozen=True, slots=True)
+class VictimChoice:
+    """A preemption that the filters have confirmed: without `victims` and `awaited`, the members fit as `placed`."""
+
+    placed: tuple[Placed, ...]
+    victims: tuple[Unit, ...]
+    awaited: tuple[Item, ...]
+    """The items that are terminating already, and whose capacity the placement needs."""
+    cost: Cost
+
+
+async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: bool = False) -> VictimChoice | None:
+    """Return the cheapest preemption that was found, or None. The caller must discard the context's trial.
+
+    With `alone`, the tree is a leaf that wraps one item without a group. Every member needs a UID. Raises
+    ClusterChangedError, PinnedError and PluginError.
+    """
+    members = [item for leaf in leaves(tree) for item in leaf.pending]
+    if not members or is_unresolvable(tree):
+        return None
+    trial = context.trial
+    try:
+        indexes = await _indexes(context, units, members)
+        if not any(len(each.columns) for each in indexes):
+            return None
+        leaving = _leaving(units, indexes)
+        for some in chunks([*members, *leaving]):
+            await context.pause()
+            for item in some:
+                trial.remove(item.uid)
+        scenario = Scenario(context, units)
+        best = await _Chooser(scenario, tree, members, indexes, alone=alone).best()
+        return None if best is None else await _confirmed(scenario, best, leaving)
+    except LayoutChangedError:
+        raise ClusterChangedError from None
+
+
+class _Chooser:
+    def __init__(
+        self, scenario: Scenario, tree: Tree, members: list[Item], indexes: list[Occupants], *, alone: bool
+    ) -> None:
+        self._scenario = scenario
+        self._tree = tree
+        self._members = members
+        self._indexes = indexes
+        self._alone = alone
+
+    async def best(self) -> Solution | None:
+        if len(self._indexes) != 1:
+            # The search works on one pool. Members of several pools get kube-scheduler's answer.
+            return self._allowed(await upstream.for_tree(self._scenario, self._tree))
+        if len(list(_required(self._tree))) == len(self._members):
+            return await self._for_all()
+        # kube-scheduler places every member that fits the emptied cluster, so compare on the same members.
+        theirs = await upstream.for_tree(self._scenario, self._tree)
+        best, hopeful = None, {each.item.uid: each.item for each in theirs.placed} if theirs else {}
+        if theirs is not None:
+            problem = await self._problem(hopeful.values())
+            best = await self._polished(problem, await self._search(problem, self._allowed(theirs)))
+        if best is None and (fewest := list(_required(self._tree, hopeful)) or [*hopeful.values(), *self._members][:1]):
+            problem = await self._problem(fewest)
+            best = await self._polished(problem, await self._search(problem))
+        return best
+
+    async def _for_all(self) -> Solution | None:
+        problem = await self._problem(self._members)
+        search = await self._search(problem)
+        if search.exact:
+            return search.best
+        if self._alone:
+            theirs = await upstream.for_item(
+                self._scenario, self._members[0], _sample(problem, search.best), simple=problem.simple
+            )
+        else:
+            theirs = await upstream.for_tree(self._scenario, self._tree)
+        found = [each for each in (search.best, self._allowed(theirs)) if each is not None]
+        search.best = min(found, key=lambda each: each.cost, default=None)
+        return await self._polished(problem, search)
+
+    async def _problem(self, members: Iterable[Item]) -> Problem:
+        return await Problem.prepare(self._scenario, self._tree, {each.uid for each in members}, self._indexes[0])
+
+    async def _search(self, problem: Problem, best: Solution | None = None) -> VictimSearch:
+        search = VictimSearch(problem, best)
+        await search.run()
+        return search
+
+    async def _polished(self, problem: Problem, search: VictimSearch) -> Solution | None:
+        """Look for another placement that needs only some of the victims of a result that may not be optimal."""
+        best = search.best
+        if search.exact or best is None or not best.victims:
+            return best
+        again = VictimSearch(problem, best, frozenset(best.victims))
+        await again.run()
+        return again.best
+
+    def _allowed(self, found: Solution | None) -> Solution | None:
+        return None if found and found.cost.violations and self._scenario.units.rules.hard_budgets else found
+
+
+def _required(tree: Tree, hopeful: Container[str] = ()) -> Iterator[Item]:
+    """Yield the first members with which a tree reaches its minimum. Those whose UIDs are `hopeful` come first."""
+    if isinstance(tree, Leaf):
+        yield from sorted(tree.pending, key=lambda item: item.uid not in hopeful)[: max(tree.needed, 0)]
+        return
+    needs = [list(_required(child, hopeful)) for child in tree.children if not is_unresolvable(child)]
+    needs.sort(key=lambda some: (bool(some), any(item.uid not in hopeful for item in some)))
+    for members in needs[: tree.minimum]:
+        yield from members
+
+
+def _sample(problem: Problem, best: Solution | None) -> list[str]:
+    """Return the most promising candidates on which one item could cost less than `best`."""
+
+    def rows(priority: int, items: float) -> list[int]:
+        problem.admit(priority, None)
+        ranked, needs = problem.ranked(problem.members[0])
+        found: list[int] = ranked[needs < items][:MAX_SAMPLE].tolist()
+        return found
+
+    if best is None or best.cost.violations:
+        hopeful = rows(problem.levels[-1], inf)
+    else:
+        lower = [level for level in problem.levels if level < best.cost.priority]
+        hopeful = [*(rows(lower[-1], inf) if lower else ()), *rows(best.cost.priority, best.cost.items)]
+    return [problem.room.columns.uids[row] for row in list(dict.fromkeys(hopeful))[:MAX_SAMPLE]]
+
+
+async def _indexes(context: PlacementContext, units: Units, members: Sequence[Item]) -> list[Occupants]:
+    found = []
+    for item in {each.pool: each for each in members}.values():
+        view = units.state.view(item)
+        found.append(await occupants(units, view.pool, resources_of(members, view), context.pause))
+    return found
+
+
+def _leaving(units: Units, indexes: Iterable[Occupants]) -> list[Item]:
+    """Return the items of lower priority whose capacity becomes free without a further eviction."""
+    state, rules = units.state, units.rules
+    uids = {item.uid for index in indexes for items in index.terminating.values() for item in items}
+    items = filter(None, map(state.items.get, sorted({*uids, *rules.evicting} - rules.stuck)))
+    return [item for item in items if state.groups.priority_of(item) < units.priority]
+
+
+async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]) -> VictimChoice:
+    """Check a solution against the current state, drop what it does not need, and find the items to wait for."""
+    units, placed, trial = scenario.units, best.placed, scenario.context.trial
+    if not await scenario.holds(best.victims, placed):
+        raise ClusterChangedError
+    victims = await scenario.spare(units.reprieve_order(best.victims), placed, simple=False)
+
+    async def can_stay(some: Sequence[str], _: object) -> bool:
+        for uid in some:
+            trial.restore(uid)
+        if await scenario.holds(victims, placed):
+            return True
+        for uid in some:
+            trial.remove(uid)
+        return False
+
+    used = {each.candidate for each in placed}
+    # If only capacity can reject the members, an item elsewhere matters only through terms of its own.
+    is_local = bool(leaving) and scenario.is_simple(placed)
+    where = units.state.occupancy.where
+    near = {item.uid: item for item in leaving if not is_local or item.terms or not used.isdisjoint(where(item.uid))}
+    order = sorted(near, key=lambda uid: not used.isdisjoint(where(uid)))
+    awaited = tuple(near[uid] for uid in await needed(order, can_stay))
+    return VictimChoice(placed, tuple(victims), awaited, cost_of(units, victims))

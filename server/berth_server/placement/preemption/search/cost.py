@@ -1,0 +1,56 @@
+"""The cost of a set of victims. Costs compare as tuples, and the lowest is best."""
+
+from collections import Counter
+from collections.abc import Collection
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from berth_server.groups.model.outcome import Placed
+from berth_server.objects.group import POD_GROUP
+from berth_server.placement.preemption.search.units import Unit, Units, importance
+
+NO_PRIORITY: Final = -(2**62)
+"""The highest victim priority if there is no victim."""
+
+
+class Cost(NamedTuple):
+    """What a preemption costs."""
+
+    violations: int
+    """The evictions beyond a budget."""
+    priority: int
+    """The highest priority of a victim."""
+    items: int
+
+
+@dataclass(frozen=True, slots=True)
+class Solution:
+    """A placement of the preemptor's members, and the victims that it needs."""
+
+    placed: tuple[Placed, ...]
+    victims: tuple[Unit, ...]
+    cost: Cost
+
+
+def cost_of(units: Units, victims: Collection[Unit]) -> Cost:
+    """Return the cost of evicting `victims`."""
+    covered = sorted((unit for unit in victims if unit.budgets), key=importance)
+    priority = max((unit.priority for unit in victims), default=NO_PRIORITY)
+    return Cost(units.violations(covered), priority, sum(len(unit.items) for unit in victims))
+
+
+def broken_gangs(units: Units, victims: Collection[Unit]) -> int:
+    """Count the gangs that lose single members and then have fewer than their minimum."""
+    state = units.state
+    lost = Counter(
+        (item.namespace, item.group) for unit in victims if unit.group is None for item in unit.items if item.group
+    )
+    broken = 0
+    for (namespace, name), count in lost.items():
+        group = state.groups.named(POD_GROUP, namespace, name)
+        if group is not None and group.gang:
+            members = (state.items[uid] for uid in state.groups.linked(group))
+            broken += (
+                sum(each.holds_capacity and not units.is_leaving(each) for each in members) - count < group.minimum
+            )
+    return broken

@@ -1,0 +1,75 @@
+"""Lists the minimal sets of units that free enough capacity on one candidate."""
+
+from collections.abc import Hashable, Sequence
+from operator import ge, sub
+from typing import Final
+
+from berth_server.placement.preemption.search.units import Unit
+
+Amounts = Sequence[float]
+Cover = tuple[Unit, ...]
+MAX_STEPS: Final = 150
+"""The limit on the partial sets that one call tries. Seven units never reach it."""
+
+
+class Covers:
+    """The covers of one deficit. `complete` is false if there were too many to list.
+
+    Of units that are interchangeable, only the first ones in `offers` are used.
+    """
+
+    def __init__(self, deficit: Amounts, offers: Sequence[tuple[Unit, Amounts]]) -> None:
+        """`offers` has what each unit frees on the candidate, with the least important unit first."""
+        self.found: list[Cover] = []
+        self.steps = 0
+        self._deficit = deficit
+        useful = [(unit, frees) for unit, frees in offers if _helps(frees, deficit)]
+        # The units that free most for each item come first, so that the first covers are the cheapest.
+        self._offers = sorted(useful, key=lambda offer: (bool(offer[0].budgets), -self._worth(*offer)))
+        self._classes = [_class_of(unit) for unit, _ in self._offers]
+        self._rest = [[0.0] * len(deficit)]
+        for _, frees in reversed(self._offers):
+            self._rest.insert(0, [one + other for one, other in zip(frees, self._rest[0], strict=True)])
+        self._extend([], 0, deficit)
+
+    @property
+    def complete(self) -> bool:
+        """Whether `found` has every cover."""
+        return self.steps < MAX_STEPS
+
+    def _worth(self, unit: Unit, frees: Amounts) -> float:
+        pairs = zip(frees, self._deficit, strict=True)
+        return sum(min(amount / short, 1.0) for amount, short in pairs if short > 0) / len(unit.items)
+
+    def _extend(self, chosen: list[int], start: int, short: Amounts) -> None:
+        if max(short, default=0) <= 0:
+            if all(any(map(_exceeds, self._offers[each][1], short, self._deficit)) for each in chosen):
+                self.found.append(tuple(self._offers[each][0] for each in chosen))
+            return
+        tried = set()
+        for at in range(start, len(self._offers)):
+            if (self.found and not self.complete) or not all(map(ge, self._rest[at], short)):
+                return
+            frees = self._offers[at][1]
+            if self._classes[at] not in tried and _helps(frees, short):
+                tried.add(self._classes[at])
+                self.steps += 1
+                if self.steps > 4 * MAX_STEPS:
+                    return
+                self._extend([*chosen, at], at + 1, list(map(sub, short, frees)))
+
+
+def _exceeds(frees: float, short: float, deficit: float) -> bool:
+    """Whether a cover that leaves `short` would lack this resource without the unit that frees `frees`."""
+    return deficit > 0 and short + frees > 0
+
+
+def _helps(frees: Amounts, short: Amounts) -> bool:
+    return any(amount > 0 and lacking > 0 for amount, lacking in zip(frees, short, strict=True))
+
+
+def _class_of(unit: Unit) -> Hashable:
+    if len(unit.items) > 1:
+        return unit
+    (item,) = unit.items
+    return id(item.spec), item.requests, item.group, unit.priority, unit.budgets

@@ -1,0 +1,221 @@
+"""The input of a search: the members to place, the rows that each may use, and the victims that a row requires."""
+
+from collections.abc import Collection, Container, Hashable, Sequence
+from collections.abc import Set as AbstractSet
+from math import inf
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from berth_server.groups.model.outcome import Placed, Region
+from berth_server.groups.model.tree import Tree
+from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.cost import NO_PRIORITY
+from berth_server.placement.preemption.search.covers import Cover, Covers
+from berth_server.placement.preemption.search.index import Floats, Occupants
+from berth_server.placement.preemption.search.room import Room
+from berth_server.placement.preemption.search.scenario import Scenario, needed
+from berth_server.placement.preemption.search.steps import (
+    LayoutChangedError,
+    MemberShape,
+    MemberStep,
+    SearchScope,
+    shapes_of,
+    steps_of,
+)
+from berth_server.placement.preemption.search.units import Unit
+from berth_server.state.view import Rows, View
+
+_START: Final = np.zeros(1, np.intp)
+_ASK_WORK: Final = 10
+"""The work of asking the filters once."""
+_MAX_VERIFIED: Final = 8
+"""How many covers of a row the filters are asked about."""
+
+
+class RowCovers(NamedTuple):
+    """The sets of further victims with which a member fits a row."""
+
+    covers: list[Cover]
+    complete: bool
+    work: int
+
+
+class Problem:
+    """The members of one pool that a search must place. Create it with `prepare`."""
+
+    def __init__(
+        self,
+        scenario: Scenario,
+        steps: Sequence[SearchScope | MemberStep],
+        shapes: dict[str, MemberShape],
+        view: View,
+        occupants: Occupants,
+    ) -> None:
+        self.scenario = scenario
+        self.steps = steps
+        self.shapes = shapes
+        self.members = [step for step in steps if isinstance(step, MemberStep)]
+        self.simple = all(shape.simple for shape in shapes.values())
+        self.room = Room(view, occupants, resources_of([each.item for each in self.members], view))
+        self.levels = [NO_PRIORITY, *sorted(each for each in occupants.priorities if each < scenario.units.priority)]
+        size = len(self.members)
+        self.ranking_work = len(view.columns) // 50
+        """The work of ranking the rows for one member."""
+        self.work_limit = min(400 * size**2, 20_000) + (400 + 2 * self.ranking_work) * size + len(view.columns)
+        """The work that one run of a search may do. It always covers a few greedy placements."""
+        self.likeness = occupants.likeness
+        self._view = view
+        self._possible = np.logical_or.reduce([shape.possible for shape in set(shapes.values())])
+        self._least: dict[SearchScope, Floats] = {}
+        self._rows: dict[Region, Rows] = {}
+        self._places: dict[tuple[SearchScope, Region], tuple[list[Region], Rows, Rows]] = {}
+        self._covers: dict[Hashable, RowCovers] = {}
+
+    @classmethod
+    async def prepare(cls, scenario: Scenario, tree: Tree, wanted: Container[str], occupants: Occupants) -> "Problem":
+        """Prepare a search for the members whose UIDs are `wanted`. Raises LayoutChangedError and PluginError."""
+        await scenario.show(())
+        steps = list(steps_of(tree, wanted, SearchScope(None, None)))
+        items = [step.item for step in steps if isinstance(step, MemberStep)]
+        shapes = await shapes_of(scenario.context, items, occupants.columns, scenario.units.rules.unresolvable)
+        view = scenario.context.trial.view(items[0])
+        if view.columns is not occupants.columns:
+            raise LayoutChangedError
+        return cls(scenario, steps, shapes, view.detached(), occupants)
+
+    def ask(self, item: Item) -> Floats:
+        """Return a member's requests."""
+        return np.array(self.room.amounts(item))
+
+    def admit(self, priority: int, only: AbstractSet[Unit] | None) -> float:
+        """Admit the units up to a priority, and return a lower bound on the evicted items. Infinity means hopeless."""
+        self.room.admit(priority, None if only is None else [unit for unit in only if unit.priority <= priority])
+        *_, whole = self.members[0].scope.outwards()
+        first = self.steps[0]
+        need = self._need(whole, 0)
+        return max(need, min(self.domains(first), default=(inf,))[0]) if isinstance(first, SearchScope) else need
+
+    def need(self, member: MemberStep) -> float:
+        """Return a lower bound on the further items that this member and the later ones evict."""
+        if len(self.members) == 1:
+            return 0.0  # `ranked` gives the same bound
+        scopes = zip(member.scope.outwards(), member.positions, strict=True)
+        # A scope that has no more members left than the one inside it gives no better bound.
+        distinct = {len(scope.members) - at: (scope, at) for scope, at in reversed(list(scopes))}
+        return max(self._need(scope, at) for scope, at in distinct.values())
+
+    def domains(self, scope: SearchScope) -> list[tuple[float, Region]]:
+        """Return the domains that could hold a group, with a lower bound on the evicted items, the lowest first."""
+        assert scope.group is not None
+        assert scope.parent is not None
+        key = (scope, scope.parent.region)
+        if key not in self._places:
+            every = self.scenario.context.placements(scope.group, scope.parent.region)
+            places = [place for place in every if len(self._rows_of(place))]
+            rows = [self._rows_of(place) for place in places]
+            starts = np.cumsum([0, *map(len, rows)])[:-1]
+            self._places[key] = places, np.concatenate(rows) if rows else _START[:0], starts
+        places, inside, starts = self._places[key]
+        if not places:
+            return []
+        count = len(scope.members)
+        needs = self.room.prospects(self._least_from(scope, 0), inside, count).victims(count, starts)
+        return sorted((need, place) for need, place in zip(needs.tolist(), places, strict=True) if need < inf)
+
+    def ranked(self, member: MemberStep) -> tuple[Rows, Floats]:
+        """Return the rows that could take a member, each with a lower bound on the evicted items, the lowest first."""
+        rows = self._rows_of(member.scope.region)
+        rows = rows[self.shapes[member.item.uid].possible[rows]]
+        free, most, price = self.room.prospects(self.ask(member.item), rows, 1)
+        rows, price = rows[most > 0], np.where(free > 0, 0.0, price)[most > 0]
+        order = np.argsort(price, kind="stable")
+        return rows[order], np.ceil(price[order] - 1e-9)
+
+    async def covers(
+        self,
+        member: MemberStep,
+        row: int,
+        priority: int,
+        only: AbstractSet[Unit] | None,
+        victims: Collection[Unit],
+        placed: Sequence[Placed],
+    ) -> RowCovers:
+        """Return the minimal sets of further units, up to `priority`, with which a member fits a row."""
+
+        def admitted(units: Collection[Unit]) -> list[Unit]:
+            return [
+                unit
+                for unit in units
+                if unit.priority <= priority and unit not in victims and (only is None or unit in only)
+            ]
+
+        candidate, scenario = self.room.columns.uids[row], self.scenario
+        deficit = self.room.deficit(self.room.amounts(member.item), row)
+        if self.simple:
+            return self._for_capacity(row, deficit, admitted(scenario.units.on(candidate)) if any(deficit) else [])
+        here, local = Placed(member.item, candidate), admitted(scenario.units.on(candidate))
+        waived = self.shapes[member.item.uid].capacity_codes
+        blockers: list[Unit] | None = []
+        if not await scenario.passes(victims, placed, here, waived):
+            near = admitted(await scenario.blockers(member.item, candidate))
+            blockers = await self._blockers(here, local, near, victims, placed)
+        if blockers is None:
+            return RowCovers([], complete=False, work=3 * _ASK_WORK)
+        for amounts in filter(None, (self.room.freed_by(unit).get(row) for unit in blockers)):
+            deficit = tuple(max(short - amount, 0.0) for short, amount in zip(deficit, amounts, strict=True))
+        found = self._for_capacity(row, deficit, [unit for unit in local if unit not in blockers])
+        covers = [(*blockers, *each) for each in sorted(found.covers, key=len)[:_MAX_VERIFIED]]
+        # The search confirms each complete placement. That is enough for an item without a group.
+        is_alone = len(self.members) == 1
+        valid = [each for each in covers if is_alone or await scenario.passes([*victims, *each], placed, here)]
+        return RowCovers(valid, complete=False, work=found.work + _ASK_WORK * (1 + len(covers) + 2 * len(blockers)))
+
+    async def _blockers(
+        self, member: Placed, local: list[Unit], near: list[Unit], victims: Collection[Unit], placed: Sequence[Placed]
+    ) -> list[Unit] | None:
+        """Return a minimal set of units without which only capacity rejects a member, or None if there is none."""
+        scenario, waived = self.scenario, self.shapes[member.item.uid].capacity_codes
+
+        async def passes(_: Sequence[Unit], gone: Collection[Unit]) -> bool:
+            return await scenario.passes([*victims, *gone], placed, member, waived)
+
+        # Removing everything can also remove what the member has affinity to, so try the likely blockers alone too.
+        likely = {*near, *(unit for unit in local if any(item.terms for item in unit.items))}
+        for units in ({*local, *near}, likely, *(likely - {each} for each in local if each in likely)):
+            if units and await passes((), units):
+                return await needed(scenario.units.reprieve_order(units), passes)
+        return None
+
+    def _for_capacity(self, row: int, deficit: tuple[float, ...], units: list[Unit]) -> RowCovers:
+        key = (row, deficit, *units)
+        if key not in self._covers:
+            covers = Covers(deficit, [(unit, self.room.freed_by(unit)[row]) for unit in reversed(units)])
+            self._covers[key] = RowCovers(covers.found, covers.complete, 1)
+            return RowCovers(covers.found, covers.complete, 1 + len(units) + covers.steps)
+        return self._covers[key]
+
+    def _need(self, scope: SearchScope, start: int) -> float:
+        rows, count = self._rows_of(scope.region), len(scope.members) - start
+        if not len(rows):
+            return inf
+        return float(self.room.prospects(self._least_from(scope, start), rows, count).victims(count, _START)[0])
+
+    def _least_from(self, scope: SearchScope, start: int) -> Floats:
+        """Return the smallest request of each resource among a scope's members from `start` on."""
+        if scope not in self._least:
+            asks = np.array([self.room.amounts(item) for item in reversed(scope.members)])
+            self._least[scope] = np.minimum.accumulate(asks)[::-1]
+        least: Floats = self._least[scope][start]
+        return least
+
+    def _rows_of(self, region: Region) -> Rows:
+        if region not in self._rows:
+            rows = self.scenario.context.rows(self._view, region)
+            self._rows[region] = rows[self._possible[rows]]
+        return self._rows[region]
+
+
+def resources_of(members: Sequence[Item], view: View) -> list[str]:
+    """Return the resources that the members request and the pool has."""
+    return sorted({name for item in members for name, _ in item.requests} & view.columns.resources.keys())

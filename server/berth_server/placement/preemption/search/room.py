@@ -1,0 +1,102 @@
+"""The capacity of one pool during a search, and lower bounds on the number of victims.
+
+A row is one candidate. Amounts are float64, which is exact up to 2^53; the real filters confirm every result.
+"""
+
+from collections.abc import Iterable, Sequence
+from math import inf
+from typing import NamedTuple
+
+import numpy as np
+
+from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.index import Floats, Occupants
+from berth_server.placement.preemption.search.units import Unit
+from berth_server.state.view import Rows, View
+
+
+class Prospects(NamedTuple):
+    """What each of some rows offers to members of one size."""
+
+    free: Floats
+    """How many members fit now."""
+    most: Floats
+    """How many fit if every unit up to the current priority goes."""
+    price: Floats
+    """A lower bound on the evicted items for each member beyond `free`. Infinity if no further member fits."""
+
+    def victims(self, members: int, starts: Rows) -> Floats:
+        """Return a lower bound on the items evicted for `members`, for each run of rows that begins at `starts`."""
+        free, most = np.add.reduceat(self.free, starts), np.add.reduceat(self.most, starts)
+        price = np.where(free < members, np.minimum.reduceat(self.price, starts), 0.0)
+        return np.where(most < members, inf, np.ceil(np.maximum(members - free, 1) * price - 1e-9))
+
+
+class Room:
+    """The free capacity of each row as the search evicts units and places members."""
+
+    def __init__(self, view: View, occupants: Occupants, resources: Sequence[str]) -> None:
+        self.columns = view.columns
+        self._occupants = occupants
+        self._resources = resources
+        self.free: Floats = view.free()[[view.columns.resources[each] for each in resources]].astype(np.float64)
+        self._reach = self._largest = self.free
+        self._amounts: dict[int, list[float]] = {}
+        self._freed: dict[Unit, dict[int, list[float]]] = {}
+
+    def admit(self, priority: int, only: Iterable[Unit] | None = None) -> None:
+        """Let the bounds assume that the items up to `priority` can go, or `only` these units."""
+        sums, self._largest = self._occupants.up_to(priority, self._resources)
+        if only is not None:
+            sums[:] = 0
+            for unit in only:
+                for row, amounts in self.freed_by(unit).items():
+                    sums[:, row] += amounts
+        self._reach = self.free + sums
+
+    def amounts(self, item: Item) -> list[float]:
+        """Return an item's request of each of the room's resources."""
+        found = self._amounts.get(id(item.requests))
+        if found is None:
+            requests = dict(item.requests)
+            found = self._amounts[id(item.requests)] = [float(requests.get(each, 0)) for each in self._resources]
+        return found
+
+    def freed_by(self, unit: Unit) -> dict[int, list[float]]:
+        """Return what a unit frees on each of its rows."""
+        found = self._freed.get(unit)
+        if found is None:
+            found = self._freed[unit] = {}
+            for item, seat in zip(unit.items, unit.seats, strict=True):
+                if (row := self.columns.row_of_uid.get(seat)) is not None:
+                    own = self.amounts(item)
+                    found[row] = [a + b for a, b in zip(found[row], own, strict=True)] if row in found else own
+        return found
+
+    def deficit(self, ask: Sequence[float], row: int) -> tuple[float, ...]:
+        """Return how much of each resource a row lacks for a member."""
+        free = self.free[:, row].tolist()
+        return tuple(max(wanted - left, 0.0) if wanted else 0.0 for wanted, left in zip(ask, free, strict=True))
+
+    def change(self, ask: Floats, row: int, victims: Iterable[Unit], sign: int) -> None:
+        """Place a member on a row and evict units for it, or with `sign` -1 undo that."""
+        self.free[:, row] -= sign * ask
+        self._reach[:, row] -= sign * ask
+        for unit in victims:
+            for at, amounts in self.freed_by(unit).items():
+                self.free[:, at] += np.multiply(amounts, sign)
+
+    def prospects(self, ask: Floats, rows: Rows, members: int) -> Prospects:
+        """Evaluate rows for up to `members` members that each request at least `ask`."""
+        fit = most = np.full(len(rows), float(members))
+        wanted = [(index, amount) for index, amount in enumerate(ask.tolist()) if amount]
+        free = {index: self.free[index].take(rows) for index, _ in wanted}
+        for index, amount in wanted:
+            fit = np.minimum(fit, free[index] / amount)
+            most = np.minimum(most, self._reach[index].take(rows) / amount)
+        fit, most = np.floor(np.maximum(fit, 0.0)), np.floor(np.maximum(most, 0.0))
+        price = np.zeros(len(rows))
+        for index, amount in wanted:
+            short = np.minimum((fit + 1) * amount - free[index], amount)
+            price = np.maximum(price, short / np.maximum(self._largest[index].take(rows), 1.0))
+        return Prospects(fit, most, np.where(most > fit, price, inf))

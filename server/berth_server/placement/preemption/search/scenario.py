@@ -1,0 +1,214 @@
+"""Asks the real filters about hypothetical sets of victims. Every result of a search is confirmed here.
+
+A scenario starts from the cluster without the preemptor's own nominations and without the terminating items of lower
+priority. It leaves the context's trial changed, so the caller must discard the trial afterwards.
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Container, Hashable, Iterable, Sequence
+from dataclasses import replace
+from typing import TypeVar
+
+import numpy as np
+
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.recheck import refilter
+from berth_server.groups.algorithm.context import CHUNK, PlacementContext
+from berth_server.groups.model.outcome import Placed
+from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.units import Unit, Units
+
+T = TypeVar("T")
+
+
+class Scenario:
+    """Shows one set of victims at a time in a trial, and changes the trial only by the difference from the last."""
+
+    def __init__(self, context: PlacementContext, units: Units) -> None:
+        self.context = context
+        self.units = units
+        self._gone: set[Unit] = set()
+        self._placed: list[Placed] = []
+        self._asked: tuple[Item, int, Cycle] | None = None
+        """The last cycle of `passes`, with the state's generation. Any change of the trial drops it."""
+        self._movable: dict[Hashable, list[str]] = {}
+        self._blocking: dict[Hashable, dict[str, dict[str | None, set[Unit]]]] = {}
+
+    async def show(self, victims: Collection[Unit], placed: Sequence[Placed] = ()) -> None:
+        """Make the trial show exactly these victims as gone, and these members as placed."""
+        trial, wanted = self.context.trial, set(victims)
+        if wanted != self._gone or self._placed != list(placed):
+            self._asked = None
+        changes = ((unit, item) for unit in self._gone ^ wanted for item in unit.items)
+        for count, (unit, item) in enumerate(changes, 1):
+            (trial.remove if unit in wanted else trial.restore)(item.uid)
+            if not count % CHUNK:
+                # Pay for the changes now. Thousands at once would make the next view, or the cleanup, a long step.
+                trial.view(item)
+                trial.drop_checkpoints()
+                await self.context.pause()
+        self._gone = wanted
+        while len(self._placed) > len(placed) or self._placed != list(placed[: len(self._placed)]):
+            trial.unplace(self._placed.pop().item.uid)
+        for each in placed[len(self._placed) :]:
+            self.place(each)
+
+    async def passes(
+        self, victims: Collection[Unit], before: Sequence[Placed], member: Placed, waived: Container[int] = ()
+    ) -> bool:
+        """Whether a member passes all filters on its candidate, after the members in `before`."""
+        await self.context.pause()
+        await self.show(victims, before)
+        generation = self.units.state.generation
+        if self._asked is None or self._asked[0] is not member.item or self._asked[1] != generation:
+            self._asked = member.item, generation, self.context.cycle(member.item)
+        return refilter(self._asked[2], member.candidate, waived) is None
+
+    async def holds(self, victims: Collection[Unit], placed: Sequence[Placed]) -> bool:
+        """Whether all members, placed in order, pass all filters."""
+        await self.show(victims)
+        for each in placed:
+            await self.context.pause()
+            cycle = self.context.cycle(each.item)
+            if refilter(cycle, each.candidate) is not None:
+                return False
+            self._place(each, cycle)
+        return True
+
+    async def spare(self, victims: Sequence[Unit], placed: Sequence[Placed], *, simple: bool) -> list[Unit]:
+        """Put back each unit, in order, that the placement does not need. Return the others.
+
+        `simple` says that only capacity can reject the members. The filters are then not asked.
+        """
+        await self.show(victims)
+        slack = _Slack(self, placed)
+        if simple:
+            return [unit for unit in victims if not slack.take([unit])]
+
+        async def can_stay(some: Sequence[Unit], gone: Collection[Unit]) -> bool:
+            await self.context.pause()
+            if not slack.take(some):
+                return False
+            if await self.holds(gone, placed):
+                return True
+            slack.give(some)
+            return False
+
+        # Sparing a unit can make another needless, for example by raising the minimum of a spread constraint.
+        while len(fewer := await needed(victims, can_stay)) < len(victims):
+            victims = fewer
+        return list(victims)
+
+    def is_simple(self, placed: Iterable[Placed]) -> bool:
+        """Whether only capacity can reject these members, as the trial is now."""
+        templates = {each.item.template: each.item for each in placed}.values()
+        return all(not item.terms and self.context.cycle(item).cycle_state.row_local for item in templates)
+
+    async def blockers(self, item: Item, candidate: str) -> set[Unit]:
+        """Return the units that may keep an item off a candidate through topology, wherever they run."""
+        key = item.template
+        state, blocking_keys = self.units.state, self.units.rules.blocking_keys
+        if key not in self._blocking:
+            found = self._blocking[key] = {}
+            for count, other in enumerate(list(state.items.values()), 1):
+                keys = blocking_keys(other, item) if other.kind == item.kind and other.holds_capacity else ()
+                if keys and (unit := self.units.of(other)) is not None:
+                    for label in keys:
+                        domain = self._domain(state.occupancy.assigned_to(other) or "", label)
+                        found.setdefault(label, {}).setdefault(domain, set()).add(unit)
+                if not count % CHUNK:
+                    await self.context.pause()
+        by_label = self._blocking[key].items()
+        return {unit for label, domains in by_label for unit in domains.get(self._domain(candidate, label), ())}
+
+    def stranded(self, victims: Iterable[Unit]) -> int:
+        """Count the victims that no other candidate can take as the cluster is now."""
+        return sum(
+            not any(each != seat for each in self._alternatives(item))
+            for unit in victims
+            for item, seat in zip(unit.items, unit.seats, strict=True)
+        )
+
+    @property
+    def shapes_moved(self) -> int:
+        """The number of filter runs that `stranded` has needed."""
+        return len(self._movable)
+
+    def _alternatives(self, item: Item) -> list[str]:
+        """Return up to two candidates that can take an item like this one."""
+        key = item.template, item.namespace
+        if key not in self._movable:
+            new = replace(item, uid="", assigned_name="", assigned_uid="", nominated="")
+            cycle = Cycle(self.context.profile_of(item), new, self.units.state.view(new))
+            rows = np.flatnonzero(cycle.filter() == 0)[:2].tolist()
+            self._movable[key] = [cycle.view.columns.uids[row] for row in rows]
+        return self._movable[key]
+
+    def _domain(self, uid: str, label: str) -> str | None:
+        candidate = self.units.state.candidates.get(uid)
+        return None if candidate is None else (candidate.labels or {}).get(label)
+
+    def place(self, each: Placed) -> None:
+        """Place one more member, until the next `show`."""
+        cycle = self.context.cycle(each.item)
+        self._place(each, cycle if cycle.profile.reservers and not refilter(cycle, each.candidate) else None)
+
+    def _place(self, each: Placed, passed: Cycle | None) -> None:
+        """Place a member. If it has `passed` the filters, it also takes its volumes and devices."""
+        assumed = () if passed is None else passed.reserve(passed.view.columns.row_of_uid[each.candidate])
+        self.context.trial.place(each.item, each.candidate, assumed)
+        self._asked = None
+        self._placed.append(each)
+
+
+async def needed(gone: Sequence[T], can_stay: Callable[[Sequence[T], Collection[T]], Awaitable[bool]]) -> list[T]:
+    """Try to put back each of `gone`, in order. Return those that must stay away.
+
+    `can_stay` gets some of them and the ones that would then still be away. Runs of them are tried at once, and halved
+    if they cannot all stay, so a few needed ones among thousands take few calls.
+    """
+    away, runs = dict.fromkeys(gone), [gone] if gone else []
+    while runs:
+        run = runs.pop()
+        if await can_stay(run, away.keys() - run):
+            for each in run:
+                del away[each]
+        elif len(run) > 1:
+            runs += [run[len(run) // 2 :], run[: len(run) // 2]]
+    return list(away)
+
+
+class _Slack:
+    """The capacity that a placement leaves on its candidates, for the resources that its members request there."""
+
+    def __init__(self, scenario: Scenario, placed: Sequence[Placed]) -> None:
+        self._left: dict[str, dict[str, int]] = {}
+        views = {each.item.pool: each.item for each in placed}
+        free = {pool: (view := scenario.context.trial.view(item), view.free()) for pool, item in views.items()}
+        for each in placed:
+            (view, amounts), left = free[each.item.pool], self._left.setdefault(each.candidate, {})
+            row = view.columns.row_of_uid.get(each.candidate)
+            for resource, amount in each.item.requests:
+                if row is not None and (index := view.columns.resources.get(resource)) is not None:
+                    left[resource] = left.get(resource, amounts.item(index, row)) - amount
+
+    def take(self, units: Sequence[Unit]) -> bool:
+        """Put units back if the capacity allows it. Return whether it does."""
+        if self._add(units, -1):
+            return True
+        self.give(units)
+        return False
+
+    def give(self, units: Sequence[Unit]) -> None:
+        """Undo `take`."""
+        self._add(units, 1)
+
+    def _add(self, units: Sequence[Unit], sign: int) -> bool:
+        enough = True
+        for unit in units:
+            for item, seat in zip(unit.items, unit.seats, strict=True):
+                left = self._left.get(seat)
+                for resource, amount in item.requests if left else ():
+                    if left and resource in left:
+                        left[resource] += sign * amount
+                        enough = enough and left[resource] >= 0
+        return enough

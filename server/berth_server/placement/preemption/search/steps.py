@@ -1,0 +1,126 @@
+"""Turns a tree of groups into the steps of a search: choose a domain for a group, or a candidate for a member."""
+
+from collections.abc import Container, Hashable, Iterator, Sequence
+from dataclasses import dataclass, field
+
+import numpy as np
+from numpy.typing import NDArray
+
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.cycle_state import guarded
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.model.outcome import Region
+from berth_server.groups.model.tree import Leaf, Tree
+from berth_server.objects.changes import FREED
+from berth_server.objects.item import Item
+from berth_server.state.pool import Columns
+
+Mask = NDArray[np.bool_]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class MemberShape:
+    """What members share if no filter can tell them apart."""
+
+    possible: Mask
+    """The rows that reject such a member for no reason that an eviction cannot remove."""
+    simple: bool
+    """Whether only capacity depends on the other items."""
+    capacity_codes: frozenset[int]
+    """The rejection codes of the filters that read only the row itself."""
+
+
+@dataclass(slots=True, eq=False)
+class SearchScope:
+    """The whole pool, or a group with a topology key, with the members that the search places in it."""
+
+    group: Tree | None
+    parent: "SearchScope | None"
+    members: list[Item] = field(default_factory=list)
+    region: Region = ()
+    """The domain that is being tried."""
+
+    def outwards(self) -> Iterator["SearchScope"]:
+        """Yield this scope and those around it."""
+        scope: SearchScope | None = self
+        while scope is not None:
+            yield scope
+            scope = scope.parent
+
+
+@dataclass(frozen=True, slots=True)
+class MemberStep:
+    """The step that places one member."""
+
+    item: Item
+    scope: SearchScope
+    positions: tuple[int, ...]
+    """The member's index in each of `scope.outwards()`."""
+
+
+def steps_of(tree: Tree, wanted: Container[str], scope: SearchScope) -> Iterator[SearchScope | MemberStep]:
+    """Yield the steps for the members whose UIDs are `wanted`, in the order of an ordinary evaluation."""
+    if tree.key:
+        inner = SearchScope(tree, scope)
+        below = list(_below(tree, wanted, inner))
+        yield from [inner, *below] if below else ()
+    else:
+        yield from _below(tree, wanted, scope)
+
+
+def _below(tree: Tree, wanted: Container[str], scope: SearchScope) -> Iterator[SearchScope | MemberStep]:
+    if not isinstance(tree, Leaf):
+        for child in tree.children:
+            yield from steps_of(child, wanted, scope)
+        return
+    for item in tree.pending:
+        if item.uid in wanted:
+            yield MemberStep(item, scope, tuple(len(each.members) for each in scope.outwards()))
+            for each in scope.outwards():
+                each.members.append(item)
+
+
+class LayoutChangedError(Exception):
+    """Candidates were added or removed while a search was being prepared."""
+
+
+async def shapes_of(
+    context: PlacementContext, members: Sequence[Item], columns: Columns, unresolvable: Container[str]
+) -> dict[str, MemberShape]:
+    """Return each member's shape by UID. Raises LayoutChangedError and PluginError."""
+    by_template: dict[Hashable, MemberShape] = {}
+    by_class: dict[Hashable, MemberShape] = {}
+    found = {}
+    for item in members:
+        template = item.template
+        if template not in by_template:
+            await context.pause()
+            cycle = context.cycle(item)
+            if cycle.view.columns.epoch != columns.epoch:
+                raise LayoutChangedError
+            filters = (plugin for plugin, _, _ in cycle.cycle_state.filters)
+            key = (
+                item.requests,
+                item.terms,
+                *((each.NAME, guarded(each.NAME, each.class_key, item)) for each in filters),
+            )
+            if key not in by_class:
+                # An earlier member can meet a member's affinity, so `unresolvable` stops only a single item.
+                by_class[key] = _shape(cycle, unresolvable if len(members) == 1 else ())
+            by_template[template] = by_class[key]
+        found[item.uid] = by_template[template]
+    return found
+
+
+def _shape(cycle: Cycle, hopeless: Container[str]) -> MemberShape:
+    profile, item, hints = cycle.profile, cycle.item, cycle.profile.hints
+    helps = [
+        reason not in hopeless and any(hint.kind in FREED for hint in hints[reason]) for _, reason in profile.reasons
+    ]
+    possible: Mask = np.logical_and.reduce(np.array([True, *helps])[cycle.verdicts()])
+    local = {plugin.NAME for plugin in profile.filters if plugin.ROW_LOCAL}
+    codes = frozenset(code for code, (plugin, _) in enumerate(profile.reasons, 1) if plugin in local)
+    simple = cycle.cycle_state.row_local and not item.terms
+    if simple and any(resource not in cycle.view.columns.resources for resource, _ in item.requests):
+        possible[:] = False
+    return MemberShape(possible, simple, codes)

@@ -1,0 +1,181 @@
+"""Finds the victim units that a preemptor may evict, and the budgets that cover their items.
+
+A unit is one item, or all assigned members below the highest group whose disruption mode is `all`. Terminating items
+are never part of a unit, because their capacity becomes free without an eviction.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass, field
+from math import inf
+
+from msgspec import Struct
+
+from berth_server.groups.model.assembly import MAX_DEPTH, members_below, seat_of
+from berth_server.objects.budget import BUDGET, Budget
+from berth_server.objects.group import POD_GROUP, Group
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related, RelatedKey
+from berth_server.state.cluster import ClusterState
+
+_ITEM, _POD_GROUP, _COMPOSITE = range(3)
+
+
+@dataclass(frozen=True, slots=True)
+class VictimRules:
+    """What limits the choice of victims, besides priority."""
+
+    blocking_keys: Callable[[Item, Item], Iterable[str]] = lambda _placed, _pending: ()
+    """Returns the label keys across whose domains a placed item may keep a pending one away."""
+    unresolvable: AbstractSet[str] = frozenset()
+    """The rejection reasons that no eviction removes, although their queueing hints include the removal of an item."""
+    can_evict: Callable[[Item], bool] = lambda _: True
+    hard_budgets: bool = False
+    """Whether no eviction may exceed a budget."""
+    evicting: AbstractSet[str] = frozenset()
+    """The UIDs of earlier victims that the watch does not show as terminating yet."""
+    stuck: AbstractSet[str] = frozenset()
+    """The UIDs of terminating items that are no longer expected to go."""
+    spent: Mapping[tuple[str, int], int] = field(default_factory=dict)
+    """The evictions that a budget's status does not show yet, by the budget's UID and version."""
+
+
+class Unit(Struct, frozen=True, eq=False):
+    """Items that are evicted together. It compares by identity."""
+
+    items: tuple[Item, ...]
+    seats: tuple[str, ...]
+    """The UID of each item's candidate."""
+    priority: int
+    budgets: tuple[tuple[RelatedKey, ...], ...]
+    """For each item that has budgets, their keys."""
+    group: Group | None
+    """The group of mode `all` that makes the items a unit."""
+    level: int
+    """0 for a single item, 1 for a PodGroup, 2 for a CompositePodGroup."""
+    started: float
+    """When its first item started. The creation time stands in for an unknown start."""
+
+
+def importance(unit: Unit) -> tuple[int, int, int, float, str]:
+    """Return a sort key that puts the unit most worth keeping first, as kube-scheduler does."""
+    return -unit.priority, -unit.level, -len(unit.items), unit.started, unit.items[0].uid
+
+
+def disruption_root(state: ClusterState, item: Item) -> Group | None:
+    """Return the highest group of mode `all` above an item, or None if the item is evicted alone."""
+    group = state.groups.named(POD_GROUP, item.namespace, item.group) if item.group else None
+    top = None
+    for _ in range(MAX_DEPTH):
+        if group is None:
+            break
+        top = group if group.all_together else top
+        group = state.groups.parent(group)
+    return top
+
+
+class Units:
+    """The units below one priority. Each is built on first use, and is the same object afterwards."""
+
+    def __init__(self, state: ClusterState, priority: int, rules: VictimRules) -> None:
+        self.state = state
+        self.priority = priority
+        self.rules = rules
+        self.budgets: dict[RelatedKey, Related] = {}
+        """The budgets of the namespaces that have been read so far, as they were then."""
+        self.allowed: dict[RelatedKey, int] = {}
+        """The evictions that each budget still allows."""
+        self._budgets_in: dict[tuple[str, str], list[Related]] = {}
+        self._units: dict[str, Unit | None] = {}
+        self._on: dict[str, list[Unit]] = {}
+
+    def on(self, candidate: str) -> list[Unit]:
+        """Return the units that have an item on a candidate, the most important first."""
+        found = self._on.get(candidate)
+        if found is None:
+            items = filter(None, map(self.state.items.get, self.state.occupancy.ledger.items_on(candidate)))
+            units = {self.of(item) for item in items}
+            found = self._on[candidate] = sorted((unit for unit in units if unit is not None), key=importance)
+        return found
+
+    def of(self, item: Item) -> Unit | None:
+        """Return an item's unit, or None if the item may not be evicted."""
+        if self.state.groups.priority_of(item) >= self.priority or self.is_leaving(item):
+            return None
+        group = disruption_root(self.state, item)
+        key = item.uid if group is None else group.uid
+        if key not in self._units:
+            self._units[key] = self._unit([item] if group is None else self._members(group), group)
+        return self._units[key]
+
+    def is_leaving(self, item: Item) -> bool:
+        """Whether an item is terminating, or has just been evicted."""
+        return item.terminating or item.uid in self.rules.evicting
+
+    def _members(self, group: Group) -> list[Item]:
+        members = (self.state.items[uid] for uid in sorted(members_below(self.state, group)))
+        return [each for each in members if seat_of(self.state, each) is not None and not self.is_leaving(each)]
+
+    def _unit(self, items: list[Item], group: Group | None) -> Unit | None:
+        state = self.state
+        priority, started, seats, budgets = -(2**63), inf, [], []
+        for item in items:
+            # A reserved item is being bound, so its unit is not complete yet.
+            if not item.holds_capacity or not self.rules.can_evict(item):
+                return None
+            priority = max(priority, state.groups.priority_of(item))
+            started = min(started, item.started or item.arrival)
+            seats.append(state.occupancy.assigned_to(item) or "")
+            if covering := self.budgets_of(item):
+                budgets.append(covering)
+        if not items or priority >= self.priority:
+            return None
+        level = _ITEM if group is None else _POD_GROUP if group.kind == POD_GROUP else _COMPOSITE
+        unit = Unit(tuple(items), tuple(seats), priority, tuple(budgets), group, level, started)
+        return None if self.rules.hard_budgets and self.violations([unit]) else unit
+
+    def budgets_of(self, item: Item) -> tuple[RelatedKey, ...]:
+        """Return the budgets against which the eviction of an item counts."""
+        found = []
+        for each in self._budgets_near(item):
+            budget: Budget = each.value
+            if item.name not in budget.disrupted and budget.selector.matches(item.labels):
+                found.append(each.key)
+        return tuple(found)
+
+    def _budgets_near(self, item: Item) -> list[Related]:
+        found = self._budgets_in.get((item.kind, item.namespace))
+        if found is None:
+            keys = sorted(self.state.references.keys_to(item.kind, BUDGET, item.namespace))
+            found = self._budgets_in[item.kind, item.namespace] = [self.state.related[key] for key in keys]
+            for each in found:
+                self.budgets[each.key] = each
+                spent = self.rules.spent.get((each.uid, each.version), 0)
+                self.allowed[each.key] = max(each.value.allowed - spent, 0)
+        return found
+
+    def violations(self, units: Iterable[Unit]) -> int:
+        """Count the evictions beyond a budget if all of `units` are evicted."""
+        spent: dict[RelatedKey, int] = {}
+        return sum(self.charge(unit, spent) for unit in units if unit.budgets)
+
+    def charge(self, unit: Unit, spent: dict[RelatedKey, int]) -> int:
+        """Add a unit's evictions to `spent`, and count those that exceed a budget."""
+        beyond = 0
+        for budgets in unit.budgets:
+            exceeds = False
+            for key in budgets:
+                spent[key] = spent.get(key, 0) + 1
+                exceeds = exceeds or spent[key] > self.allowed[key]
+            beyond += exceeds
+        return beyond
+
+    def marks(self, units: Iterable[Unit]) -> dict[Unit, int]:
+        """Return each unit's evictions beyond a budget, if all of `units` are evicted in this order."""
+        spent: dict[RelatedKey, int] = {}
+        return {unit: self.charge(unit, spent) for unit in units}
+
+    def reprieve_order(self, units: Iterable[Unit]) -> list[Unit]:
+        """Sort units as kube-scheduler tries to spare them: those that break a budget first, then by importance."""
+        marks = self.marks(sorted(units, key=importance))
+        return sorted(marks, key=lambda unit: not marks[unit])

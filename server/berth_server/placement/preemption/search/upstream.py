@@ -1,0 +1,171 @@
+"""kube-scheduler 1.38's choice of victims. Berth keeps it whenever its own search finds nothing cheaper.
+
+It differs in two ways: terminating items count as gone, and every filter is asked again when a unit is spared.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from functools import cmp_to_key
+from heapq import merge
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from berth_server.groups.algorithm.context import CHUNK
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.algorithm.recheck import placed_leaves
+from berth_server.groups.model.outcome import Outcome, Placed
+from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.cost import Solution, cost_of
+from berth_server.placement.preemption.search.scenario import Scenario
+from berth_server.placement.preemption.search.units import Unit, importance
+from berth_server.state.pool import Columns
+from berth_server.state.view import Rows
+
+if TYPE_CHECKING:
+    from berth_server.objects.related import RelatedKey
+    from berth_server.placement.preemption.search.index import Floats
+
+_RUN: Final = 2048
+"""How many units are sorted in one step."""
+
+
+async def for_item(scenario: Scenario, item: Item, candidates: Iterable[str], *, simple: bool) -> Solution | None:
+    """On each candidate, remove all units and spare those that can stay. Return the cheapest result."""
+    units, found = scenario.units, []
+    for candidate in candidates:
+        placed, local = (Placed(item, candidate),), units.reprieve_order(units.on(candidate))
+        if await scenario.holds(local, placed):
+            victims = await scenario.spare(local, placed, simple=simple)
+            found.append(Solution(placed, tuple(victims), cost_of(units, victims)))
+    return min(found, key=lambda each: each.cost, default=None)
+
+
+async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
+    """Place the tree on the cluster without any unit, preferring cheap candidates. Then spare those that can stay."""
+    context, units = scenario.context, scenario.units
+    pools = {item.pool for leaf in leaves(tree) for item in leaf.pending}
+    every: set[Unit] = set()
+    for candidate in [each.uid for each in units.state.candidates.values() if each.pool in pools]:
+        await context.pause()
+        every.update(units.on(candidate))
+    marks = await _marks(scenario, every)
+    await scenario.show(every)
+    outcome = await evaluate(context, tree, search=False, skip=True)
+    if not outcome.fits:
+        return None
+    placed = await _ranked(scenario, outcome, marks) or outcome.placed
+    if not await scenario.holds(every, placed):
+        return None
+    # Units far from the members come first, because they can usually all be spared at once.
+    near = {unit for each in placed for unit in units.on(each.candidate)}
+    await scenario.show(())
+    simple = scenario.is_simple(placed)
+    for each in () if simple else placed:
+        near |= await scenario.blockers(each.item, each.candidate)
+    is_enough = simple or await scenario.holds(near, placed)
+    order = sorted((unit for unit in marks if unit in near or not is_enough), key=lambda u: (u in near, not marks[u]))
+    victims = await scenario.spare(order, placed, simple=simple)
+    return Solution(placed, tuple(victims), cost_of(units, victims))
+
+
+async def _marks(scenario: Scenario, every: set[Unit]) -> dict[Unit, int]:
+    """Like `Units.marks` in the order of importance, but in short steps."""
+    runs, left = [], list(every)
+    for start in range(0, len(left), _RUN):
+        await scenario.context.pause()
+        runs.append(sorted(left[start : start + _RUN], key=importance))
+    marks: dict[Unit, int] = {}
+    spent: dict[RelatedKey, int] = {}
+    for count, unit in enumerate(merge(*runs, key=importance)):
+        marks[unit] = scenario.units.charge(unit, spent)
+        if not count % CHUNK:
+            await scenario.context.pause()
+    return marks
+
+
+class _Bill(NamedTuple):
+    """The units on one candidate that no earlier member has condemned."""
+
+    violations: int
+    levels: tuple[tuple[int, int], ...]
+    """(priority, items), from the highest priority."""
+    items: int
+    kinds: tuple[tuple[int, int], ...]
+
+
+def _bill(units: list[Unit], marks: Mapping[Unit, int]) -> _Bill:
+    levels: Counter[int] = Counter()
+    for unit in units:
+        levels[unit.priority] += len(unit.items)
+    kinds = tuple((unit.level, len(unit.items)) for unit in units)
+    return _Bill(sum(marks.get(unit, 0) for unit in units), tuple(levels.items()), levels.total(), kinds)
+
+
+def _compare(one: _Bill, other: _Bill) -> int:
+    shared = min(len(one.levels), len(other.levels))
+    left, right = ((each.items > 0, each.violations, each.levels[:shared], each[2:]) for each in (one, other))
+    return (left > right) - (left < right)
+
+
+async def _ranked(scenario: Scenario, outcome: Outcome, marks: Mapping[Unit, int]) -> tuple[Placed, ...]:
+    """Place the members again in the chosen domains, each on its cheapest bill. Return () if a minimum is missed."""
+    context, placed, bills = scenario.context, list[Placed](), _Bills(scenario, marks)
+    for part in placed_leaves(outcome):
+        leaf, before = part.group, len(placed)
+        assert isinstance(leaf, Leaf)
+        for item in leaf.pending:
+            await context.pause()
+            columns, rows = _feasible(scenario, item, part)
+            if len(rows):
+                placed.append(Placed(item, await bills.condemn_cheapest(columns, rows)))
+                scenario.place(placed[-1])
+        if len(placed) - before < leaf.needed:
+            return ()
+    return tuple(placed)
+
+
+class _Bills:
+    """The bill of each candidate, computed on first use and again after one of its units is condemned."""
+
+    def __init__(self, scenario: Scenario, marks: Mapping[Unit, int]) -> None:
+        self._scenario = scenario
+        self._marks = marks
+        self._condemned: set[Unit] = set()
+        self._bills: dict[str, _Bill] = {}
+        self._heads: dict[int, tuple[Columns, Floats]] = {}
+        """For each layout, the first criteria of each row's bill as float64[3, N]. NaN means not computed."""
+
+    async def condemn_cheapest(self, columns: Columns, rows: Rows) -> str:
+        """Return the candidate with the cheapest bill, the earliest in `rows` among equals, and condemn its units."""
+        units = self._scenario.units
+        _, heads = self._heads.setdefault(id(columns), (columns, np.full((3, len(columns)), np.nan)))
+        for row in rows[np.isnan(heads[0, rows])].tolist():
+            uid = columns.uids[row]
+            bill = self._bills[uid] = _bill(
+                [each for each in units.on(uid) if each not in self._condemned], self._marks
+            )
+            heads[:, row] = (bill.violations, *bill.levels[0]) if bill.items else (-1, 0, 0)
+            await self._scenario.context.pause()
+        for head in heads:
+            rows = rows[head[rows] == head[rows].min()]
+        distinct: dict[_Bill, str] = {}
+        for row in rows.tolist():
+            distinct.setdefault(self._bills[columns.uids[row]], columns.uids[row])
+        chosen = distinct[min(distinct, key=cmp_to_key(_compare))]
+        newly = set(units.on(chosen)) - self._condemned
+        self._condemned |= newly
+        seats = {seat for unit in newly for seat in unit.seats}
+        for layout, known in self._heads.values():
+            known[:, [layout.row_of_uid[seat] for seat in seats if seat in layout.row_of_uid]] = np.nan
+        return chosen
+
+
+def _feasible(scenario: Scenario, item: Item, part: Outcome) -> tuple[Columns, Rows]:
+    """Return the rows in a leaf's domain that a member fits, the best scores first, or only its nominated row."""
+    cycle = scenario.context.cycle(item)
+    rows = scenario.context.rows(cycle.view, part.region)
+    rows = rows[cycle.filter(rows) == 0]
+    nominated = cycle.view.columns.row_of_name.get(item.nominated, -1)
+    return cycle.view.columns, np.array([nominated]) if nominated in rows else rows[cycle.score(rows).order()]
