@@ -60,8 +60,7 @@ class Replica:
 
     def __post_init__(self) -> None:
         self.election = Election(self.name)
-        elector = Elector(self, self.election, self.clock, NullLog(), sleep=self.sleep)
-        elector.wanted_extra = lambda: self.extra
+        elector = Elector(self, self.election, self.clock, NullLog(), sleep=self.sleep, wanted_extra=lambda: self.extra)
         self.task = asyncio.create_task(elector.run())
 
     async def sleep(self, seconds: float) -> None:

@@ -42,7 +42,6 @@ class Candidacy:
         self._clock = clock
         self._log = log
         self._leads = asyncio.Event()
-        elector.changed = self._changed
 
     def publish_extender(self, url: str) -> None:
         """Set the URL to which the other replicas redirect the extender's calls while this one leads."""
@@ -55,7 +54,7 @@ class Candidacy:
         """
         self._elector.address = address
         promoting = asyncio.create_task(self._promote(service, lead), name="promotion")
-        electing = asyncio.create_task(self._elector.run(), name="elector")
+        electing = asyncio.create_task(self._elector.run(self._changed), name="elector")
         try:
             await asyncio.wait((promoting, electing), return_when=asyncio.FIRST_COMPLETED)
             # Propagate an exception from either task. The elector returns normally when the Lease is lost.

@@ -45,6 +45,7 @@ from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
 from berth_server.kube.memory.stamps import brought_to
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
+from berth_server.kube.write_timeout import WriteTimeout
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.access import User
 from berth_server.objects.clock import Clock, SinceBoot, SystemClock
@@ -261,15 +262,17 @@ def _kubernetes(
         return election.may_write(boot.monotonic(), extra_seconds) if replica.elects else not reads_only
 
     connection = Connection(source, USER_AGENT, dict if tracer is None else tracer.headers, may_write=may_write)
-    store = KubernetesStore(connection, scheme, metrics, log, clock.monotonic)
-    candidacy = None
+    elector: Elector | None = None
+    timeout = None
     if replica.elects:
         lease = LeaseClient(
             connection, settings.lease_namespace or source.namespace or DEFAULT_NAMESPACE, settings.lease_name
         )
-        elector, timeout = Elector(lease, election, boot, log), store.write_timeout
-        elector.wanted_extra, timeout.covered, timeout.grown = timeout.wanted, election.covered, elector.renew_now
-        candidacy = Candidacy(elector, replica, store.newest, boot, log)
+        # Slow writes ask for a longer Lease at once, and get only the time that it already covers.
+        timeout = WriteTimeout(clock.monotonic, election.covered, grown=lambda: elector and elector.renew_now())
+        elector = Elector(lease, election, boot, log, wanted_extra=timeout.wanted)
+    store = KubernetesStore(connection, scheme, metrics, log, clock.monotonic, write_timeout=timeout)
+    candidacy = None if elector is None else Candidacy(elector, replica, store.newest, boot, log)
     origin = f"the cluster of {source}"
     if not settings.events or reads_only:
         return ClusterAccess(store, origin, connection=connection, candidacy=candidacy)

@@ -18,6 +18,7 @@ from berth_server.api.ports import STALL_SECONDS, Placing
 from berth_server.api.requests import BindGroupRequest, BindRequest, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.api.results import PoppedItem, ReservationState
 from berth_server.driver.order import PlanOrder
+from berth_server.objects.tasks import Tasks
 from berth_server.observability.logging import Log
 
 OWNER: Final = "driver"
@@ -60,7 +61,7 @@ class Driver:
         self._monotonic = monotonic
         self._turn_ends = 0.0
         self._order = PlanOrder()
-        self._placing: set[asyncio.Task[None]] = set()
+        self._placing = Tasks(finished=lambda _: self._ended.set())
         self._binding: dict[str, float] = {}
         """When each bind in progress began, by attempt id."""
         self._ended = asyncio.Event()
@@ -89,20 +90,13 @@ class Driver:
         while turn := list(islice(items, PIPELINED_TURN if self._pipelined else BATCH)):
             self._turn_ends = self._monotonic() + TURN_SECONDS
             for item in turn:
-                task = asyncio.create_task(self._place(item), name=f"drive {item.item.name}")
-                self._placing.add(task)
-                task.add_done_callback(self._forget)
+                self._placing.add(asyncio.create_task(self._place(item), name=f"drive {item.item.name}"))
             await asyncio.sleep(0)
         return len(popped)
 
     async def settle(self) -> None:
         """Wait until all popped keys are done."""
-        while self._placing:
-            await asyncio.wait(list(self._placing))
-
-    def _forget(self, task: asyncio.Task[None]) -> None:
-        self._placing.discard(task)
-        self._ended.set()
+        await self._placing.drain()
 
     async def _place(self, popped: PoppedItem) -> None:
         try:

@@ -69,6 +69,7 @@ class KubernetesStore:
         monotonic: Callable[[], float],
         *,
         silence: float = SILENCE_SECONDS,
+        write_timeout: WriteTimeout | None = None,
     ) -> None:
         self._connection = connection
         self._scheme = scheme
@@ -76,7 +77,7 @@ class KubernetesStore:
         self._not_before = 0.0
         self._writing = 0
         self._sent_at = 0.0
-        self.write_timeout = WriteTimeout(monotonic)
+        self._write_timeout = write_timeout or WriteTimeout(monotonic)
         self._informers = {
             name: Informer(followed, scheme.decoder, connection, metrics, log, monotonic, silence=silence)
             for name, followed in scheme.followed.items()
@@ -181,7 +182,7 @@ class KubernetesStore:
         if (wait := self._not_before - self._monotonic()) > 0:
             await asyncio.sleep(wait)
         path = self._scheme.api(ref.kind).path(ref.namespace, ref.name) + (f"/{subresource}" if subresource else "")
-        timeout, began = self.write_timeout.seconds(), self._monotonic()
+        timeout, began = self._write_timeout.seconds(), self._monotonic()
         self._writing += 1
         self._sent_at = began
         try:
@@ -198,14 +199,14 @@ class KubernetesStore:
             # proves nothing, because this process may have been paused.
             took = self._monotonic() - began
             if took < timeout + CLIENT_MARGIN_SECONDS:
-                self.write_timeout.answered(timeout, took, failed=True)
+                self._write_timeout.answered(timeout, took, failed=True)
             lost = OutcomeUnknownError(str(error))
             lost.timeout = timeout
             raise lost from None
         finally:
             self._writing -= 1
         took = self._monotonic() - began
-        gets_more_time = self.write_timeout.answered(timeout, took, failed=answer.code >= _SERVER_ERROR)
+        gets_more_time = self._write_timeout.answered(timeout, took, failed=answer.code >= _SERVER_ERROR)
         if answer.code in (_OK, _CREATED, _ACCEPTED):
             return answer
         failure = write_failure(answer.code, answer.body, answer.retry_after)

@@ -20,13 +20,18 @@ _NEARLY: Final = 0.5
 class WriteTimeout:
     """Learns from the durations of writes. Without leader election, no Lease limits the result."""
 
-    def __init__(self, monotonic: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        monotonic: Callable[[], float],
+        covered: Callable[[], float] = lambda: inf,
+        grown: Callable[[], object] = lambda: None,
+    ) -> None:
         self._monotonic = monotonic
         self._wanted_until: dict[int, float] = {}
         """Until when each number of extra seconds is wanted."""
-        self.covered: Callable[[], float] = lambda: inf
+        self._covered = covered
         """Returns the extra seconds that the Lease covers now."""
-        self.grown: Callable[[], None] = lambda: None
+        self._grown = grown
         """Called when more time is wanted than before."""
 
     def wanted(self) -> int:
@@ -40,7 +45,7 @@ class WriteTimeout:
     def seconds(self) -> int:
         """Return the timeout for a write that is sent now."""
         wanted = self.wanted()
-        return SHORT_SECONDS + (int(min(wanted, self.covered())) if wanted else 0)
+        return SHORT_SECONDS + (int(min(wanted, self._covered())) if wanted else 0)
 
     def answered(self, timeout: int, took: float, *, failed: bool) -> bool:
         """Record the end of a write, and return whether it ran out of time and can get more.
@@ -60,4 +65,4 @@ class WriteTimeout:
         is_more = extra > self.wanted()
         self._wanted_until[extra] = self._monotonic() + MEMORY_SECONDS
         if is_more:
-            self.grown()
+            self._grown()

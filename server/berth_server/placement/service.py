@@ -27,6 +27,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import merged_hints
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import Clock
+from berth_server.objects.item import Item
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, Tracer
@@ -59,7 +60,7 @@ from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.rejections import HINTS
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.default_preemption import DefaultPreemption
-from berth_server.placement.preemption.planner import Options, PreemptionPlanner
+from berth_server.placement.preemption.planner import InFlight, Options, PreemptionPlanner
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_keys import GroupKeys
@@ -114,7 +115,7 @@ class PlacementService:
         self.timers = Timekeeper(clock)
         wakeup, notifier, stale = self.timers.schedule_wakeup, Notifier(clock), StaleViewTracker()
         self.state = state = ClusterState(given.standing_at, wakeup)
-        self.ingest = ingest = Ingest(given.store, state, kinds, clock, given.log)
+        self.ingest = ingest = Ingest(given.store, state, kinds, clock, given.log, self._amended)
         self.reader = reader = Reader(ingest, kinds, given.engines, clock, given.replica)
         self.reservations = held = Reservations(state, self._reservation_ended, wakeup, ingest.flush_events)
         self.queue = queue = PendingQueue(_hints(kinds, given.engines), given.jitter, wakeup, self._signature)
@@ -124,10 +125,10 @@ class PlacementService:
         self.decisions = decisions = DecisionRing(given.replica.instance, state, clock, given.tracer)
 
         self.warm_ups = warm_ups = WarmUps(reader, queue, notifier, given.log)
-        self.reporter = reporter = Reporter(reader, held, queue, api, telemetry, wakeup)
-        keys = GroupKeys(reader, queue, wakeup, notifier)
-        reporter.members = keys.waiting
-        keys.report = lambda uid, reason, message: reporter.group_waits(uid, message, reason=reason)
+        keys = GroupKeys(reader, queue, wakeup, notifier, self._group_waits)
+        self.reporter = reporter = Reporter(
+            reader, held, queue, api, telemetry, wakeup, members=keys.waiting, is_preempting=self._is_preempting
+        )
         ingest.subscribe(keys.cluster_changed)
         requeuer = Requeuer(reader, held, queue, api, breaker, telemetry, reporter, stale, keys)
         self.work = WorkQueue(reader, held, attempts, queue, breaker, reporter, requeuer, keys, notifier)
@@ -188,15 +189,29 @@ class PlacementService:
         self, config: PreemptionConfig, notifier: Notifier
     ) -> tuple[PreemptionPlanner, DefaultPreemption | None]:
         """Build the planner, which previews need too, and the PostFilter if preemption is enabled."""
-        planner = PreemptionPlanner(self.reader, Options(config.hard_budgets, config.min_run_time, config.runs))
+        options = Options(config.hard_budgets, config.min_run_time, config.runs)
+        planner = PreemptionPlanner(self.reader, options, self._preemptions_in_flight)
         if not config.enabled:
             return planner, None
         wakeups = Wakeups(self.queue, notifier, self.clock, self.timers.schedule_wakeup)
         found = DefaultPreemption(
             config, planner, self.ingest, self.api, self.telemetry, self.decisions, wakeups, self.timers
         )
-        self.reporter.is_preempting = found.actuator.is_preempting
         return planner, found
+
+    # These parts call parts that are built after them, so they call them through the service.
+
+    def _amended(self, item: Item) -> Item:
+        return item if self.preemption is None else self.preemption.nominator.amended(item)
+
+    def _is_preempting(self, item: Item) -> bool:
+        return self.preemption is not None and self.preemption.actuator.is_preempting(item)
+
+    def _preemptions_in_flight(self) -> InFlight:
+        return InFlight() if self.preemption is None else self.preemption.in_flight()
+
+    def _group_waits(self, uid: str, reason: str, message: str) -> None:
+        self.reporter.group_waits(uid, message, reason=reason)
 
     def run_due_timers(self) -> None:
         """Run the timers that are due, and detect a jump of the wall clock, for which there is no timer."""

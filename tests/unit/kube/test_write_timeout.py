@@ -36,8 +36,7 @@ TIMED_OUT = (5, 5.0, True)
 def test_the_next_timeout(responses, covered, want_seconds):
     """Each response is (timeout, duration, whether it is a 5xx). They are half the memory apart."""
     clock = FakeClock()
-    timeout = WriteTimeout(clock.monotonic)
-    timeout.covered = lambda: covered
+    timeout = WriteTimeout(clock.monotonic, lambda: covered)
     for given, took, failed in responses:
         clock.advance(MEMORY_SECONDS / 2)
         timeout.answered(given, took, failed=failed)

@@ -38,7 +38,7 @@ class Lease(Protocol):
 
 
 class Elector:
-    """Runs one replica's election. It calls `changed` after each step, and publishes its addresses in the Lease."""
+    """Runs one replica's election. It publishes its addresses in the Lease."""
 
     def __init__(
         self,
@@ -48,11 +48,11 @@ class Elector:
         log: Log,
         *,
         sleep: Sleep = asyncio.sleep,
+        wanted_extra: Callable[[], float] = lambda: 0.0,
     ) -> None:
         self.election = election
         self.address = self.extender = ""
-        self.changed: Callable[[], None] = _nothing
-        self.wanted_extra: Callable[[], float] = lambda: 0.0
+        self._wanted_extra = wanted_extra
         """Returns the extra seconds that writes should get."""
         self._pause: asyncio.Future[None] | None = None
         self._lease = lease
@@ -65,14 +65,14 @@ class Elector:
         self._logged_error = ""
         self._waits_for = ""
 
-    async def run(self) -> None:
-        """Run until leadership is lost. On a standby replica, this never returns."""
+    async def run(self, changed: Callable[[], None] = lambda: None) -> None:
+        """Call `changed` after each step, until leadership is lost. On a standby replica, this never returns."""
         election = self.election
         while True:
             pause = await self._step()
             election.passes(self._clock.monotonic())
             self._log_leader()
-            self.changed()
+            changed()
             if election.state is LeaderState.LOST:
                 return
             self._pause = asyncio.ensure_future(self._sleep(pause))
@@ -119,7 +119,7 @@ class Elector:
                 self._looked = True
             election.passes(self._clock.monotonic())
             stamp = self._stamp()
-            proposal = election.proposal(self._clock.monotonic(), stamp, self.address, self.wanted_extra())
+            proposal = election.proposal(self._clock.monotonic(), stamp, self.address, self._wanted_extra())
             if proposal is not None:
                 version = "" if election.absent or election.record is None else election.record.version
                 election.sends(proposal, self._clock.monotonic())
@@ -177,7 +177,3 @@ class Elector:
         if holder and holder != self._waits_for and self.election.state is LeaderState.WAITING:
             self._log.info("another replica leads", lease=str(self._lease), holder=holder)
         self._waits_for = holder
-
-
-def _nothing() -> None:
-    """The default for `Elector.changed`."""

@@ -19,6 +19,7 @@ from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle_state import guarded
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.item import Item
+from berth_server.objects.tasks import Tasks
 from berth_server.objects.writes import ObjectWrite, PatchObject
 from berth_server.placement.binding.changes import Changes
 from berth_server.placement.binding.claim_writer import POLL_SECONDS, Batch, ClaimWriter, ItemStatusWrite, WriteRefusal
@@ -53,7 +54,7 @@ class PreBinder:
     _telemetry: Telemetry
     _done: Callable[[str], Awaitable[None]]
     """Ends an attempt, as Done does."""
-    _tasks: set[asyncio.Task[Any]] = field(default_factory=set)
+    _tasks: Tasks = field(default_factory=Tasks)
 
     def __post_init__(self) -> None:
         self._nominating = WriteSlots(_NOMINATIONS_IN_FLIGHT, self._reader.clock)
@@ -70,12 +71,12 @@ class PreBinder:
 
         The attempt lasts until the task ends, even if its driver calls Done earlier.
         """
-        clock, loop = self._reader.clock, asyncio.get_running_loop()
+        clock = self._reader.clock
         for each in held:
             self._reservations.pre_bind(each, clock.monotonic() + TIMEOUT_SECONDS)
 
         def nominate() -> None:
-            self._keep(loop.create_task(self._nominate(held), name=f"nominate for {name}"))
+            self._tasks.add(asyncio.create_task(self._nominate(held), name=f"nominate for {name}"))
 
         async def run() -> T:
             timer = clock.call_at(clock.monotonic() + NOMINATE_SECONDS, nominate)
@@ -88,17 +89,15 @@ class PreBinder:
             return result
 
         self._attempts.retain(attempt_id)
-        task = loop.create_task(run(), name=name)
-        self._keep(task)
+        task = asyncio.create_task(run(), name=name)
+        self._tasks.add(task)
         task.add_done_callback(lambda _: work.close())  # in case the task was cancelled before it started
         return task
 
     async def stop(self) -> None:
         """Cancel the binds that wait for claims."""
-        tasks = list(self._tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        self._tasks.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
         await self._writer.stop()
 
     async def run(self, reservation: Reservation) -> PlacementError | None:
@@ -138,10 +137,6 @@ class PreBinder:
                     self._writer.undo(list(of_one_object))
         except PluginError:
             self._telemetry.log.exception("internal error during a rollback", run_uid=item.uid)
-
-    def _keep(self, task: asyncio.Task[Any]) -> None:
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
 
     async def _nominate(self, held: Sequence[Reservation]) -> None:
         """Write on each item where it will go and what it waits for. A write that fails is not repeated."""

@@ -56,7 +56,15 @@ Rewound = Callable[[], None]
 class Ingest:
     """Keeps a `ClusterState` in sync with a `Store`. Not thread-safe."""
 
-    def __init__(self, store: Store, state: ClusterState, kinds: Kinds, clock: Clock, log: Log) -> None:
+    def __init__(
+        self,
+        store: Store,
+        state: ClusterState,
+        kinds: Kinds,
+        clock: Clock,
+        log: Log,
+        amend: Callable[[Item], Item] = lambda item: item,
+    ) -> None:
         self.state = state
         self.views: dict[str, KindView] = {resource: KindView() for resource in kinds.followed}
         self._kinds = kinds
@@ -70,7 +78,7 @@ class Ingest:
         self._watches: dict[str, asyncio.Timeout] = {}
         self._listing: set[str] = set()
         self._publishing = False
-        self.amend: Callable[[Item], Item] = lambda item: item
+        self._amend = amend
         """Gives an observed item the nomination that this process has decided, which its status may not show yet."""
 
     # --- following the store --------------------------------------------------------------------------------------
@@ -309,7 +317,7 @@ class Ingest:
         before = self.state.items.get(metadata.uid) if role is Role.ITEM else None
         match kind.translate(resource, monotonic=monotonic, before=before):
             case Item() as observed:
-                self.state.put_item(item := self.amend(observed))
+                self.state.put_item(item := self._amend(observed))
                 self._publish(before, item)
             case Candidate() as candidate:
                 self.state.put_candidate(candidate, monotonic=monotonic, wall=self._clock.wall())

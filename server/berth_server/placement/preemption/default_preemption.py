@@ -80,15 +80,13 @@ class DefaultPreemption:
         wakeup = timers.schedule_wakeup
         self.tasks = tasks = WriteTasks(telemetry.log, api.clock)
         self._limits = limits = EvictionLimits(config)
-        self._departures = departures = Departures(reader, config.termination_timeout, wakeup)
+        self._departures = departures = Departures(reader, config.termination_timeout, wakeup, self._victim_left)
         self._validator = validator = Validator(reader, departures, config.hard_budgets)
         self._evictor = evictor = Evictor(reader, api, telemetry, departures, tasks, wakeup)
-        nominator = Nominator(reader, ingest, api, tasks, telemetry.log, wakeup)
+        self.nominator = nominator = Nominator(reader, ingest, api, tasks, telemetry.log, wakeup)
         self.actuator = Actuator(
             reader, telemetry, tasks, nominator, evictor, departures, validator, limits, wakeups, wakeup
         )
-        departures.left = self.actuator.left
-        planner.in_flight = lambda: InFlight(departures.evicting, departures.stuck, departures.spent(), self._protects)
         ingest.subscribe(departures.updated)
         ingest.subscribe(self.actuator.updated)
         for source in (departures, self.actuator, evictor, nominator, wakeups):
@@ -98,6 +96,14 @@ class DefaultPreemption:
     def open_writes(self) -> int:
         """Nonzero while a write may still be applied, so that no other replica may lead yet."""
         return len(self.tasks) + (self._evictor.uncertain_until > self._reader.clock.monotonic())
+
+    def in_flight(self) -> InFlight:
+        """Return the effects of the preemptions in progress, which a new plan must allow for."""
+        departures = self._departures
+        return InFlight(departures.evicting, departures.stuck, departures.spent(), self._protects)
+
+    def _victim_left(self, uid: str) -> None:
+        self.actuator.left(uid)
 
     def resume(self) -> None:
         """Take over the evictions that the previous leader left, once this replica leads."""

@@ -35,7 +35,9 @@ class BudgetCharge:
 class Departures:
     """Subscribe `updated` to `Ingest`. Not thread-safe."""
 
-    def __init__(self, reader: Reader, timeout: float, schedule_wakeup: ScheduleWakeup) -> None:
+    def __init__(
+        self, reader: Reader, timeout: float, schedule_wakeup: ScheduleWakeup, left: Callable[[str], None]
+    ) -> None:
         self._reader = reader
         self._timeout = timeout
         self._schedule_wakeup = schedule_wakeup
@@ -45,7 +47,7 @@ class Departures:
         self._deadlines: LazyHeap[str, float] = LazyHeap()
         """When each evicted or terminating item is no longer expected to go."""
         self._charges: dict[BudgetCharge, None] = {}
-        self.left: Callable[[str], None] = lambda _: None
+        self._left = left
         """Called with the UID of an item that is no longer leaving, because it is gone, stuck or spared."""
 
     def is_leaving(self, uid: str) -> bool:
@@ -88,7 +90,7 @@ class Departures:
         self.evicting.discard(uid)
         self.stuck.discard(uid)
         self._deadlines.discard(uid)
-        self.left(uid)
+        self._left(uid)
 
     def next_due(self) -> float:
         """See Timed."""
@@ -104,7 +106,7 @@ class Departures:
                 self.evicting.discard(uid)  # the eviction was undone, for example by a restore of etcd
             else:
                 self.stuck.add(uid)
-            self.left(uid)
+            self._left(uid)
 
     # --- budgets --------------------------------------------------------------------------------------------------
 

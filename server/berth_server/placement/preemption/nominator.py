@@ -51,7 +51,6 @@ class Nominator:
         self._schedule_wakeup = wakeup
         self._wanted: dict[str, _Nomination] = {}
         self._clear_at = inf
-        ingest.amend = self._amended
 
     def nominate(self, uid: str, name: str, message: str) -> None:
         """Nominate a waiting item in the state. The caller must `write` it, and `clear` it if it does not come true."""
@@ -94,10 +93,10 @@ class Nominator:
                 self._log.warning("failed to write a nomination", item=item.title, reason=str(error))
                 return False
         if uid in self._reader.state.items:
-            self._amended(self._reader.state.items[uid])  # the watch may have shown the write before its response
+            self.amended(self._reader.state.items[uid])  # the watch may have shown the write before its response
         return bool(wanted.version)
 
-    def _amended(self, item: Item) -> Item:
+    def amended(self, item: Item) -> Item:
         """Return an observed item with the nomination that it is meant to have."""
         wanted = self._wanted.get(item.uid)
         if wanted is None:

@@ -1,11 +1,11 @@
 """Runs the writes of preemptions as background tasks, and limits how many are in flight."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from contextvars import Context
-from typing import Any, Final, TypeVar
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Final, TypeVar
 
 from berth_server.objects.clock import Clock
+from berth_server.objects.tasks import Tasks
 from berth_server.observability.logging import Log
 from berth_server.placement.context.slots import WriteSlots
 
@@ -13,36 +13,16 @@ T = TypeVar("T")
 MOST_AT_ONCE: Final = 32
 
 
-class WriteTasks:
+class WriteTasks(Tasks):
     """No task sleeps: a write that must be retried later sets a timer. So `drain` waits only for requests."""
 
     def __init__(self, log: Log, clock: Clock) -> None:
+        super().__init__(self._log_failure)
         self._log = log
-        self._tasks: set[asyncio.Task[None]] = set()
         self.slots = WriteSlots(MOST_AT_ONCE, clock)
         """A slot of the item's namespace must be held during each write."""
 
-    def __len__(self) -> int:
-        return len(self._tasks)
-
-    def start(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        """Run `work` in the background, outside the trace of the current call."""
-        task = asyncio.create_task(work, name=name, context=Context())
-        self._tasks.add(task)
-        task.add_done_callback(self._finished)
-
-    async def drain(self) -> None:
-        """Wait until no task is left."""
-        while self._tasks:
-            await asyncio.wait(list(self._tasks))
-
-    def cancel(self) -> None:
-        """Abandon all writes, because the process ends."""
-        for task in self._tasks:
-            task.cancel()
-
-    def _finished(self, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
+    def _log_failure(self, task: asyncio.Task[None]) -> None:
         try:
             if not task.cancelled():
                 task.result()

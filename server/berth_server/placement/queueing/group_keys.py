@@ -52,7 +52,12 @@ class GroupKeys:
     """Maintains the queue keys of group trees. `EventHandlers` reports every change of a member or group to it."""
 
     def __init__(
-        self, reader: Reader, queue: PendingQueue, schedule_wakeup: ScheduleWakeup, notifier: Notifier
+        self,
+        reader: Reader,
+        queue: PendingQueue,
+        schedule_wakeup: ScheduleWakeup,
+        notifier: Notifier,
+        report: Callable[[str, str, str], None],
     ) -> None:
         self._reader = reader
         self._queue = queue
@@ -80,7 +85,7 @@ class GroupKeys:
         self._reports: LazyHeap[str, float] = LazyHeap()
         """For each tree that cannot be evaluated, when its members get the reason and message in `_messages`."""
         self._messages: dict[str, tuple[str, str]] = {}
-        self.report: Callable[[str, str, str], None] = lambda _uid, _reason, _message: None
+        self._write_report = report
         """Writes a reason and message to the pending members of a tree, given the UID of its key."""
         self._leaving: dict[str, frozenset[str]] = {}
         """For each tree, the UIDs of the members that were leaving when its key was last updated."""
@@ -210,7 +215,7 @@ class GroupKeys:
             self._update_keys(now)
         while (head := self._reports.head()) is not None and head[0] <= now:
             self._reports.discard(head[1])
-            self.report(head[1], *self._messages.pop(head[1]))
+            self._write_report(head[1], *self._messages.pop(head[1]))
 
     def report_later(self, uid: str, reason: str = "", message: str = "") -> None:
         """Tell the pending members of a tree why it cannot be evaluated, unless the tree changes soon.

@@ -5,9 +5,7 @@ retried with the conditions that are current at the time of the retry. The write
 messages of items. `group_reporter` decides what the conditions are; this module must not interpret them.
 """
 
-import asyncio
 from collections.abc import Callable, Sequence
-from contextvars import Context
 from dataclasses import dataclass
 from math import inf
 from typing import Final
@@ -17,6 +15,7 @@ from berth_server.groups.model.succeeded import MEMBERS_SUCCEEDED
 from berth_server.groups.status.conditions import EVENTS, INVALID
 from berth_server.objects.conditions import SCHEDULER_ERROR, TRUE, OwnCondition, read_conditions
 from berth_server.objects.group import Group
+from berth_server.objects.tasks import Tasks
 from berth_server.objects.writes import StatusPatch
 from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.reader import Reader
@@ -58,7 +57,7 @@ class GroupConditions:
         self._again = again
         self._sent: dict[str, _Sent] = {}
         """The last write of each group, by UID."""
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
 
     def offer(self, group: Group, conditions: Sequence[OwnCondition], now: float) -> None:
         """Write these conditions if they differ from the stored ones. If rate-limited, reconcile again later."""
@@ -75,11 +74,7 @@ class GroupConditions:
         sent.at, sent.under_way = now, True
         self._sent[group.uid] = sent
         self._api.budget.record_message(now)
-        # Use an empty context, so that the write does not join the trace of the call that ran the timers.
-        writing = self._write(group, sent, news, texts)
-        task = asyncio.create_task(writing, name=f"status of {group.title}", context=Context())
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.start(self._write(group, sent, news, texts), f"status of {group.title}")
 
     def forget(self, uid: str) -> None:
         """Forget a deleted group."""
@@ -87,8 +82,7 @@ class GroupConditions:
 
     async def drain(self) -> None:
         """Wait until no write is in flight."""
-        while self._tasks:
-            await asyncio.wait(list(self._tasks))
+        await self._tasks.drain()
 
     def rewound(self) -> None:
         """Forget the versions of earlier writes, because the store was restored from a backup."""

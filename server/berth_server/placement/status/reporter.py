@@ -12,10 +12,8 @@ Items with equal scheduling inputs share one message, which the queue stores. Th
 item at a time, as the write budget (a rate limit) allows, so the cost does not grow with the number of pending items.
 """
 
-import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
-from contextvars import Context
 from dataclasses import dataclass
 from math import inf
 from typing import Final
@@ -25,6 +23,7 @@ from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.conditions import SCHEDULER_ERROR, without_counts
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.tasks import Tasks
 from berth_server.objects.writes import StatusPatch
 from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.reader import Reader
@@ -64,6 +63,9 @@ class Reporter:
         api: ApiClient,
         telemetry: Telemetry,
         schedule_wakeup: ScheduleWakeup,
+        *,
+        members: Callable[[str], Iterable[Item]],
+        is_preempting: Callable[[Item], bool],
     ) -> None:
         self._reader = reader
         self._reservations = reservations
@@ -78,10 +80,10 @@ class Reporter:
         self._look_at = 0.0
         """The earliest time at which to fetch more shared messages."""
         self._slots = WriteSlots(_WRITES_IN_FLIGHT, reader.clock)
-        self._tasks: set[asyncio.Task[None]] = set()
-        self.members: Callable[[str], Iterable[Item]] = lambda _: ()
+        self._tasks = Tasks()
+        self._members = members
         """Returns the pending members of a group tree, given the UID of its root."""
-        self.is_preempting: Callable[[Item], bool] = lambda _: False
+        self._is_preempting = is_preempting
         """Whether a preemption holds capacity for an item. The preemption then writes the item's status."""
         self._unreported: OrderedDict[str, _Waiting] = OrderedDict()
         """The messages of group members and declined items that have yet to be reported, by UID."""
@@ -93,7 +95,7 @@ class Reporter:
 
     def group_waits(self, uid: str, message: str, decision_id: str = "", reason: str = "") -> None:
         """Queue a message for the pending members of a tree. There may be thousands, so they are handled in batches."""
-        members = list(self.members(uid))
+        members = list(self._members(uid))
         waiting = _Waiting(message, reason, decision_id, awaits_termination(self._reader.state, members))
         self._unreported.update((item.uid, waiting) for item in members)
 
@@ -131,7 +133,7 @@ class Reporter:
             self._drop(item.uid)
 
     def _is_news(self, item: Item, waiting: _Waiting) -> bool:
-        if self.is_preempting(item):
+        if self._is_preempting(item):
             return False
         return not same_reasons(item.message, waiting.message) or self._is_urgent(item, waiting)
 
@@ -194,15 +196,11 @@ class Reporter:
         self._api.budget.record_message(now)
         nominated = "" if self._ends_nomination(item, waiting) else None
         patch = self._reader.kind(item).waiting(waiting.message, waiting.reason, nominated)
-        # Use an empty context, so that the write does not join the trace of the call that ran the timers.
-        task = asyncio.create_task(self._note(item, waiting, patch), name=f"note {uid}", context=Context())
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.start(self._note(item, waiting, patch), f"note {uid}")
 
     async def drain(self) -> None:
         """Wait until no message write is in flight."""
-        while self._tasks:
-            await asyncio.wait(list(self._tasks))
+        await self._tasks.drain()
 
     def _needs_write(self, item: Item, waiting: _Waiting) -> bool:
         # Skip a reserved item, which may be bound at any moment. If the bind fails, the next attempt reports again.

@@ -15,6 +15,7 @@ from berth.v1 import queue_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import Service
 from berth_server.auth.rate_limiter import RateLimiter
+from berth_server.objects.tasks import Tasks
 from berth_server.observability.metrics import Metrics, ObserveCall
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.rpc.admission import CallLimiter
@@ -72,7 +73,7 @@ class StreamSession:
         self._lanes = CallOrdering(service)
         self._verbs = verbs_of(service, self._clock, identity)
         self._ready: list[Call] = []
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         self._in_progress = 0
         self._news = asyncio.Event()
         self._room = asyncio.Event()
@@ -96,8 +97,7 @@ class StreamSession:
             await reading
         finally:
             reading.cancel()
-            for task in self._tasks:
-                task.cancel()  # a bind that has already sent its write continues in the background
+            self._tasks.cancel()  # a bind that has already sent its write continues in the background
             self._service.abandon(self._lanes.open_attempts())
 
     # --- reading --------------------------------------------------------------------------------------------------
@@ -157,15 +157,10 @@ class StreamSession:
         subjects = [each for call in calls for each in self._lanes.subjects(call.verb, call.message) if each]
         waits_for = {task for each in subjects if (task := self._lanes.before(each)) is not None}
         task = asyncio.create_task(self._ask_all(deque(calls), waits_for))
-        self._in_progress += len(calls)
         self._tasks.add(task)
+        self._in_progress += len(calls)
         self._lanes.enter(subjects, task)
-
-        def over(done: asyncio.Task[None]) -> None:
-            self._tasks.discard(done)
-            self._lanes.leave(subjects, done)
-
-        task.add_done_callback(over)
+        task.add_done_callback(lambda done: self._lanes.leave(subjects, done))
 
     # --- executing ------------------------------------------------------------------------------------------------
 

@@ -20,7 +20,10 @@ class Replica:
         self.way: LeaseWay = lease.way(clock.sleep)
         self.log = NullLog()
         self.election = Election(name, candidate=candidate)
-        self.elector = Elector(self.way, self.election, clock, self.log, sleep=clock.sleep)
+        self.extra = 0
+        self.elector = Elector(
+            self.way, self.election, clock, self.log, sleep=clock.sleep, wanted_extra=lambda: self.extra
+        )
         self.elector.address = f"{name}:1"
         self.task = asyncio.create_task(self.elector.run())
 
@@ -64,12 +67,12 @@ async def test_the_lease_outlasts_a_long_write(crash_after: float, want_led_afte
     first = Replica("a", lease, clock)
     await clock.run_for(1)
     second = Replica("b", lease, clock)
-    first.elector.wanted_extra = lambda: 29
+    first.extra = 29
     assert not first.election.may_write(clock.monotonic(), 29)
     first.elector.renew_now()
     await clock.run_for(0)
     assert first.election.may_write(clock.monotonic(), 29)
-    first.elector.wanted_extra = lambda: 0
+    first.extra = 0
     await clock.run_for(crash_after)
     await first.kill()
     await clock.run_for(want_led_after - crash_after - 0.1)
