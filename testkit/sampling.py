@@ -4,7 +4,10 @@ from collections.abc import Iterable
 
 import pytest
 
+_PARAM = type(pytest.param())
+
 
 def sampled(cases: Iterable[object], fast: int = 1) -> list[object]:
     """Return the cases as parameters, with all but the first `fast` marked `slow`."""
-    return [pytest.param(case, marks=[pytest.mark.slow] if at >= fast else []) for at, case in enumerate(cases)]
+    params = [case if isinstance(case, _PARAM) else pytest.param(case) for case in cases]
+    return [*params[:fast], *(each._replace(marks=[*each.marks, pytest.mark.slow]) for each in params[fast:])]

@@ -11,6 +11,7 @@ from msgspec import structs
 from berth_server.api import explanation, group_results, preemption, requests, results, simulation
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.ports import LEASE_SECONDS
+from berth_server.api.server_info import PluginInfo, ProfileInfo, ServerInfo, ViewInfo
 from berth_server.objects.candidate import CandidateRef, PoolKey
 from berth_server.objects.selectors import EVERYTHING, Selector
 
@@ -335,18 +336,18 @@ class FakeService:
         await self._meet((namespace, page_size, page_token))
         return results.Page([make_pending()], "more")
 
-    async def server_info(self) -> results.ServerInfo:
+    async def server_info(self) -> ServerInfo:
         """Report a synced leader."""
         await self._meet(None)
-        plugin = results.PluginInfo("LeastLoaded", 1, {"unbound": "ignore"})
-        return results.ServerInfo(
+        plugin = PluginInfo("LeastLoaded", 1, {"unbound": "ignore"})
+        return ServerInfo(
             version="0.1.0",
             instance="berth-0",
             leader=True,
             synced=True,
             generation=7,
-            views=[results.ViewInfo("Run", 3, 42, 0.5, 1)],
-            profiles=[results.ProfileInfo("default", [plugin])],
+            views=[ViewInfo("Run", 3, 42, 0.5, 1)],
+            profiles=[ProfileInfo("default", [plugin])],
             counts={"runs": 3},
             as_of=EVALUATED_AT,
         )

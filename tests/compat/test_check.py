@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from testkit.markdown import ROOT
+from testkit.sampling import sampled
 from tools.compat.snapshot import REQUIRED, breaking_changes
 
 FOLDERS = ("client", "server", "charts", "proto", "tools", "examples")
@@ -48,58 +49,60 @@ def copy(tmp_path):
 @pytest.mark.e2e
 @pytest.mark.parametrize(
     ("files", "pattern", "replacement", "want"),
-    [
-        pytest.param(
-            "client/berth/client/*.py",
-            r" +dry_run: bool = False,\n",
-            "",
-            "sdk: berth.Client.plan dry_run was removed",
-            id="sdk-argument",
-        ),
-        pytest.param(
-            "client/berth/**/*.py",
-            r"(DEFAULT_DEADLINE.* = )10",
-            r"\g<1>11",
-            "sdk: berth.SyncClient deadline changed from 10.0 to 11.0",
-            id="sdk-default-in-a-constant",
-        ),
-        pytest.param(
-            "client/berth/cli/*.py",
-            r'@click.option\("--no-redact".*\n',
-            "",
-            "cli: berth dump --no-redact was removed",
-            id="flag",
-        ),
-        pytest.param(
-            "server/**/*.py",
-            r"\blease_name\b",
-            "lease_id",
-            "cli: berth-server serve --lease-name was removed",
-            id="server-flag",
-        ),
-        pytest.param(
-            "charts/berth/values.yaml",
-            r"\npriorityClassName:.*",
-            "",
-            "chart: values priorityClassName was removed",
-            id="chart-value",
-        ),
-        pytest.param(
-            "server/**/*.py",
-            '"runtimePods"',
-            '"runtimes"',
-            "config: file kinds pod runtimePods was removed",
-            id="config-key",
-        ),
-        pytest.param(
-            "server/**/*.py",
-            '"berth_pending"',
-            '"berth_queued"',
-            "server: metric berth_pending was removed",
-            id="metric",
-        ),
-        pytest.param("proto/**/*.proto", r"\n  bool dry_run = .*", "", "proto: ", id="proto-field"),
-    ],
+    sampled(
+        [
+            pytest.param(
+                "client/berth/client/*.py",
+                r" +dry_run: bool = False,\n",
+                "",
+                "sdk: berth.Client.plan dry_run was removed",
+                id="sdk-argument",
+            ),
+            pytest.param(
+                "client/berth/**/*.py",
+                r"(DEFAULT_DEADLINE.* = )10",
+                r"\g<1>11",
+                "sdk: berth.SyncClient deadline changed from 10.0 to 11.0",
+                id="sdk-default-in-a-constant",
+            ),
+            pytest.param(
+                "client/berth/cli/*.py",
+                r'@click.option\("--no-redact".*\n',
+                "",
+                "cli: berth dump --no-redact was removed",
+                id="flag",
+            ),
+            pytest.param(
+                "server/**/*.py",
+                r"\blease_name\b",
+                "lease_id",
+                "cli: berth-server serve --lease-name was removed",
+                id="server-flag",
+            ),
+            pytest.param(
+                "charts/berth/values.yaml",
+                r"\npriorityClassName:.*",
+                "",
+                "chart: values priorityClassName was removed",
+                id="chart-value",
+            ),
+            pytest.param(
+                "server/**/*.py",
+                '"runtimePods"',
+                '"runtimes"',
+                "config: file kinds pod runtimePods was removed",
+                id="config-key",
+            ),
+            pytest.param(
+                "server/**/*.py",
+                '"berth_pending"',
+                '"berth_queued"',
+                "server: metric berth_pending was removed",
+                id="metric",
+            ),
+            pytest.param("proto/**/*.proto", r"\n  bool dry_run = .*", "", "proto: ", id="proto-field"),
+        ]
+    ),
 )
 def test_a_breaking_change_fails_and_cannot_be_recorded(copy, files, pattern, replacement, want):
     """The check fails with and without --update."""
@@ -113,10 +116,12 @@ def test_a_breaking_change_fails_and_cannot_be_recorded(copy, files, pattern, re
 @pytest.mark.e2e
 @pytest.mark.parametrize(
     ("surface", "files", "pattern", "addition"),
-    [
-        pytest.param("chart", "charts/berth/values.yaml", r"\Z", "example: 1\n", id="chart-value"),
-        pytest.param("proto", "proto/berth/v1/history.proto", r"\Z", "message Example {}\n", id="message"),
-    ],
+    sampled(
+        [
+            pytest.param("chart", "charts/berth/values.yaml", r"\Z", "example: 1\n", id="chart-value"),
+            pytest.param("proto", "proto/berth/v1/history.proto", r"\Z", "message Example {}\n", id="message"),
+        ]
+    ),
 )
 def test_an_addition_is_protected_once_it_is_recorded(copy, surface, files, pattern, addition):
     """The check asks for the update, passes after it, and then refuses the removal."""

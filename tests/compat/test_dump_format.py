@@ -22,6 +22,7 @@ from berth_server.inspection.replay import format1
 from berth_server.inspection.replay.dump import Dump, read, write
 from berth_server.inspection.replay.encoding import Encoder, decode
 from berth_server.inspection.replay.registry import Record, Registry
+from berth_server.objects.admission import Admitted
 from testkit.markdown import ROOT
 from tests.unit.cli.asking import berth
 from tools.compat import snapshot
@@ -138,7 +139,8 @@ def test_the_class_of_every_field_is_registered():
         hints.extend(get_args(hint))
     classes = {each for each in hints if isinstance(each, type)}
     records = {each for each in classes if is_dataclass(each) or issubclass(each, (Enum, msgspec.Struct))}
-    assert records - RECORDS.by_class.keys() == {CertificateUser}  # a dump leaves certificate users out
+    # A dump leaves out certificate users, and the predicted admission of a manifest.
+    assert records - RECORDS.by_class.keys() == {CertificateUser, Admitted}
 
 
 BEFORE = make_dataclass("Before", ["size", ("zone", str, "a")])

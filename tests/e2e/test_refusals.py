@@ -10,6 +10,7 @@ import pytest
 
 from testkit import needs
 from testkit.e2e.process import ANY_PORT, QUICKSTART, Process, process, serving
+from testkit.sampling import sampled
 from tests.e2e.test_serving import check_health
 
 FREE_PORTS = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
@@ -71,11 +72,13 @@ def test_a_wrong_value_is_named(given: dict[str, str], want_sentence: str) -> No
 
 @pytest.mark.parametrize(
     ("content", "want_sentence"),
-    [
-        pytest.param("a: [1,\n", "{file}: ", id="broken-yaml"),
-        pytest.param("", "{file}: there is no Kubernetes object in it", id="empty"),
-        pytest.param("apiVersion: v1\nkind: Pod\n", "{file}: ", id="nameless"),
-    ],
+    sampled(
+        [
+            pytest.param("a: [1,\n", "{file}: ", id="broken-yaml"),
+            pytest.param("", "{file}: there is no Kubernetes object in it", id="empty"),
+            pytest.param("apiVersion: v1\nkind: Pod\n", "{file}: ", id="nameless"),
+        ]
+    ),
 )
 def test_a_manifest_that_cannot_be_read_is_named(content: str, want_sentence: str, tmp_path: Path) -> None:
     manifest = tmp_path / "cluster.yaml"
@@ -143,6 +146,7 @@ def test_a_folder_that_one_may_not_write_to(sockets: Path) -> None:
         assert refusal(server) == f"cannot listen on {address}: permission denied"
 
 
+@pytest.mark.slow
 def test_a_deprecated_key_is_one_line_and_an_unknown_key_an_error(tmp_path: Path) -> None:
     """A deprecated key only causes a warning. An unknown key stops startup, and the error gives its path."""
     file = tmp_path / "berth.yaml"

@@ -18,6 +18,7 @@ from berth_server.app.stopping import SECOND_SIGNAL_EXIT
 from berth_server.rpc.server import PLACEMENT
 from testkit.e2e.load import CALLERS, Load, write_cluster
 from testkit.e2e.process import ANY_PORT, DEADLINE, Process, process, serving
+from testkit.sampling import sampled
 
 SIGNALS = [pytest.param(signal.SIGTERM, id="SIGTERM"), pytest.param(signal.SIGINT, id="Ctrl-C")]
 NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
@@ -27,11 +28,13 @@ NO_RETRIES = [("grpc.enable_retries", 0)]
 @pytest.mark.parametrize("number", SIGNALS)
 @pytest.mark.parametrize(
     "flags",
-    [
-        pytest.param([], id="quiet"),
-        pytest.param(["--play", "--show"], id="living"),
-        pytest.param(["--driver", "off"], id="no-driver"),
-    ],
+    sampled(
+        [
+            pytest.param([], id="quiet"),
+            pytest.param(["--play", "--show"], id="living"),
+            pytest.param(["--driver", "off"], id="no-driver"),
+        ]
+    ),
 )
 def test_it_ends_in_order(number: signal.Signals, flags: list[str], sockets: Path) -> None:
     """Exit code 0, nothing on stderr, no socket left behind."""
@@ -104,6 +107,7 @@ async def test_a_second_signal_ends_it_at_once() -> None:
     assert '"stopped"' not in "".join(server.said)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", SIGNALS)
 def test_a_signal_during_the_start_ends_it_at_once(number: signal.Signals) -> None:
     """The signal arrives while the server reads a cluster from a pipe that stays open. There is no traceback."""

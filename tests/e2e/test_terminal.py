@@ -89,6 +89,7 @@ def test_get_watches_until_ctrl_c(address: str) -> None:
         assert screen.command.wait(DEADLINE) == 0
 
 
+@pytest.mark.slow
 def test_a_watch_of_decisions_survives_its_server(sockets: Path) -> None:
     """The watch reconnects to the restarted server, and warns that decisions may have been missed."""
     address = f"unix://{sockets / 's'}"

@@ -53,6 +53,7 @@ def test_worlds_are_well_formed(sample: list[tuple[World, list[Verdict]]]) -> No
         assert world.runs
 
 
+@pytest.mark.slow
 def test_every_situation_occurs(sample: list[tuple[World, list[Verdict]]]) -> None:
     """Each of the required situations is in at least 5 % of the worlds."""
     counts = Counter(feature for world, verdicts in sample for feature in features(world, verdicts))

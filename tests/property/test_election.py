@@ -185,6 +185,7 @@ async def test_somebody_leads_in_these_worlds(seed: int) -> None:
     assert len((await live(seed)).terms) >= 2
 
 
+@pytest.mark.slow
 @settings(max_examples=25)
 @given(seed=st.integers(0, 2**32))
 def test_no_write_of_an_old_leader_is_under_way_when_a_new_one_leads(seed: int) -> None:

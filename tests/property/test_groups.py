@@ -68,6 +68,7 @@ def test_surveys_of_runs_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyP
             assert evaluated(world.state, world.server) == surveyed, f"world {seed}/surveyed/{number}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("alike", [True, False], ids=["alike", "mixed"])
 def test_surveys_of_pods_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyPatch, *, alike: bool) -> None:
     """Both also agree on Nodes with several resources and taints, for spreading and packing, at any batch size."""

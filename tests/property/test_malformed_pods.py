@@ -183,7 +183,7 @@ def test_any_value_anywhere_in_a_pod(path: Path, state: ClusterState) -> None:
         if not isinstance(item, Item):
             continue
         fault = KIND.fault(item)
-        assert fault is None or all(fault), f"{path} = {odd!r}"
+        assert fault is None or (fault.reason and fault.message), f"{path} = {odd!r}"
         KIND.ineligibility(item, wall=0, monotonic=0.0)
         KIND.caveats(item, state.view(item))
         _decide(state, item)

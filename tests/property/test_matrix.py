@@ -58,6 +58,7 @@ def test_the_matrix_agrees_with_the_oracle() -> None:
     assert rejected_twice > WORLDS / 10
 
 
+@pytest.mark.slow
 async def test_explain_agrees_with_the_oracle_on_pods(seed: int) -> None:
     """Compares all rejections, scores and counts, and checks that the main reason is the most frequent one."""
     seen: Counter[bool] = Counter()

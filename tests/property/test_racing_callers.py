@@ -256,6 +256,7 @@ async def check_twins(worlds: Sequence[int]) -> None:
         assert placed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chunk", range(CHUNKS))
 async def test_racing(seed: int, chunk: int) -> None:
     """No candidate is overcommitted, no Run is bound twice, and the loser of a race gets the reason."""

@@ -25,6 +25,7 @@ from testkit.property.pod_service import objects_of
 from testkit.property.pod_weather import PodWeather
 from testkit.property.weather import Weather
 from testkit.replays import check_replay, dump_of
+from testkit.sampling import sampled
 from tests.conftest import base_seed
 from tests.property.test_pods import _move, _start
 
@@ -69,12 +70,14 @@ async def _gangs(members: Any, rng: Random) -> Setting:
 
 @pytest.mark.parametrize(
     "start",
-    [
-        pytest.param(_runs, id="runs"),
-        pytest.param(_pods, id="pods"),
-        pytest.param(_pods_with_every_feature, id="pods-with-every-feature"),
-        *(pytest.param(partial(_gangs, each), id=f"gangs-of-{each.kind}") for each in KINDS),
-    ],
+    sampled(
+        [
+            pytest.param(_runs, id="runs"),
+            pytest.param(_pods, id="pods"),
+            pytest.param(_pods_with_every_feature, id="pods-with-every-feature"),
+            *(pytest.param(partial(_gangs, each), id=f"gangs-of-{each.kind}") for each in KINDS),
+        ]
+    ),
 )
 async def test_a_dump_replays_identically(start: Callable[[Random], Awaitable[Setting]], tmp_path: Path) -> None:
     """The dump is taken while writes are in flight, and its JSON loses nothing of the state."""
@@ -98,6 +101,7 @@ async def test_a_dump_replays_identically(start: Callable[[Random], Awaitable[Se
     assert identical >= WORLDS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members", KINDS, ids=lambda each: each.kind)
 async def test_groups_that_are_decided_while_the_cluster_changes(
     members: Any, monkeypatch: pytest.MonkeyPatch, tmp_path: Path

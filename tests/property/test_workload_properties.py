@@ -31,6 +31,7 @@ VERSIONED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("version", "objects"), VERSIONED)
 @SEVERAL
 @given(data=st.data())
@@ -51,6 +52,7 @@ def test_unknown_fields_survive_where_they_are_kept(obj: Any, extra: dict[str, A
     assert normalise(body, unknown="drop") == obj
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kubernetes", RELEASES)
 @SEVERAL
 @given(obj=workloads() | pod_groups() | composite_pod_groups())

@@ -15,6 +15,7 @@ import trustme
 
 from berth.cli import main as cli
 from berth_server.__main__ import main as server
+from testkit.sampling import sampled
 from tests.unit.cli.asking import NO_FILE, QUICKSTART, berth
 from tests.unit.test_sizes import ROOT, SOURCES, written
 
@@ -120,7 +121,7 @@ def test_a_large_file_that_a_kubeconfig_names_is_refused(field, paths, tmp_path,
 
 
 @pytest.mark.e2e
-@pytest.mark.parametrize("command", SERVER)
+@pytest.mark.parametrize("command", sampled(SERVER))
 def test_the_server_refuses_a_large_file(command, paths):
     environment = {name: value for name, value in os.environ.items() if name not in NO_FILE}
     program = [sys.executable, "-m", "berth_server", *words_of(command, paths)]

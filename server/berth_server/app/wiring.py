@@ -262,6 +262,11 @@ def _kubernetes(
         return election.may_write(boot.monotonic(), extra_seconds) if replica.elects else not reads_only
 
     connection = Connection(source, USER_AGENT, dict if tracer is None else tracer.headers, may_write=may_write)
+
+    def renew_lease() -> None:
+        assert elector is not None
+        elector.renew_now()
+
     elector: Elector | None = None
     timeout = None
     if replica.elects:
@@ -269,7 +274,7 @@ def _kubernetes(
             connection, settings.lease_namespace or source.namespace or DEFAULT_NAMESPACE, settings.lease_name
         )
         # Slow writes ask for a longer Lease at once, and get only the time that it already covers.
-        timeout = WriteTimeout(clock.monotonic, election.covered, grown=lambda: elector and elector.renew_now())
+        timeout = WriteTimeout(clock.monotonic, election.covered, grown=renew_lease)
         elector = Elector(lease, election, boot, log, wanted_extra=timeout.wanted)
     store = KubernetesStore(connection, scheme, metrics, log, clock.monotonic, write_timeout=timeout)
     candidacy = None if elector is None else Candidacy(elector, replica, store.newest, boot, log)

@@ -11,6 +11,7 @@ from dataclasses import replace
 from berth_server.api import explanation, group_results, preemption, requests, results, simulation
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.ports import LEASE_SECONDS, Inspection, Service
+from berth_server.api.server_info import ServerInfo
 from berth_server.auth import rights
 from berth_server.auth.access import Authorizer
 from berth_server.auth.redaction import cause, counts, decided, explained, namespaces_of, previewed, simulated
@@ -300,7 +301,7 @@ class AuthorizingInspection:
         await self._authorizer.check(rights.DUMPS)
         return await self._inspection.dump(redact=redact)
 
-    async def server_info(self) -> results.ServerInfo:
+    async def server_info(self) -> ServerInfo:
         """See ports.Inspection. Every authenticated caller may read it."""
         return await self._inspection.server_info()
 

@@ -12,6 +12,7 @@ from berth_server.api import group_results, paging, preemption, results, simulat
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, ExplainRequest, ExplainResult
 from berth_server.api.requests import ReadOptions
+from berth_server.api.server_info import PluginInfo, ProfileInfo, ServerInfo, ViewInfo
 from berth_server.config.file import Config
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import Profile
@@ -238,12 +239,12 @@ class Inspector:
             counts, self._service.work.popped, self._service.work.ended, self._service.breaker.reason()
         )
 
-    async def server_info(self) -> results.ServerInfo:
+    async def server_info(self) -> ServerInfo:
         """See ports.Inspection."""
         service = self._service
         counts = await self._counts()
         views = [
-            results.ViewInfo(
+            ViewInfo(
                 kind,
                 len(view.held),
                 view.version,
@@ -255,7 +256,7 @@ class Inspector:
             for kind, view in service.ingest.views.items()
         ]
         replica = service.reader.replica
-        return results.ServerInfo(
+        return ServerInfo(
             version=version_of("berth-scheduler"),
             instance=replica.instance,
             leader=replica.leader,
@@ -344,11 +345,11 @@ def _by_name(thing: Item | Candidate) -> str:
     return f"{thing.namespace}/{thing.name}"
 
 
-def _profile(name: str, engines: Iterable[Engine]) -> results.ProfileInfo:
-    return results.ProfileInfo(name, [info for engine in engines for info in _plugins(engine.profile)])
+def _profile(name: str, engines: Iterable[Engine]) -> ProfileInfo:
+    return ProfileInfo(name, [info for engine in engines for info in _plugins(engine.profile)])
 
 
-def _plugins(profile: Profile) -> Iterator[results.PluginInfo]:
+def _plugins(profile: Profile) -> Iterator[PluginInfo]:
     weights = {plugin.NAME: weight for plugin, weight in profile.scores}
     for name, given in profile.arguments.items():
-        yield results.PluginInfo(name, weights.get(name, 0), {key: str(value) for key, value in given.items()})
+        yield PluginInfo(name, weights.get(name, 0), {key: str(value) for key, value in given.items()})

@@ -24,7 +24,7 @@ class WriteTimeout:
         self,
         monotonic: Callable[[], float],
         covered: Callable[[], float] = lambda: inf,
-        grown: Callable[[], object] = lambda: None,
+        grown: Callable[[], None] = lambda: None,
     ) -> None:
         self._monotonic = monotonic
         self._wanted_until: dict[int, float] = {}

@@ -22,6 +22,7 @@ from berth.embedded import serving
 from berth_server.placement.context import steps
 from testkit import markdown
 from testkit.markdown import ROOT
+from testkit.sampling import sampled
 from tests.unit.cli.asking import berth
 
 LIMIT_SECONDS: Final = 120
@@ -131,7 +132,7 @@ async def page(document: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         yield opened
 
 
-@pytest.mark.parametrize("document", [pytest.param(path, id=markdown.name_of(path)) for path in WITH_LINES])
+@pytest.mark.parametrize("document", sampled([pytest.param(path, id=markdown.name_of(path)) for path in WITH_LINES]))
 async def test_every_line_works_as_printed(page: Page, document: Path) -> None:
     async with asyncio.timeout(LIMIT_SECONDS):
         for line in lines(document):

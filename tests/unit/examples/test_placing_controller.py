@@ -12,6 +12,7 @@ from tests.unit.rpc.test_error_table import wire
 RUN = ObjectKey(namespace="ns", name="a", uid="ns/a")
 
 
+@pytest.mark.slow
 async def test_one_pass_places_what_fits(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Two slots and three Runs."""
     async with wire(tmp_path) as running:

@@ -234,6 +234,7 @@ async def test_what_is_no_message_ends_the_stream(rig: Rig) -> None:
     assert caught.value.code() is grpc.StatusCode.INVALID_ARGUMENT
 
 
+@pytest.mark.slow
 async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> None:
     """Calls over the rate limit are delayed on a stream, whereas unary calls would be rejected."""
     clock, slept, sleep = FakeClock(), [], asyncio.sleep

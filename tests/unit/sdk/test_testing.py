@@ -38,6 +38,7 @@ def test_the_programs_of_the_page_work(tmp_path: Path) -> None:
             assert want in python("-c", program.replace(DEFAULT_TARGET, cluster.target), folder=tmp_path)
 
 
+@pytest.mark.slow
 def test_the_fixture_works_in_another_project(tmp_path: Path) -> None:
     """Runs the documented test, and a test without a marker."""
     plain = "\ndef test_empty(berth_cluster):\n    assert not berth_cluster.client.list_runs().runs\n"

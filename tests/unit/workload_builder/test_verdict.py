@@ -4,6 +4,7 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -42,6 +43,7 @@ def answers_of(builder: Builder, workload: Workload, kubernetes: str) -> list[An
     return [review("create", each, **how) for each in (workload, *groups)]
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(seed=st.integers(0, 2**32))
 def test_what_validate_finds_nothing_in_is_accepted(seed: int) -> None:

@@ -11,6 +11,7 @@ from berth_server.objects.selectors import EVERYTHING, Selector
 if TYPE_CHECKING:
     from berth_server.api import explanation, group_results, preemption, results, simulation
     from berth_server.api.decisions import DecisionsRequest, DecisionsResult
+    from berth_server.api.server_info import ServerInfo
 
 
 class Inspection(Protocol):
@@ -94,7 +95,7 @@ class Inspection(Protocol):
         """Return the number of queue entries in each state, and the number of scheduling attempts."""
         ...
 
-    async def server_info(self) -> "results.ServerInfo":
+    async def server_info(self) -> "ServerInfo":
         """Return the server's version, role, view ages, profiles and counts."""
         ...
 

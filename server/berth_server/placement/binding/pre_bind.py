@@ -71,12 +71,12 @@ class PreBinder:
 
         The attempt lasts until the task ends, even if its driver calls Done earlier.
         """
-        clock = self._reader.clock
+        clock, loop = self._reader.clock, asyncio.get_running_loop()
         for each in held:
             self._reservations.pre_bind(each, clock.monotonic() + TIMEOUT_SECONDS)
 
         def nominate() -> None:
-            self._tasks.add(asyncio.create_task(self._nominate(held), name=f"nominate for {name}"))
+            self._tasks.add(loop.create_task(self._nominate(held), name=f"nominate for {name}"))
 
         async def run() -> T:
             timer = clock.call_at(clock.monotonic() + NOMINATE_SECONDS, nominate)
@@ -89,7 +89,7 @@ class PreBinder:
             return result
 
         self._attempts.retain(attempt_id)
-        task = asyncio.create_task(run(), name=name)
+        task = loop.create_task(run(), name=name)
         self._tasks.add(task)
         task.add_done_callback(lambda _: work.close())  # in case the task was cancelled before it started
         return task

@@ -134,8 +134,9 @@ def _member(reader: Reader, given: InlineObject) -> Item:
     if not item.group:
         link = "spec.schedulingGroup.podGroupName of a Pod, or the annotation berth.dev/pod-group-name of a Run"
         raise invalid_field(given.field, f"{item.title} names no PodGroup: set {link}")
-    if item.assigned:
-        raise invalid_field(given.field, f"{item.title} is assigned to {item.assigned_name}: remove the assignment")
+    # `item` only asks for the candidate that its manifest names, but no scheduler would count it toward its group.
+    if name := reader.translate(given.what, given.field).assigned_name:
+        raise invalid_field(given.field, f"{item.title} is assigned to {name}: remove the assignment")
     return item
 
 

@@ -5,6 +5,7 @@ from typing import Final
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import resources_pb2 as pb
 from berth_server.api import results
+from berth_server.api.server_info import ServerInfo
 from berth_server.rpc.codec.encode import int32, put_candidate, put_reservation
 from berth_server.rpc.codec.times import put_instant, put_span
 
@@ -116,7 +117,7 @@ def put_pending(into: inspection_pb.PendingItem, row: results.PendingItem) -> No
         put_span(into.backoff_left, row.backoff_left)
 
 
-def server_info_response(info: results.ServerInfo) -> inspection_pb.GetServerInfoResponse:
+def server_info_response(info: ServerInfo) -> inspection_pb.GetServerInfoResponse:
     """Encode the server's identity, the state of its watches, and its profiles."""
     response = inspection_pb.GetServerInfoResponse(
         version=info.version,

@@ -72,6 +72,7 @@ async def test_of_a_pod(limit: object, want: tuple[int, int] | None) -> None:
     assert await expected(await stage(node_json(), busy, pod_json("me")), kind="Pod") == want
 
 
+@pytest.mark.slow
 async def test_every_run_starts_within_its_range(seed: int) -> None:
     """The driver schedules random queues in which every Run runs exactly until its timeout."""
     ranges, metrics = 0, new_metrics()

@@ -20,6 +20,7 @@ from testkit.builders import Json, pod, run
 from testkit.group_objects import composite, member_pod, pod_group, stage
 from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
+from testkit.sampling import sampled
 from testkit.simulating import placements, simulate
 
 P1, ROOMY = pod("p1", node="n1"), pod("p1", capacity={"runs": 50})
@@ -140,14 +141,16 @@ async def test_forks_are_few_and_freed_at_once(monkeypatch: pytest.MonkeyPatch) 
 @pytest.mark.parametrize("preempt", [False, True], ids=["plain", "preempting"])
 @pytest.mark.parametrize(
     ("step", "changes"),
-    [
-        pytest.param(PODS, [], id="pods"),
-        pytest.param(whatif.step(GANG), [], id="a-new-gang"),
-        pytest.param(whatif.step(GANG, "max"), [], id="gangs-until-full"),
-        pytest.param(whatif.step(G), [], id="an-existing-gang"),
-        pytest.param(whatif.step(G), [whatif.add(whatif.node("n1"))], id="an-added-node"),
-        pytest.param(PODS, [whatif.drain(whatif.node("n1"))], id="a-drained-node"),
-    ],
+    sampled(
+        [
+            pytest.param(PODS, [], id="pods"),
+            pytest.param(whatif.step(GANG), [], id="a-new-gang"),
+            pytest.param(whatif.step(GANG, "max"), [], id="gangs-until-full"),
+            pytest.param(whatif.step(G), [], id="an-existing-gang"),
+            pytest.param(whatif.step(G), [whatif.add(whatif.node("n1"))], id="an-added-node"),
+            pytest.param(PODS, [whatif.drain(whatif.node("n1"))], id="a-drained-node"),
+        ]
+    ),
 )
 async def test_no_cycle_keeps_a_fork_or_its_copy_alive(request, step, changes, preempt):
     harness = await stage(*CLUSTER)

@@ -157,10 +157,10 @@ STRUCTS = {
     **dict.fromkeys(("ExactDeviceRequest", "DeviceSubRequest"), devices.ExactRequest),
     "CELDeviceSelector": devices.Expression,
     "CapacityRequirements": devices.CapacityRequests,
-    "ResourceClaimStatus": devices.ClaimStatus,
+    "ResourceClaimStatus": devices.DeviceClaimStatus,
     "AllocationResult": devices.Allocation,
-    "DeviceAllocationResult": devices.Results,
-    "DeviceRequestAllocationResult": devices.Result,
+    "DeviceAllocationResult": devices.AllocatedDevices,
+    "DeviceRequestAllocationResult": devices.AllocatedDevice,
     "ResourceClaimConsumerReference": devices.Consumer,
     "AllocatedDeviceStatus": devices.DeviceStatus,
 }
@@ -168,11 +168,14 @@ STRUCTS = {
 ALSO_DECODED = {
     devices.DeviceClaim: {"config"},
     devices.DeviceToleration: {"tolerationSeconds"},
-    devices.Result: {"tolerations"},
+    devices.AllocatedDevice: {"tolerations"},
     devices.DeviceSpec: {"nodeAllocatableResourceMappings"},
 }
 # These fields get their caveat from another one: an attribute without a known value, or the device's `valueFrom`.
-NOT_DECODED = {devices.Attribute: {"bools", "ints", "strings", "versions"}, devices.Result: {"consumedCounters"}}
+NOT_DECODED = {
+    devices.Attribute: {"bools", "ints", "strings", "versions"},
+    devices.AllocatedDevice: {"consumedCounters"},
+}
 
 
 def struct_of(schema):

@@ -15,6 +15,7 @@ from testkit.group_objects import RACK, member_run, pod_group, stage
 from testkit.harness import Harness
 from testkit.invariants import check_same
 from testkit.members import Runs
+from testkit.sampling import sampled
 from tests.unit.placement.groups.test_binding import GROUP
 from tests.unit.placement.groups.test_queue import gang, room
 
@@ -50,7 +51,7 @@ EVENTS: dict[str, tuple[Event, int]] = {
 
 
 @pytest.mark.parametrize("last", [1, 2], ids=["alike", "mixed"])
-@pytest.mark.parametrize(("event", "want"), EVENTS.values(), ids=EVENTS)
+@pytest.mark.parametrize(("event", "want"), sampled(EVENTS.values()), ids=EVENTS)
 async def test_an_event_at_every_pause(event: Event, want: int, last: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The gang fills its rack exactly. The event comes at the first pause, then at the second, and so on."""
     monkeypatch.setattr("berth_server.groups.algorithm.context.CHUNK", 2)

@@ -11,6 +11,7 @@ from berth_server.queue.class_probe import TURN_SECONDS
 from berth_server.queue.key import KeyState
 from testkit.builders import ago, pod, run
 from testkit.harness import Harness
+from testkit.sampling import sampled
 
 WAITING = 10_000
 SLOTS = 3
@@ -112,14 +113,16 @@ async def _driven_meanwhile(harness: Harness) -> list[str]:
 
 @pytest.mark.parametrize(
     "free",
-    [
-        pytest.param(_one_event, id="in one event"),
-        pytest.param(_driven_meanwhile, id="in three events while the head is in flight"),
-        pytest.param(_head_in_flight, id="in three events while the head is in flight with a driver that is gone"),
-        pytest.param(_head_refused, id="the head is refused"),
-        pytest.param(_head_reserved, id="the head is reserved by a client"),
-        pytest.param(_head_in_backoff, id="the head is in its backoff"),
-    ],
+    sampled(
+        [
+            pytest.param(_one_event, id="in one event"),
+            pytest.param(_driven_meanwhile, id="in three events while the head is in flight"),
+            pytest.param(_head_in_flight, id="in three events while the head is in flight with a driver that is gone"),
+            pytest.param(_head_refused, id="the head is refused"),
+            pytest.param(_head_reserved, id="the head is reserved by a client"),
+            pytest.param(_head_in_backoff, id="the head is in its backoff"),
+        ]
+    ),
 )
 async def test_every_slot_is_used(free: Case) -> None:
     """Whatever happens to the head, the next Runs take the free slots, with few failed attempts."""

@@ -1,0 +1,57 @@
+"""The response of GetServerInfo as plain values, without protobuf."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+
+from berth_server.objects.followed import Absence
+
+
+@dataclass(frozen=True, slots=True)
+class PluginInfo:
+    """One plugin of a profile. `weight` is 0 if the plugin does not score."""
+
+    name: str
+    weight: int
+    arguments: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class ProfileInfo:
+    """A scheduling profile, with its plugins in the order in which they run."""
+
+    name: str
+    plugins: Sequence[PluginInfo]
+
+
+@dataclass(frozen=True, slots=True)
+class ViewInfo:
+    """The state of the server's view of one kind."""
+
+    kind: str
+    objects: int
+    version: int
+    age: float
+    """The seconds since the view was last known to be up to date."""
+    undecodable: int
+    """The number of objects that currently cannot be decoded."""
+    absent: Absence | None = None
+    """Why the kind could not be listed and is treated as empty. None if it could be listed."""
+    limitation: str = ""
+    """What Berth cannot do because it has no permission to list the kind."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServerInfo:
+    """The version, role and state of the replica that answered."""
+
+    version: str
+    instance: str
+    leader: bool
+    synced: bool
+    generation: int
+    views: Sequence[ViewInfo]
+    profiles: Sequence[ProfileInfo]
+    counts: Mapping[str, int]
+    brake: str = ""
+    as_of: datetime | None = None
