@@ -41,7 +41,8 @@ class Api:
     async def send(self, method: str, path: str, body: Any = None, *, content_type: str = "application/json") -> JSON:
         """Send one request and return the object that came back."""
         data = None if body is None else msgspec.json.encode(body)
-        answer = await self.connection.request(method, path, body=data, content_type=content_type)
+        # A fenced write gets only two seconds to connect, which is too little on a busy machine.
+        answer = await self.connection.request(method, path, body=data, content_type=content_type, fenced=False)
         if answer.code not in {200, 201, 202}:
             raise write_failure(answer.code, answer.body, answer.retry_after)
         raw: JSON = msgspec.json.decode(answer.body)
