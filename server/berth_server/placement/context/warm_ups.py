@@ -7,13 +7,13 @@ decides only when a key is tried, never what the result is.
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from contextvars import Context
 from functools import partial
 from itertools import islice
 from typing import Any, Final
 
 from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.objects.item import Item
+from berth_server.objects.tasks import Tasks
 from berth_server.observability.logging import Log
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.notifier import Notifier
@@ -41,15 +41,15 @@ class WarmUps:
         self._repaid_at: dict[str, float] = {}
         """For each namespace, the time at which its share will have covered what it has used."""
         self._deferred: dict[str, dict[str, Iterator[None]]] = {}
-        """The remaining steps, by namespace and key."""
+        """The remaining steps, by namespace and key. Each namespace in it has one task."""
         self._finished: set[str] = set()
         """The keys that have just been warmed up. They are not put back again, whatever has changed since."""
-        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._tasks = Tasks()
 
     @property
     def is_busy(self) -> bool:
         """Whether a key waits for its warm-up."""
-        return bool(self._tasks)
+        return bool(self._deferred)
 
     def try_now(self, namespace: str, items: Sequence[Item]) -> bool:
         """Warm the items up as far as the namespace's share allows. Return whether that was enough."""
@@ -74,17 +74,17 @@ class WarmUps:
         if uid not in self._deferred.get(namespace, ()):
             if self.try_now(namespace, items):
                 return None
-            self._deferred.setdefault(namespace, {})[uid] = self._steps(items)
-        if namespace not in self._tasks:
-            self._tasks[namespace] = asyncio.create_task(self._work_off(namespace), name="warm-up", context=Context())
+            if namespace not in self._deferred:
+                self._deferred[namespace] = {}
+                self._tasks.start(self._work_off(namespace), "warm-up")
+            self._deferred[namespace][uid] = self._steps(items)
         message = "its device selectors are being evaluated: call Done, and it returns to the queue."
         error = PlacementError(Reason.RESERVATION_CONFLICT, message, metadata={"why": POSTPONED})
         return CycleResult(CycleStatus.RETRY_DELAY, error, not_before=self._reader.clock.monotonic() + _RETRY_SECONDS)
 
     def cancel(self) -> None:
         """Abandon the background work, because the process ends."""
-        for task in self._tasks.values():
-            task.cancel()
+        self._tasks.cancel()
 
     async def _work_off(self, namespace: str) -> None:
         deferred, clock = self._deferred[namespace], self._reader.clock
@@ -101,7 +101,7 @@ class WarmUps:
                     self._finished = {key for key in (*self._finished, uid) if key in self._queue}
                     self._queue.activate(uid, clock.monotonic())
                     self._notifier.notify()
-        del self._deferred[namespace], self._tasks[namespace]
+        del self._deferred[namespace]
 
     def _steps(self, items: Sequence[Item]) -> Iterator[None]:
         for item in items:
