@@ -21,7 +21,7 @@ from berth_server.framework.eligibility import (
 from berth_server.framework.kind import Kind
 from berth_server.objects.item import Item
 from berth_server.placement.cycle import evaluation
-from berth_server.placement.cycle.admission import refusal_of
+from berth_server.placement.cycle.admission import refusal_message
 from berth_server.placement.cycle.descriptions import not_eligible
 
 
@@ -60,7 +60,7 @@ def reason_of(
         blocked: Whether the item has an unsupported constraint that keeps Berth from placing it.
     """
     if plan.verdict.code is VerdictCode.REFUSED:
-        return plan.verdict.reason, refusal_of(item.title, plan.verdict)
+        return plan.verdict.reason, refusal_message(item.title, plan.verdict)
     result = plan.result
     why = ineligibility if isinstance(ineligibility, Ineligible | Invalid) else result
     match why:

@@ -48,7 +48,7 @@ class Preemptor:
         self._fork = fork
         self._engines = engines
         self._budget = budget
-        self._bills: dict[str, EvictionSummary] = {}
+        self._summaries: dict[str, EvictionSummary] = {}
         """By step, across all copies."""
         self._priorities: dict[str, int] = {}
 
@@ -85,11 +85,11 @@ class Preemptor:
 
     def described(self, step: StepResult, snapshot: SnapshotInfo) -> StepResult:
         """Add the preemptions of a step to its result, if it needed any."""
-        bill = self._bills.get(key := _key(step))
-        if bill is None:
+        summary = self._summaries.get(key := _key(step))
+        if summary is None:
             return step
         outcome = PreviewOutcome.FITS if step.fits and step.group is not None else PreviewOutcome.UNSCHEDULABLE
-        found = bill.describe(PreviewResult(snapshot, step.name.title, outcome, priority=self._priorities[key]))
+        found = summary.describe(PreviewResult(snapshot, step.name.title, outcome, priority=self._priorities[key]))
         found = replace(found, verdict=step.verdict)
         if found.evictions.victims and not all(self._planner.knows_budgets(pool.kind) for pool in step.pools):
             step = replace(step, caveats=(*step.caveats, NO_BUDGETS))
@@ -97,9 +97,9 @@ class Preemptor:
 
     def _is_possible(self, step: StepResult, priority: int, plan: Preemption | NoPreemption) -> bool:
         self._priorities[_key(step)] = priority
-        bill = self._bills.setdefault(_key(step), EvictionSummary())
-        bill.refusal = plan if isinstance(plan, NoPreemption) else None
-        return bill.refusal is None
+        summary = self._summaries.setdefault(_key(step), EvictionSummary())
+        summary.refusal = plan if isinstance(plan, NoPreemption) else None
+        return summary.refusal is None
 
     def _without(self, plan: Preemption) -> PlacementContext:
         """Return a context without the victims, which stay in the fork until the placement is certain."""
@@ -107,7 +107,7 @@ class Preemptor:
         return PlacementContext(self._fork, self._engines, self._reader.kinds, trial, self._budget.check)
 
     async def _evict(self, step: StepResult, plan: Preemption) -> None:
-        await self._bills[_key(step)].add(self._fork, plan, self._budget.pause)
+        await self._summaries[_key(step)].add(self._fork, plan, self._budget.pause)
         self._spent.update({(use.budget.uid, use.budget.version): use.evictions for use in plan.budgets})
         async for item in self._budget.pause.each([*plan.items, *plan.awaited]):
             self._fork.delete(item.uid)

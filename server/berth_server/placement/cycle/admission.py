@@ -18,7 +18,7 @@ _Limit = tuple[str, str]
 
 
 class Admission:
-    """Admits the manifests of one request. Those that it is told to `charge` count against the later ones."""
+    """Checks the manifests of one request. `charge` adds an item to the quota usage that later checks see."""
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
@@ -65,7 +65,7 @@ class Admission:
         )
 
 
-def refusal_of(title: str, verdict: Verdict) -> str:
+def refusal_message(title: str, verdict: Verdict) -> str:
     """Return the message of a REFUSED verdict as a sentence about the object with that title."""
     return f"{title}: {verdict.message}."
 

@@ -21,7 +21,7 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.item import Item
 from berth_server.placement.context.steps import ShortSteps
-from berth_server.placement.cycle.admission import Admission, refusal_of
+from berth_server.placement.cycle.admission import Admission, refusal_message
 from berth_server.placement.cycle.evaluation import ASSIGNED, Evaluation
 from berth_server.placement.groups.inline_group import check_size
 from berth_server.placement.groups.planner import GroupPlanner
@@ -110,7 +110,7 @@ class Previewer:
         plan: Preemption | NoPreemption | None,
     ) -> PreviewResult:
         """Describe the members that fit now, together with the preemption for the others."""
-        reader, bill = self._reader, EvictionSummary()
+        reader, summary = self._reader, EvictionSummary()
         placed = [*fitting, *(plan.placed if isinstance(plan, Preemption) else ())]
         placements = [
             PreemptorPlacement(each.item.kind, each.item.namespace, each.item.name, candidate.name)
@@ -118,12 +118,12 @@ class Previewer:
             if (candidate := reader.state.candidates.get(each.candidate)) is not None
         ]
         if isinstance(plan, Preemption):
-            await bill.add(reader.state, plan, self._steps)
+            await summary.add(reader.state, plan, self._steps)
         else:
-            bill.refusal = plan
+            summary.refusal = plan
         outcome = PreviewOutcome.FITS if placed else PreviewOutcome.UNSCHEDULABLE
         result = replace(result, outcome=outcome, placements=placements, unplaced=len(members) - len(placements))
-        result = bill.describe(result)
+        result = summary.describe(result)
         caveats: dict[str, None] = {}
         for item in {each.template: each for each in members}.values():
             await self._steps()
@@ -146,7 +146,7 @@ def _unevaluated(result: PreviewResult, verdict: Verdict) -> PreviewResult:
     """Return the preview of something for which no eviction is considered."""
     outcome = PreviewOutcome.SCHEDULED if verdict.code is VerdictCode.PLACED else PreviewOutcome.NOT_EVALUATED
     reason = "AlreadyAssigned" if verdict.reason == ASSIGNED else verdict.reason
-    message = refusal_of(result.title, verdict) if verdict.code is VerdictCode.REFUSED else verdict.message
+    message = refusal_message(result.title, verdict) if verdict.code is VerdictCode.REFUSED else verdict.message
     return replace(result, outcome=outcome, reason=reason, message=message, verdict=verdict)
 
 
