@@ -24,7 +24,7 @@ from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2 as resources
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
 from berth_server.config.addresses import TcpAddress
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import build_server
 from testkit.cluster.api import Api, admin
 from testkit.cluster.berth import Berth, serving
@@ -95,7 +95,7 @@ async def _listening(berth: Berth) -> AsyncIterator[str]:
         berth.service,
         berth.inspector,
         berth.parts.metrics,
-        deadlines=Deadlines(clock=berth.service.clock),
+        deadlines=CallDeadlines(clock=berth.service.clock),
     )
     await server.start()
     await server.set_synced(synced=True)

@@ -16,7 +16,7 @@ from berth_server.config.file import Config
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
 from berth_server.inspection.inspector import Inspector
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.candidate import Candidate
@@ -83,7 +83,7 @@ async def _bare_writes() -> float:
         for run in page.resources
     ]
     start = time.perf_counter()
-    assignment = RunKind().assignment(Candidate("pod-0", "Pod", POOL, "python-00000", 1, {}))
+    assignment = run_kind().writes.assignment(Candidate("pod-0", "Pod", POOL, "python-00000", 1, {}))
     for each in starts:
         await writer.write(each, assignment)
     return RUNS / (time.perf_counter() - start)

@@ -16,7 +16,7 @@ from benchmarks.measure import Figure, timed
 from benchmarks.worlds import Json
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.observability.collector import Collector, reading_much
@@ -24,7 +24,7 @@ from berth_server.placement.service import PlacementService
 from testkit.group_objects import FOLLOWED, RACK, composite, member_pod, pod_group
 from testkit.pods import SCHEDULING, node_json
 
-KINDS: Final = Kinds([PodKind(SCHEDULING)], FOLLOWED)
+KINDS: Final = Kinds([pod_kind(SCHEDULING)], FOLLOWED)
 NODES, RACKS = 5_000, 50
 HOST: Final = "kubernetes.io/hostname"
 

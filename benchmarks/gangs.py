@@ -65,7 +65,7 @@ def _in_racks(state: ClusterState) -> ClusterState:
 def _figure(name: str, state: ClusterState, members: Sequence[Item], *, fits: bool = True) -> Figure:
     gang = Leaf("gang", len(members), tuple(members), key=RACK)
     kinds = KINDS if members[0].pool == POOL else node_worlds.KINDS
-    engines = {kind.NAME: Engine(build("default", (), kind.PLUGINS)) for kind in kinds}
+    engines = {kind.name: Engine(build("default", (), kind.plugins)) for kind in kinds}
 
     def work() -> None:
         outcome = _at_once(evaluate(PlacementContext(state, engines, kinds, Trial(state)), gang))

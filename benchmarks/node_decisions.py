@@ -78,7 +78,7 @@ def add_services(state: ClusterState) -> None:
 
 
 def _seen_as(what: type[T], resource: str, raw: Json) -> T:
-    found = KINDS["Pod"].translate(
+    found = KINDS["Pod"].decoding.translate(
         SCHEME.decoder.decode(resource, json.dumps(raw).encode()), monotonic=0.0, before=None
     )
     assert isinstance(found, what)

@@ -6,10 +6,10 @@ from typing import Any, Final
 from benchmarks.worlds import MANAGED_FIELDS, STAMP, Json
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.scheme import Scheme
 
-KINDS: Final = Kinds([PodKind(Ownership(frozenset({"berth"})))])
+KINDS: Final = Kinds([pod_kind(Ownership(frozenset({"berth"})))])
 SCHEME: Final = Scheme(KINDS.followed, KINDS.decoder)
 HOST, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 IMAGES: Final = 50

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.run.item import stage_of
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.run.kind import run_kind
 from berth_server.kinds.run.objects import RunSpec
 from berth_server.kinds.run.spec import parse_spec
 from berth_server.kube.scheme import Scheme
@@ -16,7 +16,7 @@ from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 
-KINDS = Kinds([RunKind()])
+KINDS = Kinds([run_kind()])
 SCHEME = Scheme(KINDS.followed, KINDS.decoder)
 POOL = PoolKey("Run", "bench", "python")
 STAMP = "2026-01-01T00:00:00Z"

@@ -14,7 +14,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile, build
 from berth_server.kinds.run.item import Retry, stage_of
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.run.kind import run_kind
 from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.objects import RunSpec
 from berth_server.kinds.run.plugins import PLUGINS
@@ -34,7 +34,7 @@ from berth_server.state.cluster import ClusterState
 
 Json = dict[str, Any]
 
-KINDS = Kinds([RunKind()])
+KINDS = Kinds([run_kind()])
 """The default kinds for tests: Runs only."""
 SCHEME = Scheme(KINDS.followed, KINDS.decoder)
 RUN_POOL = PoolKey("Run", "ns", "py")

@@ -5,8 +5,8 @@ from typing import Any
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import follows
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import PodKind
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.pod.kind import pod_kind
+from berth_server.kinds.run.kind import run_kind
 from berth_server.kinds.run.objects import GROUP_ANNOTATION
 from testkit.builders import Json, ago, metadata, run
 from testkit.harness import Harness, new_metrics
@@ -86,7 +86,7 @@ def member_pod(name: str, group: str = "g", **more: Any) -> Json:
 
 async def stage(*things: Json, claims: Ownership = SCHEDULING, followed: bool = True, held: bool = False) -> Harness:
     """Start a service with Runs, Pods and their groups."""
-    kinds = Kinds([RunKind(), PodKind(claims)], FOLLOWED if followed else ())
+    kinds = Kinds([run_kind(), pod_kind(claims)], FOLLOWED if followed else ())
     return await Harness(
         *things, kinds=kinds, engines=ENGINES, metrics=new_metrics(kinds, POD_PROFILE), held=held
     ).start()

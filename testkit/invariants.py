@@ -81,7 +81,7 @@ def check_judged(harness: Harness) -> None:
 def check_same(harness: Harness) -> None:
     """SAME: the incrementally updated state equals one built from the same objects in reverse order."""
     everything = (
-        kind.translate(resource, monotonic=harness.clock.monotonic(), before=None)
+        kind.decoding.translate(resource, monotonic=harness.clock.monotonic(), before=None)
         for resources in reversed(harness.seen.values())
         for resource in reversed(resources.values())
         for kind, _ in harness.kinds.followers(resource.kind)
@@ -177,7 +177,7 @@ def misses(harness: Harness) -> list[str]:
 
 def _eligible(harness: Harness, item: Item) -> bool:
     service = harness.service
-    return service.reader.ineligibility(item) is None and not service.reader.kind(item).caveats(
+    return service.reader.ineligibility(item) is None and not service.reader.kind(item).eligibility.caveats(
         item, service.state.view(item)
     )
 

@@ -8,14 +8,14 @@ from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.volumes.facts import UNSUBMITTED
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.run.kind import run_kind
 from testkit.builders import Json, ago, metadata
 from testkit.harness import PROFILE, Harness, new_metrics
 
 OURS: Final = "berth"
-POD_PROFILE: Final = build("default", (), PodKind.PLUGINS)
+POD_PROFILE: Final = build("default", (), pod_kind(Ownership()).plugins)
 ENGINES: Final = {"Run": Engine(PROFILE), "Pod": Engine(POD_PROFILE)}
 SCHEDULING: Final = Ownership(frozenset({OURS}))
 
@@ -104,7 +104,7 @@ def class_json(name: str = "standard", mode: str = "WaitForFirstConsumer", provi
 
 async def stage(*things: Json, claims: Ownership = SCHEDULING, held: bool = False) -> Harness:
     """Start a service with Runs and Pods."""
-    kinds = Kinds([RunKind(), PodKind(claims)])
+    kinds = Kinds([run_kind(), pod_kind(claims)])
     metrics = new_metrics(kinds, POD_PROFILE)
     return await Harness(*things, kinds=kinds, engines=ENGINES, metrics=metrics, held=held).start()
 

@@ -6,8 +6,8 @@ from typing import Any
 from berth_server.api.ports import EventType, ObjectRef
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import PodKind
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.pod.kind import pod_kind
+from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
@@ -23,7 +23,7 @@ from testkit.harness import Harness, new_metrics
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING
 
 GRACE_SECONDS = 30
-KINDS = Kinds([RunKind(), PodKind(SCHEDULING)], FOLLOWED)
+KINDS = Kinds([run_kind(), pod_kind(SCHEDULING)], FOLLOWED)
 ALL = {"all": {}}
 
 

@@ -11,8 +11,7 @@ from berth_server.groups.model.assembly import assemble
 from berth_server.groups.model.objects import CompositePodGroup, PodGroup, group_of
 from berth_server.groups.model.tree import Leaf
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import PodKind
-from berth_server.kinds.pod.preemption import UNRESOLVABLE, blocking_keys
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
@@ -22,7 +21,7 @@ from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 from testkit.pods import POD_PROFILE
 
-POD_KIND = PodKind(Ownership())
+POD_KIND = pod_kind(Ownership())
 KINDS = Kinds([POD_KIND])
 _GROUPS = {"PodGroup": PodGroup, "CompositePodGroup": CompositePodGroup}
 
@@ -37,7 +36,7 @@ class World:
             if kind in _GROUPS:
                 state.put_group(group_of(msgspec.json.decode(data, type=_GROUPS[kind])))
             elif kind in ("Pod", "Node", "Namespace", BUDGET):
-                seen = POD_KIND.translate(KINDS.decoder.decode(kind, data), monotonic=0.0, before=None)
+                seen = POD_KIND.decoding.translate(KINDS.decoder.decode(kind, data), monotonic=0.0, before=None)
                 if isinstance(seen, Candidate):
                     state.put_candidate(seen, monotonic=0.0, wall=0)
                 else:
@@ -59,5 +58,9 @@ class World:
 
     async def choose(self, kind, namespace, name, **rules):
         tree, priority = self.preemptor(kind, namespace, name)
-        units = Units(self.state, priority, VictimRules(blocking_keys, UNRESOLVABLE, **rules))
+        units = Units(
+            self.state,
+            priority,
+            VictimRules(POD_KIND.preemption.blocking_keys, POD_KIND.preemption.unresolvable, **rules),
+        )
         return await choose(self.context(), units, tree, alone=kind == "Pod")

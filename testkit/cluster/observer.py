@@ -11,9 +11,9 @@ import msgspec
 from berth_server.api.ports import EventType, GoneError, WatchEvent
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.item import item_of
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.run.kind import run_kind
 from berth_server.kinds.run.objects import Run
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.scheme import Scheme
@@ -25,7 +25,7 @@ from testkit.fakes.log import NullLog
 from testkit.harness import new_metrics
 
 Amounts = Mapping[str, int]
-KINDS = Kinds([RunKind(), PodKind(Ownership())])
+KINDS = Kinds([run_kind(), pod_kind(Ownership())])
 SCHEME = Scheme(KINDS.followed, KINDS.decoder)
 JSON_STORAGE = ("--storage-media-type=application/json",)
 

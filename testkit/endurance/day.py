@@ -26,7 +26,7 @@ from berth_server.driver.loop import Driver
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.timestamps import format_time, instant
 from berth_server.observability.exposition import serve_metrics
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import build_server
 from testkit.cluster.api import admin
 from testkit.cluster.berth import PATIENCE
@@ -152,7 +152,7 @@ async def day_on(cluster: Cluster | Path, seed: int) -> AsyncIterator[Day]:
             service,
             parts.inspector,
             parts.metrics,
-            deadlines=Deadlines(clock=clock),
+            deadlines=CallDeadlines(clock=clock),
             audit=log,
         )
         await server.start()

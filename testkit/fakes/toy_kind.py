@@ -7,8 +7,17 @@ from typing import Any, ClassVar
 import msgspec
 
 from berth_server.framework.eligibility import AlreadyAssigned, Settled
-from berth_server.framework.kind import Kind, Messages, Seen, Share
-from berth_server.framework.profile import Factory
+from berth_server.framework.kind import (
+    Kind,
+    KindDecoding,
+    KindEligibility,
+    KindPreemption,
+    KindSimulation,
+    KindWrites,
+    Messages,
+    Seen,
+    Share,
+)
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.followed import Api, Followed, Role
@@ -17,7 +26,6 @@ from berth_server.objects.quantity import whole_units
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
 from berth_server.objects.writes import StatusPatch
-from berth_server.state.view import View
 from testkit.fakes.toy_plugin import Seats
 
 ACTOR, WORKER = "Actor.toys.dev", "Worker.toys.dev"
@@ -37,22 +45,11 @@ class Worker(Resource, frozen=True, rename="camel"):
     spec: dict[str, int] = msgspec.field(default_factory=dict)
 
 
-class ToyKind(Kind):
-    """Implements `framework.kind.Kind`."""
-
-    NAME: ClassVar[str] = ACTOR
-    MESSAGES: ClassVar[Messages] = Messages(
-        "actors",
-        "workers",
-        "NoWorkers",
-        "actors/status",
-        causes=dict.fromkeys(ChangeKind, "run_changed"),
-    )
-    follows: Sequence[Followed] = (
+class _Decoding(KindDecoding):
+    follows = (
         Followed(Api(WORKER, "toys.dev"), Worker, Role.CANDIDATE),
         Followed(Api(ACTOR, "toys.dev"), Actor, Role.ITEM),
     )
-    PLUGINS: ClassVar[Sequence[Factory]] = (Seats,)
 
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         meta = resource.metadata
@@ -79,34 +76,22 @@ class ToyKind(Kind):
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
         return isinstance(resource, Actor) and resource.status.get("workerUID") == candidate.uid
 
+
+class _Eligibility(KindEligibility):
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Settled | None:
         return self.settled(item)
 
     def settled(self, item: Item) -> Settled | None:
         return AlreadyAssigned(CandidateRef(item.assigned_name, item.assigned_uid)) if item.assigned else None
 
-    def delayed(self, item: Item, *, wall: int, monotonic: float) -> None:
-        """See Kind."""
-
     def is_queued(self, item: Item) -> bool:
         return not item.assigned
 
-    def is_ours(self, item: Item) -> bool:
-        return True
-
-    def is_gated(self, item: Item) -> bool:
-        return False
-
     def concerns(self, item: Item) -> object:
-        """See Kind."""
+        return None
 
     def fault(self, item: Item) -> None:
-        """See Kind."""
-
-    unevaluable = fault
-
-    def nominated(self, item: Item) -> str:
-        return ""
+        return None
 
     def is_independent(self, item: Item) -> bool:
         return True
@@ -114,17 +99,15 @@ class ToyKind(Kind):
     def shares(self, item: Item) -> Sequence[Share]:
         return ()
 
-    def caveats(self, item: Item, view: View) -> Sequence[str]:
-        return ()
-
-    blockers = caveats
-
-    def uncompiled(self, item: Item) -> int:
-        return 0
-
     def is_unclaimed(self, item: Item) -> bool:
         return False
 
+
+class _Preemption(KindPreemption):
+    """No Actor is a victim."""
+
+
+class _Writes(KindWrites):
     def assignment(self, candidate: Candidate) -> StatusPatch:
         return StatusPatch({"worker": candidate.name, "workerUID": candidate.uid})
 
@@ -134,21 +117,11 @@ class ToyKind(Kind):
     def end(self, reason: str, message: str) -> StatusPatch:
         return StatusPatch({"why": f"{reason}: {message}"})
 
-    def unassigned(self, reason: str, message: str) -> None:
-        """See Kind."""
-
     def invalidate(self, sent: int) -> StatusPatch:
         return StatusPatch({"why": f"unknown at {sent}"})
 
-    def describe_member(self, pool: PoolKey) -> str:
-        return "a Worker"
 
-    def describe_pool(self, pool: PoolKey, name: str) -> str:
-        return f"Worker {name}"
-
-    def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:
-        return {"namespace": pool.namespace}
-
+class _Simulation(KindSimulation):
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
     ) -> tuple[Candidate, list[Related]]:
@@ -159,3 +132,16 @@ class ToyKind(Kind):
 
     def units(self, resource: str, quantity: str) -> int | None:
         return whole_units(quantity)
+
+
+_MESSAGES = Messages(
+    items="actors",
+    candidates="workers",
+    member="a Worker",
+    named_member="Worker {name}",
+    pool_metadata=lambda pool: {"namespace": pool.namespace},
+    none="NoWorkers",
+    rights="actors/status",
+    causes=dict.fromkeys(ChangeKind, "run_changed"),
+)
+TOY_KIND = Kind(ACTOR, (Seats,), _Decoding(), _Eligibility(), _Preemption(), _Writes(), _MESSAGES, _Simulation())

@@ -9,8 +9,8 @@ from typing import Final, Protocol
 
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
-from berth_server.kinds.pod.kind import PodKind
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.pod.kind import pod_kind
+from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.objects.timestamps import instant
 from testkit.builders import NOW, Json, ago, avoids, joins, pod, run, term
@@ -107,7 +107,7 @@ class Runs:
     """
 
     items, candidates, seat_field = "Run", "Pod", "uid"
-    kinds, profile = Kinds([RunKind()], FOLLOWED), PROFILE
+    kinds, profile = Kinds([run_kind()], FOLLOWED), PROFILE
 
     def __init__(self, *, huge: bool = False) -> None:
         self.cancel: Json = {"spec": {"cancelRequested": True}}
@@ -181,7 +181,7 @@ class Pods:
     """Pods on Nodes."""
 
     items, candidates, seat_field = "Pod", "Node", "name"
-    kinds, profile = Kinds([PodKind(SCHEDULING)], FOLLOWED), POD_PROFILE
+    kinds, profile = Kinds([pod_kind(SCHEDULING)], FOLLOWED), POD_PROFILE
 
     def __init__(self) -> None:
         self.cancel: Json = {"metadata": {"deletionTimestamp": ago(1)}}

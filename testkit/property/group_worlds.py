@@ -15,7 +15,8 @@ from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.outcome import Outcome, SearchEnd
 from berth_server.groups.model.tree import Composite, Leaf, Tree
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
@@ -24,7 +25,7 @@ from testkit.builders import DEFAULT_PROFILE, KINDS, MONOTONIC, Json, candidate,
 from testkit.oracle import groups as oracle
 from testkit.pods import SCHEDULING, node_json, pod_json
 
-PODS: Final = Kinds([PodKind(SCHEDULING)])
+PODS: Final = Kinds([pod_kind(SCHEDULING)])
 KEYS: Final = ("zone", "rack", "row")
 
 
@@ -145,7 +146,7 @@ def engines_evaluated(state: ClusterState, tree: Tree, strategy: str) -> Outcome
 @cache
 def _engine(strategy: str) -> Engine:
     fit = PluginConfig("NodeResourcesFit", arguments={"scoringStrategy": strategy})
-    return Engine(build("default", [fit], PodKind.PLUGINS))
+    return Engine(build("default", [fit], pod_kind(Ownership()).plugins))
 
 
 def pod_gangs(rng: Random, *, alike: bool) -> tuple[ClusterState, Tree]:
@@ -229,7 +230,7 @@ def _container(rng: Random) -> Json:
 
 
 def _see(state: ClusterState, thing: Json) -> None:
-    seen = PODS["Pod"].translate(
+    seen = PODS["Pod"].decoding.translate(
         PODS.decoder.decode(thing["kind"], json.dumps(thing).encode()), monotonic=MONOTONIC, before=None
     )
     if isinstance(seen, Candidate | Item):

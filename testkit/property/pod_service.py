@@ -12,7 +12,7 @@ from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.messages import PHRASES
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.placement.context.ingest import Ingest
@@ -34,7 +34,7 @@ class PodService:
 
     def __init__(self) -> None:
         clock = FakeClock()
-        kinds = Kinds([PodKind(Ownership())])
+        kinds = Kinds([pod_kind(Ownership())])
         self._decoder = kinds.decoder
         self._kinds = tuple(kinds.followed)
         self.kinds = set(self._kinds)

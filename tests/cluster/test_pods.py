@@ -10,7 +10,7 @@ from berth_server.config.file import Config
 from berth_server.config.kinds import PodsConfig
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.clock import SystemClock
@@ -34,7 +34,7 @@ class TestContract(BindContract):
     @pytest.fixture
     async def subject(self, shared_cluster: Cluster) -> AsyncIterator[BindSubject]:
         """A store and a new namespace."""
-        kinds = Kinds([PodKind(Ownership())])
+        kinds = Kinds([pod_kind(Ownership())])
         metrics = new_metrics(kinds)
         scheme = Scheme(kinds.followed, kinds.decoder)
         async with admin(shared_cluster) as api:

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from berth_server.framework.engine import Engine
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.model.node import Unavailable, facts_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.decode import Decoder
@@ -19,9 +19,9 @@ from berth_server.state.cluster import ClusterState
 from testkit.builders import Json
 from testkit.pods import POD_PROFILE, SCHEDULING, node_json, pod_json
 
-KIND: Final = PodKind(SCHEDULING)
+KIND: Final = pod_kind(SCHEDULING)
 ENGINE: Final = Engine(POD_PROFILE)
-DECODER: Final = Decoder(each.struct for each in KIND.follows)
+DECODER: Final = Decoder(each.struct for each in KIND.decoding.follows)
 ODD: Final[tuple[Any, ...]] = (
     None, True, -1, 1.5, -(2**70), 1e300, "", "x", "9" * 500, "1e32", "\u00fc", [None], ["x"], [{}], {}, {"x": "1e32"},
 )  # fmt: skip
@@ -142,7 +142,7 @@ def _seen(kind: str, raw: Json) -> Item | Candidate | None:
     if not resources:
         assert undecodable[0].fault
         return None
-    found = KIND.translate(resources[0], monotonic=0.0, before=None)
+    found = KIND.decoding.translate(resources[0], monotonic=0.0, before=None)
     assert isinstance(found, Item | Candidate)
     return found
 
@@ -182,10 +182,10 @@ def test_any_value_anywhere_in_a_pod(path: Path, state: ClusterState) -> None:
         item = _seen("Pod", raw)
         if not isinstance(item, Item):
             continue
-        fault = KIND.fault(item)
+        fault = KIND.eligibility.fault(item)
         assert fault is None or (fault.reason and fault.message), f"{path} = {odd!r}"
-        KIND.ineligibility(item, wall=0, monotonic=0.0)
-        KIND.caveats(item, state.view(item))
+        KIND.eligibility.ineligibility(item, wall=0, monotonic=0.0)
+        KIND.eligibility.caveats(item, state.view(item))
         _decide(state, item)
         state.put_item(replace(item, assigned_name="n1", stage=Stage.ACTIVE))
         assert _decide(state, OTHER) >= 0, f"{path} = {odd!r} keeps another Pod off every Node"

@@ -32,7 +32,7 @@ def test_the_matrix_agrees_with_the_oracle() -> None:
         reader = reader_of(world)
         for key in world.runs:
             item = reader.state.items[reader.state.item_uids["Run", *key]]
-            if KINDS["Run"].unevaluable(item) is not None:
+            if KINDS["Run"].eligibility.unevaluable(item) is not None:
                 continue
             cycle = reader.new_cycle(item)
             shown = matrix(cycle, ALL)

@@ -5,8 +5,8 @@ import os
 import pytest
 
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
-from berth_server.kinds.run.eligibility import ineligibility
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.run.eligibility import RunEligibility
+from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import diagnose, summarize
@@ -25,7 +25,7 @@ LEAST_SHARE = 0.05
 
 def eligibility(reader: Reader, item: Item, world: World) -> str:
     """Return the engine's eligibility result for the item, under the oracle's name for it."""
-    match ineligibility(item, wall=micros(world.as_of), monotonic=1000.0):
+    match RunEligibility().ineligibility(item, wall=micros(world.as_of), monotonic=1000.0):
         case None:
             return "Eligible"
         case AlreadyAssigned():
@@ -42,7 +42,7 @@ def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdic
     """Evaluate one Run with the engine, on both the fast path and the full path."""
     item = reader.state.items[reader.state.item_uids["Run", *key]]
     word = eligibility(reader, item, world)
-    if KINDS["Run"].unevaluable(item) is not None:
+    if KINDS["Run"].eligibility.unevaluable(item) is not None:
         return Verdict(word, {}, {}, None, 0, 0, "")
     cycle = reader.new_cycle(item)
     codes = cycle.filter()
@@ -64,8 +64,8 @@ def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdic
             )
         }
         scores[names[row]] = PodScore(by_plugin, int(ranked.total[position]))
-    diagnosis = diagnose(cycle, codes, RunKind())
-    summary = summarize(cycle, engine.decide(cycle).counts, RunKind())
+    diagnosis = diagnose(cycle, codes, run_kind())
+    summary = summarize(cycle, engine.decide(cycle).counts, run_kind())
     assert (summary.feasible, summary.message) == (diagnosis.feasible, diagnosis.message)
     return Verdict(
         eligibility=word,

@@ -132,7 +132,7 @@ class World:
 
     def translated(self, raw):
         resource = self.kinds.decoder.decode(raw["kind"], json.dumps(raw).encode())
-        return self.kinds[self.kind].translate(resource, monotonic=0.0, before=None)
+        return self.kinds[self.kind].decoding.translate(resource, monotonic=0.0, before=None)
 
     def some(self, key):
         return {key: self.rng.choice(("", "x", "y"))} if self.rng.random() < 0.7 else {}

@@ -61,7 +61,7 @@ def check_cap(harness: Harness) -> None:
     }
     taken: dict[str, Counter[str]] = {}
     bound: dict[str, str] = {}
-    decode, see = harness.kinds.decoder.decode, harness.kinds["Pod"].translate
+    decode, see = harness.kinds.decoder.decode, harness.kinds["Pod"].decoding.translate
     for stored in harness.api._objects.get("Pod", {}).values():
         item = see(decode("Pod", stored.json), monotonic=0.0, before=None)
         if item.holds_capacity:  # type: ignore[union-attr]  # a Pod is an item

@@ -24,7 +24,7 @@ from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.item import Item
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import build_server
 from testkit.builders import pod, run
 from testkit.harness import Harness, new_metrics
@@ -106,7 +106,9 @@ async def a_client() -> AsyncIterator[Client]:
     """Start a server and yield a client that is connected to it."""
     switch = Switch()
     with tempfile.TemporaryDirectory() as directory:
-        server = build_server([socket_in(Path(directory))], switch, switch, METRICS, deadlines=Deadlines(clock=switch))
+        server = build_server(
+            [socket_in(Path(directory))], switch, switch, METRICS, deadlines=CallDeadlines(clock=switch)
+        )
         await server.start()
         try:
             async with grpc.aio.insecure_channel(str(server.addresses[0])) as channel:

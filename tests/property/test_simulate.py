@@ -11,8 +11,8 @@ import berth
 from berth import whatif
 from berth.v1.simulation_pb2 import ClusterChange
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import PodKind
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.pod.kind import pod_kind
+from berth_server.kinds.run.kind import run_kind
 from testkit.builders import Json, pod, run
 from testkit.group_objects import FOLLOWED
 from testkit.harness import Harness, new_metrics
@@ -20,7 +20,7 @@ from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING
 from testkit.property.simulation_worlds import Scenario, Submission, change, of_groups, of_pods, of_runs
 from testkit.simulating import observable, placements, simulate
 
-KINDS = Kinds([RunKind(), PodKind(SCHEDULING)], FOLLOWED)
+KINDS = Kinds([run_kind(), pod_kind(SCHEDULING)], FOLLOWED)
 METRICS = new_metrics(KINDS, POD_PROFILE)
 BYSTANDERS = (pod(namespace="aside"), run("held", namespace="aside"), run("waits", namespace="aside", runtime="none"))
 """These provide a reservation and a queue entry that Simulate must not disturb."""

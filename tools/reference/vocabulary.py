@@ -34,9 +34,9 @@ def reasons() -> Iterator[str]:
         rows.append([code(reason.value), errors.TABLE[reason].code.name, code(*details)])
     yield table(["reason", "code", "google.rpc details"], rows)
     for kind in _KINDS:
-        profile = _ENGINES["default"][kind.NAME].profile
-        yield f"## Why a candidate rejects a {kind.NAME}"
-        yield f"In the order of the filters. [{kind.NAME}s](../concepts/{kind.MESSAGES.items}.md) has the rules."
+        profile = _ENGINES["default"][kind.name].profile
+        yield f"## Why a candidate rejects a {kind.name}"
+        yield f"In the order of the filters. [{kind.name}s](../concepts/{kind.messages.items}.md) has the rules."
         rows = [
             [code(word), plugin, ", ".join(sorted({cure.kind.replace("_", " ") for cure in profile.hints[word]}))]
             for plugin, word in profile.reasons

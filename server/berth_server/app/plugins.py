@@ -29,18 +29,18 @@ def profiles_of(config: Config, kinds: Sequence[Kind]) -> dict[str, dict[str, Pr
 
 
 def _of_kinds(config: ProfileConfig, kinds: Sequence[Kind]) -> dict[str, Profile]:
-    custom = {kind.NAME: [each for each in _load(config, kinds) if kind.NAME in each.kinds] for kind in kinds}
+    custom = {kind.name: [each for each in _load(config, kinds) if kind.name in each.kinds] for kind in kinds}
     # A custom plugin is valid, but unused, if it is disabled or if its kinds are off.
     used = {*_built_in(kinds), *(each.NAME for of_kind in custom.values() for each in of_kind)}
     choices = [choice for choice in config.plugins if choice.name in used]
-    return build_all(config.name, choices, {kind.NAME: kind.PLUGINS for kind in kinds}, custom)
+    return build_all(config.name, choices, {kind.name: kind.plugins for kind in kinds}, custom)
 
 
 def keep_metadata(config: Config, kinds: Sequence[Kind]) -> None:
     """Make each kind keep the metadata that the custom plugins of any profile read. Raises ProfileError."""
     plugins = [plugin for profile in config.profiles for plugin in _load(profile, kinds)]
     for kind in kinds:
-        kind.kept = KeptMetadata(each.reads for each in plugins if kind.NAME in each.kinds)
+        kind.decoding.kept = KeptMetadata(each.reads for each in plugins if kind.name in each.kinds)
 
 
 def names_in(engines: Engines) -> set[str]:
@@ -85,7 +85,7 @@ def _load(config: ProfileConfig, kinds: Sequence[Kind]) -> list[Adapter]:
 
 
 def _built_in(kinds: Sequence[Kind]) -> list[str]:
-    return [factory.NAME for kind in kinds for factory in kind.PLUGINS]  # type: ignore[attr-defined]  # a plugin class
+    return [factory.NAME for kind in kinds for factory in kind.plugins]  # type: ignore[attr-defined]  # a plugin class
 
 
 def _profiles(engines: Engines) -> list[Profile]:

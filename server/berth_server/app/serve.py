@@ -32,7 +32,7 @@ from berth_server.observability.collector import Collector, reading_much
 from berth_server.observability.exposition import Exposition, ExpositionError, Pair, serve_metrics
 from berth_server.observability.logging import Log, configure_logging
 from berth_server.placement.service import PlacementService
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.listeners import ListenError
 from berth_server.rpc.server import RpcServer, build_server
 from berth_server.rpc.tls import Certificates, ListenerTlsError
@@ -81,7 +81,7 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
             parts.service,
             parts.inspector,
             parts.metrics,
-            deadlines=Deadlines(clock=parts.service.clock),
+            deadlines=CallDeadlines(clock=parts.service.clock),
             reflection_enabled=settings.reflection,
             tracer=parts.tracer,
             certificates=None if settings.tls is None else Certificates(settings.tls, log),

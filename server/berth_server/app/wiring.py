@@ -36,8 +36,8 @@ from berth_server.framework.profile import ProfileError
 from berth_server.groups.model.objects import follows
 from berth_server.inspection.inspector import Inspector
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import PodKind
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.pod.kind import pod_kind
+from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.election.election import Election
 from berth_server.kube.election.elector import Elector
 from berth_server.kube.memory.bundles import LoadReporter
@@ -109,14 +109,14 @@ class ClusterAccess:
 
 def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
     """Return the enabled adapters, for Runs, Pods or both. Raises StartError if both are off, or for a plugin."""
-    kinds: list[Kind] = [] if config.run_mode == "off" else [RunKind(required=config.run_mode == "schedule")]
+    kinds: list[Kind] = [] if config.run_mode == "off" else [run_kind(required=config.run_mode == "schedule")]
     pods = config.pods
     on_cluster = "off" if settings.extender_listen is None else "read"
     mode = pods.mode or (on_cluster if settings.cluster == KUBERNETES else "schedule")
     if mode != "off":
         schedulers = frozenset(pods.scheduler_names if mode == "schedule" else ())
         allocates = pods.allocate_devices or settings.cluster != KUBERNETES
-        kinds.append(PodKind(Ownership(schedulers, pods.runtime_pods, frozenset(pods.extended_schedulers), allocates)))
+        kinds.append(pod_kind(Ownership(schedulers, pods.runtime_pods, frozenset(pods.extended_schedulers), allocates)))
     if not kinds:
         raise StartError("kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule")
     try:

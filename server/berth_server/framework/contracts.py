@@ -3,13 +3,13 @@
 A plugin reads a view of the item's pool of candidates (Nodes or Runtime Pods). Each candidate is a row, and each column
 is an array with one value per row. Plugins do no I/O and do not modify their arguments.
 
-1. PreEnqueue: `Kind.is_queued`, in the adapter for Pods or Runs, decides whether the item enters the queue.
+1. PreEnqueue: `KindEligibility.is_queued`, in the adapter for Pods or Runs, decides whether the item enters the queue.
 2. PreFilter: `Plugin.prepare` computes the plugin's `Prepared` value for one cycle. None skips the plugin.
 3. Filter: `Filter.filter` rejects candidates. If none is left, `placement.context.post_filter` may preempt.
 4. Score: `Score.score` and `Score.normalize` rank the feasible candidates.
 5. Reserve and Unreserve: `state.reservations` holds the capacity, and the assumptions of `binding.Reserve` plugins.
 6. PreBind: `binding.Reserve.pre_bind` has the item's claims written, and waits for them.
-7. Bind: `Kind.assignment` builds the API request that assigns the item to the chosen candidate.
+7. Bind: `KindWrites.assignment` builds the API request that assigns the item to the chosen candidate.
 """
 
 from collections.abc import Hashable, Mapping, Sequence

@@ -1,13 +1,13 @@
-"""The Kind protocol: the adapter between the scheduler and one kind of item, such as Runs or Pods.
+"""A Kind is the adapter between the scheduler and one kind of item, such as Runs or Pods.
 
 An item is placed on a candidate: a Pod on a Node, a Run on a Runtime Pod. An item's candidates form its pool.
-Reservations, the queue, the cycle, simulation and the API are written once against this protocol. A kind does no I/O,
-reads no clock and keeps no state.
+Reservations, the queue, the cycle, simulation and the API are written once against its parts. An implementation of a
+part derives from its protocol to get the defaults. A kind does no I/O, reads no clock and keeps no state.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import ClassVar, Protocol
+from typing import Protocol
 
 from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
@@ -37,6 +37,12 @@ class Messages:
     """The plural noun for the items."""
     candidates: str
     """The plural noun for the candidates, as in `0/12 runtime pods`."""
+    member: str
+    """What a candidate of `{pool}` is called, with an article: `a Runtime Pod of runtime gpu`."""
+    named_member: str
+    """The same with its `{name}`: `Runtime Pod gpu-1 of runtime gpu in namespace data`."""
+    pool_metadata: Callable[[PoolKey], Mapping[str, str]]
+    """Returns the error metadata that identifies a pool."""
     none: str
     """The reason to report when the pool is empty."""
     rights: str
@@ -55,6 +61,12 @@ class Messages:
     """The reasons that mean that the item does not select the candidate. Such a candidate is the worst in a tie."""
     scheduled: str = "assigned to {candidate}"
     """The text of the Event `Scheduled`. It may also contain the item's `{namespace}` and `{name}`."""
+    culprit: Callable[[Item, View, Rows, str], Nearest | None] = lambda *_: None
+    """Names the item's constraint for which rows are rejected with a reason. None leaves the wording to the filter."""
+
+    def describe(self, pool: PoolKey, name: str = "") -> str:
+        """Describe the candidate of the pool that has this name, or any one."""
+        return (self.named_member if name else self.member).format(pool=pool, name=name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +83,11 @@ class Share:
 
 class KindDecoding(Protocol):
     """How a kind reads objects."""
+
+    follows: Sequence[Followed]
+    """The resources to list and watch. Their order does not affect the state."""
+    kept: KeptMetadata = KeptMetadata()
+    """The metadata that `translate` keeps for custom plugins."""
 
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         """Translate a watched object. `before` is the previous version of the item with the same UID, if any."""
@@ -181,21 +198,21 @@ class KindEligibility(Protocol):
         ...
 
 
-class KindPreemption(KindEligibility, Protocol):
+class KindPreemption(Protocol):
     """Which items preempt, and which can be victims."""
 
-    UNRESOLVABLE: ClassVar[frozenset[str]] = frozenset()
+    unresolvable: frozenset[str] = frozenset()
     """The rejection reasons that no eviction removes, although the removal of an item is among their hints."""
-    LINGERING: ClassVar[frozenset[str]] = frozenset()
+    lingering: frozenset[str] = frozenset()
     """The rejection reasons that can outlast a victim for a while. The preemptor waits instead of evicting more."""
 
     def preempts(self, item: Item) -> bool:
         """Whether the item's own policy lets it evict others."""
         return True
 
-    def can_evict(self, item: Item, *, unassign: bool) -> bool:
-        """Whether an assigned item can be a victim. `unassign` allows those that are evicted by `unassigned`."""
-        return unassign and self.is_unclaimed(item)
+    def can_evict(self, item: Item) -> bool:
+        """Whether an assigned item can be a victim."""
+        return False
 
     def blocking_keys(self, placed: Item, pending: Item) -> Sequence[str]:
         """Return the topology keys across whose domains a placed item may keep a pending one away."""
@@ -204,6 +221,9 @@ class KindPreemption(KindEligibility, Protocol):
 
 class KindWrites(Protocol):
     """Builds the writes to the Kubernetes API for a kind. The caller sends them."""
+
+    can_unassign: bool = False
+    """Whether an assignment can be taken back until the item starts. If not, assignments are final."""
 
     def assignment(self, candidate: Candidate) -> Write:
         """Return the write that assigns an item."""
@@ -227,9 +247,9 @@ class KindWrites(Protocol):
         """Return the write that ends an item which will never be placed."""
         ...
 
-    def unassigned(self, reason: str, message: str) -> StatusPatch | None:
-        """Return the write that unassigns an item which has not started, or None if assignments are final."""
-        return None
+    def unassigned(self, reason: str, message: str) -> StatusPatch:
+        """Return the write that unassigns an item which has not started. Call it only if `can_unassign`."""
+        raise TypeError("the assignments of this kind are final")
 
     def eviction(self, member: Item | None, preemptor: str, mark: str) -> EvictionWrites:
         """Return the writes that evict an item.
@@ -240,7 +260,6 @@ class KindWrites(Protocol):
             mark: The value for `Item.eviction_mark`, or "" if the item is evicted alone.
         """
         write = self.unassigned("Preempted", f"preempted to accommodate a higher priority {preemptor}")
-        assert write is not None
         return EvictionWrites(None, write, None)
 
     def invalidate(self, sent: int) -> StatusPatch:
@@ -248,28 +267,6 @@ class KindWrites(Protocol):
 
         After this write, an in-flight assignment that was sent at version `sent` can no longer succeed.
         """
-        ...
-
-
-class KindMessages(Protocol):
-    """How a kind names things in messages."""
-
-    MESSAGES: ClassVar[Messages]
-
-    def describe_member(self, pool: PoolKey) -> str:
-        """Return what a candidate of the pool is called, with an article: `a Runtime Pod of runtime gpu`."""
-        ...
-
-    def describe_pool(self, pool: PoolKey, name: str) -> str:
-        """Describe a named candidate of the pool: `Runtime Pod gpu-1 of runtime gpu in namespace data`."""
-        ...
-
-    def culprit(self, item: Item, view: View, rows: Rows, reason: str) -> Nearest | None:
-        """Name the item's constraint for which `rows` are rejected. None leaves the wording to the filter."""
-        return None
-
-    def pool_metadata(self, pool: PoolKey) -> Mapping[str, str]:
-        """Return the error metadata that identifies the pool."""
         ...
 
 
@@ -328,14 +325,17 @@ class KindSimulation(Protocol):
         ...
 
 
-class Kind(KindDecoding, KindPreemption, KindWrites, KindMessages, KindSimulation, Protocol):
-    """One kind of item and its candidates. An implementation derives from this class to get the defaults."""
+@dataclass(frozen=True, slots=True, eq=False)
+class Kind:
+    """One kind of item and its candidates."""
 
-    NAME: ClassVar[str]
+    name: str
     """The Kubernetes kind of its items, as in `Item.kind`."""
-    PLUGINS: ClassVar[Sequence[Factory]]
+    plugins: Sequence[Factory]
     """The plugins, in the order in which filters run."""
-    follows: Sequence[Followed]
-    """The resources to list and watch. Their order does not affect the state."""
-    kept: KeptMetadata = KeptMetadata()
-    """The metadata that `translate` keeps for custom plugins."""
+    decoding: KindDecoding
+    eligibility: KindEligibility
+    preemption: KindPreemption
+    writes: KindWrites
+    messages: Messages
+    simulation: KindSimulation

@@ -18,12 +18,12 @@ class Kinds:
 
         Raises TypeError if two kinds decode the same resource in incompatible ways.
         """
-        self._by_name = {kind.NAME: kind for kind in kinds}
-        self.followed = merged([*(each for kind in kinds for each in kind.follows), *beside])
+        self._by_name = {kind.name: kind for kind in kinds}
+        self.followed = merged([*(each for kind in kinds for each in kind.decoding.follows), *beside])
         self.decoder = Decoder(each.struct for each in self.followed.values())
         self._followers: dict[str, list[tuple[Kind, Followed]]] = {resource: [] for resource in self.followed}
         for kind in kinds:
-            for each in kind.follows:
+            for each in kind.decoding.follows:
                 self._followers[each.kind].append((kind, each))
 
     def __getitem__(self, name: str) -> Kind:

@@ -31,7 +31,7 @@ Misfit = Ineligible | CandidateGone | Rejected
 
 def unjudged(kind: Kind, item: Item, view: View) -> Ineligible | None:
     """Return NOT_JUDGED if the item has a constraint that Berth cannot evaluate, so that it must not be placed."""
-    blockers = kind.blockers(item, view)
+    blockers = kind.eligibility.blockers(item, view)
     return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not evaluated: {', '.join(blockers)}") if blockers else None
 
 

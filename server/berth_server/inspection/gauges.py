@@ -19,7 +19,7 @@ def refresh(service: PlacementService) -> None:
     metrics.pending["unschedulable"].set(counts["unschedulable"])
     metrics.pending["gated"].set(
         sum(
-            service.kinds.of(each).is_ours(each) and service.kinds.of(each).is_gated(each)
+            service.kinds.of(each).eligibility.is_ours(each) and service.kinds.of(each).eligibility.is_gated(each)
             for each in service.state.items.values()
             if not each.assigned
         )

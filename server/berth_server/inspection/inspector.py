@@ -287,13 +287,13 @@ class Inspector:
         async for item in ShortSteps(service.clock).each(list(state.items.values())):
             by_kind[item.kind] += 1
             if state.occupancy.where(item.uid):
-                uncompiled += service.reader.kind(item).uncompiled(item)
+                uncompiled += service.reader.kind(item).eligibility.uncompiled(item)
         by_state = dict.fromkeys((f"reservations_{each.value.lower()}" for each in State), 0)
         for reservation in service.reservations:
             by_state[f"reservations_{reservation.state.value.lower()}"] += 1
         return {
             "candidates": len(state.candidates),
-            **{kind.MESSAGES.items: by_kind[kind.NAME] for kind in service.kinds},
+            **{kind.messages.items: by_kind[kind.name] for kind in service.kinds},
             "overcommitted_candidates": len(state.overcommits),
             "uncompiled_terms": uncompiled,
             **by_state,
@@ -301,7 +301,7 @@ class Inspector:
         }
 
     def _item(self, item: Item) -> results.ItemSummary:
-        fault = self._service.reader.kind(item).fault(item)
+        fault = self._service.reader.kind(item).eligibility.fault(item)
         assigned = CandidateRef(item.assigned_name, item.assigned_uid) if item.holds_capacity else None
         return results.ItemSummary(
             kind=item.kind,
@@ -327,8 +327,8 @@ class Inspector:
         return results.CandidateSummary(
             candidate=candidate.ref,
             pool=candidate.pool,
-            reason=kind.MESSAGES.unavailable[state.availability(candidate)],
-            restriction=kind.restriction(candidate),
+            reason=kind.messages.unavailable[state.availability(candidate)],
+            restriction=kind.eligibility.restriction(candidate),
             resources={name: (amount, min(use.get(name, 0), MAX_UNITS)) for name, amount in sorted(capacity.items())},
             node=candidate.node,
             labels=candidate.labels,

@@ -39,7 +39,7 @@ from berth_server.placement.binding.pre_bind import PreBinder
 from berth_server.placement.binding.releaser import ClaimReleaser
 from berth_server.placement.binding.settle import Settler
 from berth_server.placement.context.api_client import ApiClient
-from berth_server.placement.context.attempts import Attempts
+from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.ingest import Ingest
@@ -47,7 +47,7 @@ from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader, Replica
 from berth_server.placement.context.refused_candidates import RefusedCandidates
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.context.timekeeper import Timekeeper
+from berth_server.placement.context.timers import Timers
 from berth_server.placement.context.warm_ups import WarmUps
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.plan import Planner
@@ -60,7 +60,8 @@ from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.rejections import HINTS
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.default_preemption import DefaultPreemption
-from berth_server.placement.preemption.planner import InFlight, Options, PreemptionPlanner
+from berth_server.placement.preemption.planner import PreemptionPlanner
+from berth_server.placement.preemption.search.units import InFlight
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_keys import GroupKeys
@@ -112,25 +113,28 @@ class PlacementService:
         self.kinds, self.clock, self.metrics = kinds, clock, metrics = given.kinds, given.clock, given.metrics
         self.telemetry = telemetry = Telemetry(metrics, given.log, given.tracer, given.recorder)
         self.api = api = ApiClient(given.store, given.writer, clock)
-        self.timers = Timekeeper(clock)
-        wakeup, notifier, stale = self.timers.schedule_wakeup, Notifier(clock), StaleViewTracker()
+        notifier, stale = Notifier(clock), StaleViewTracker()
+        self.timers = timers = Timers(clock, after=notifier.notify)
+        wakeup = timers.schedule_wakeup
         self.state = state = ClusterState(given.standing_at, wakeup)
         self.ingest = ingest = Ingest(given.store, state, kinds, clock, given.log, self._amended)
         self.reader = reader = Reader(ingest, kinds, given.engines, clock, given.replica)
         self.reservations = held = Reservations(state, self._reservation_ended, wakeup, ingest.flush_events)
         self.queue = queue = PendingQueue(_hints(kinds, given.engines), given.jitter, wakeup, self._signature)
-        self.attempts = attempts = Attempts(queue, notifier, clock, wakeup)
+        # Timers run in the order in which they are added: the state first, so that the others see it up to date.
+        timers.add(ingest, held)
+        self.attempts = attempts = Attempts(queue, notifier, clock, timers, self._lease_expired)
         self.breaker = breaker = CircuitBreaker(clock, wakeup, partial(_resume, queue, notifier, clock))
         self.refused_on = refused_on = RefusedCandidates(clock)
         self.decisions = decisions = DecisionRing(given.replica.instance, state, clock, given.tracer)
 
         self.warm_ups = warm_ups = WarmUps(reader, queue, notifier, given.log)
-        keys = GroupKeys(reader, queue, wakeup, notifier, self._group_waits)
+        keys = GroupKeys(reader, queue, timers, notifier, self._group_waits)
         self.reporter = reporter = Reporter(
             reader, held, queue, api, telemetry, wakeup, members=keys.waiting, is_preempting=self._is_preempting
         )
         ingest.subscribe(keys.cluster_changed)
-        requeuer = Requeuer(reader, held, queue, api, breaker, telemetry, reporter, stale, keys)
+        self._requeuer = requeuer = Requeuer(reader, held, queue, api, breaker, telemetry, reporter, stale, keys)
         self.work = WorkQueue(reader, held, attempts, queue, breaker, reporter, requeuer, keys, notifier)
         self.handlers = EventHandlers(
             reader, held, attempts, queue, breaker, api.writer, metrics, reporter, notifier, stale, keys
@@ -138,9 +142,8 @@ class PlacementService:
         ingest.subscribe(self.handlers.updated)
         ingest.subscribe_rewound(self.handlers.rewound)
         self.group_reporter = GroupReporter(reader, api, telemetry, wakeup, ingest)
-        # Timers run in this order. Group conditions go first, because members' messages would use up the write budget.
-        for source in (ingest, self.group_reporter, self.work):
-            self.timers.add(source)
+        # Group conditions go before the messages of members, which would use up the write budget.
+        timers.add(queue, breaker, self.group_reporter, reporter)
 
         self.preemption_planner, self.preemption = self._preemption(given.preemption, notifier)
         self._reserver = Reserver(reader, held, attempts, decisions, telemetry)
@@ -189,11 +192,10 @@ class PlacementService:
         self, config: PreemptionConfig, notifier: Notifier
     ) -> tuple[PreemptionPlanner, DefaultPreemption | None]:
         """Build the planner, which previews need too, and the PostFilter if preemption is enabled."""
-        options = Options(config.hard_budgets, config.min_run_time, config.runs)
-        planner = PreemptionPlanner(self.reader, options, self._preemptions_in_flight)
+        planner = PreemptionPlanner(self.reader, config, self._preemptions_in_flight)
         if not config.enabled:
             return planner, None
-        wakeups = Wakeups(self.queue, notifier, self.clock, self.timers.schedule_wakeup)
+        wakeups = Wakeups(self.queue, notifier, self.clock, self.timers)
         found = DefaultPreemption(
             config, planner, self.ingest, self.api, self.telemetry, self.decisions, wakeups, self.timers
         )
@@ -209,6 +211,9 @@ class PlacementService:
 
     def _preemptions_in_flight(self) -> InFlight:
         return InFlight() if self.preemption is None else self.preemption.in_flight()
+
+    def _lease_expired(self, attempt: Attempt) -> None:
+        self._requeuer.lose(attempt)
 
     def _group_waits(self, uid: str, reason: str, message: str) -> None:
         self.reporter.group_waits(uid, message, reason=reason)
@@ -335,7 +340,7 @@ class PlacementService:
         try:
             if item is None:
                 return self.work.groups.signature(uid)
-            if item.group is not None or item.nominated or self.kinds.of(item).settled(item) is not None:
+            if item.group is not None or item.nominated or self.kinds.of(item).eligibility.settled(item) is not None:
                 return None
             return self.reader.signature(item)
         except PluginError:
@@ -361,7 +366,7 @@ def _resume(queue: PendingQueue, notifier: Notifier, clock: Clock, uids: Iterabl
 
 def _hints(kinds: Kinds, engines: Engines) -> QueueingHints:
     """Return the queueing hints for each rejection reason."""
-    hints = {kind.MESSAGES.none: frozenset({ADDED}) for kind in kinds}
+    hints = {kind.messages.none: frozenset({ADDED}) for kind in kinds}
     # A caveat comes from the item itself, a related object such as an unbound claim, or another item's affinity term.
     changes = ChangeKind.RELATED_CHANGED, ChangeKind.TARGET_REMOVED
     hints[IneligibleReason.NOT_JUDGED.value] = frozenset(QueueingHint(each, Scope.NAMESPACE) for each in changes)

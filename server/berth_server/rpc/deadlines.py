@@ -9,7 +9,7 @@ from berth_server.objects.clock import Clock, SystemClock
 
 
 @dataclass(frozen=True, slots=True)
-class Deadlines:
+class CallDeadlines:
     """Computes deadlines. A unary call whose client set no deadline gets `default` seconds."""
 
     default: float = 30.0

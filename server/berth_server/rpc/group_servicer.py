@@ -9,13 +9,13 @@ from berth.v1.group_service_pb2_grpc import GroupServiceServicer
 from berth_server.api.ports import Service
 from berth_server.rpc.callers import caller_of
 from berth_server.rpc.codec import decode_groups, encode_groups
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 
 
 class GroupServicer(GroupServiceServicer):
     """Serves group RPCs from a `Service`. `CallGuard` converts the service's exceptions to statuses."""
 
-    def __init__(self, service: Service, deadlines: Deadlines) -> None:
+    def __init__(self, service: Service, deadlines: CallDeadlines) -> None:
         self._service = service
         self._deadlines = deadlines
 

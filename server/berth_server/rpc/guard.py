@@ -26,7 +26,7 @@ from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc import errors
 from berth_server.rpc.admission import CallLimiter, shutting_down
 from berth_server.rpc.callers import identity_of, token_of
-from berth_server.rpc.deadlines import Deadlines, time_remaining
+from berth_server.rpc.deadlines import CallDeadlines, time_remaining
 from berth_server.rpc.long_calls import LONG_CALLS, one_at_a_time
 from berth_server.rpc.method_rights import READS, RIGHTS
 from berth_server.rpc.read_throttle import ReadThrottle
@@ -54,7 +54,7 @@ class CallGuard:
         server: grpc.aio.Server,
         admission: CallLimiter,
         metrics: Metrics,
-        deadlines: Deadlines,
+        deadlines: CallDeadlines,
         tracer: OtelTracer | None = None,
         authenticator: Authenticator | None = None,
         open_to_all: Container[str] = (),

@@ -26,7 +26,7 @@ from berth_server.rpc.codec import (
     preemption,
     simulation,
 )
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 
 MAX_WATCHES: Final = 256
 MAX_DUMPS: Final = 2
@@ -36,7 +36,7 @@ MAX_DUMPS: Final = 2
 class InspectionServicer(InspectionServiceServicer):
     """Serves inspection RPCs from an `Inspection`. `CallGuard` converts its exceptions to statuses."""
 
-    def __init__(self, inspection: Inspection, deadlines: Deadlines, audit: Log) -> None:
+    def __init__(self, inspection: Inspection, deadlines: CallDeadlines, audit: Log) -> None:
         self._inspection = inspection
         self._deadlines = deadlines
         self._audit = audit

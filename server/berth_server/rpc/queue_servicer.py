@@ -12,7 +12,7 @@ from berth_server.api.ports import Inspection, Service
 from berth_server.auth.callers import known_caller
 from berth_server.rpc.callers import caller_of
 from berth_server.rpc.codec import queue
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.stream.session import StreamRules, StreamSession
 from berth_server.rpc.stream.verbs import ANSWER_SECONDS
 
@@ -20,7 +20,7 @@ from berth_server.rpc.stream.verbs import ANSWER_SECONDS
 class QueueServicer(QueueServiceServicer):
     """Serves queue RPCs from a `Service` and an `Inspection`. `CallGuard` converts their exceptions to statuses."""
 
-    def __init__(self, service: Service, inspection: Inspection, deadlines: Deadlines, rules: StreamRules) -> None:
+    def __init__(self, service: Service, inspection: Inspection, deadlines: CallDeadlines, rules: StreamRules) -> None:
         self._service = service
         self._rules = rules
         self._inspection = inspection

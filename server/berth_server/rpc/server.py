@@ -24,7 +24,7 @@ from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc.admission import DEFAULT_LIMIT, CallLimiter
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.group_servicer import GroupServicer
 from berth_server.rpc.guard import CallGuard
 from berth_server.rpc.inspection_servicer import InspectionServicer
@@ -146,7 +146,7 @@ def build_server(
     inspection: Inspection,
     metrics: Metrics,
     *,
-    deadlines: Deadlines,
+    deadlines: CallDeadlines,
     reflection_enabled: bool = True,
     call_limit: int = DEFAULT_LIMIT,
     tracer: OtelTracer | None = None,

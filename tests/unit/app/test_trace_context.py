@@ -25,7 +25,7 @@ from berth_server.app.traced import TracedEngine
 from berth_server.config.addresses import UnixAddress
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc.admission import CallLimiter
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.guard import CallGuard
 from berth_server.rpc.placement_servicer import PlacementServicer
 from berth_server.rpc.server import build_server
@@ -78,7 +78,7 @@ async def world(folder: Path, tracer: OtelTracer) -> AsyncIterator[World]:
 
     harness.store.patch_status = patch_status  # type: ignore[method-assign]
     address, service = UnixAddress(folder / "berth.sock"), harness.service
-    deadlines = Deadlines(clock=harness.clock)
+    deadlines = CallDeadlines(clock=harness.clock)
     server = build_server([address], service, harness.inspector, new_metrics(), deadlines=deadlines, tracer=tracer)
     await server.start()
     try:
@@ -337,7 +337,7 @@ class _Call:
 @pytest.mark.parametrize(("traced", "want"), [pytest.param(False, 0, id="off"), pytest.param(True, 1, id="on")])
 async def test_without_tracing_nobody_looks_at_the_metadata(tracer: OtelTracer, traced: bool, want: int) -> None:  # noqa: FBT001
     """Reading metadata takes time, so it is read only with tracing on, and only once per call."""
-    registry, call, deadlines = _Registry(), _Call(), Deadlines()
+    registry, call, deadlines = _Registry(), _Call(), CallDeadlines()
     server: Any = registry
     guard: Any = CallGuard(server, CallLimiter(), new_metrics(), deadlines, tracer if traced else None)
     add_PlacementServiceServicer_to_server(PlacementServicer(FakeService(), deadlines), guard)

@@ -9,7 +9,7 @@ import pytest
 from berth.v1.queue_service_pb2 import DriveCall, DriveRequest
 from berth_server.objects.access import User
 from berth_server.rpc import guard
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from testkit.fakes.clock import FakeClock
 from tests.unit.auth.test_authorizing import ITEM, READ, TOKEN, Guarded, guarded
 
@@ -34,7 +34,7 @@ def two_callers(server: Guarded) -> None:
 )
 async def test_calls_that_hang_leave_room_for_others(rpc: str, request_: dict[str, Any], want_running: int) -> None:
     """One caller gets at most three of the four call slots, and its expensive calls run one at a time."""
-    async with guarded(call_limit=4, deadlines=Deadlines(clock=FakeClock())) as server:
+    async with guarded(call_limit=4, deadlines=CallDeadlines(clock=FakeClock())) as server:
         two_callers(server)
         service = server.rig.service
         gate = service.gate = asyncio.Event()
@@ -69,7 +69,7 @@ async def test_a_large_request_counts_as_many_calls(rpc: str) -> None:
     """Decoding takes time proportional to the request size, and happens before authorization."""
     score = {"item": {"manifest": {"kind": "Run", "metadata": {"namespace": "a"}, "padding": "x" * 3 * 2**20}}}
     clock = FakeClock()
-    async with guarded(deadlines=Deadlines(clock=clock)) as server:
+    async with guarded(deadlines=CallDeadlines(clock=clock)) as server:
         two_callers(server)
         await server.call(rpc, score if rpc == "Score" else {"calls": [{"score": score}]})
         with pytest.raises(grpc.aio.AioRpcError, match="calls a second"):

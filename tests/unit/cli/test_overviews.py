@@ -14,7 +14,7 @@ from berth.cli.doctor import health
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.kind import pod_kind
 from testkit.builders import pod, run
 from testkit.harness import new_metrics
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, node_json, pod_json
@@ -128,7 +128,7 @@ def test_a_watch_prints_only_changes(capsys: pytest.CaptureFixture[str]) -> None
 @pytest.mark.parametrize("verb", ["top", "doctor", "version", "get nodes", "get pods", "get pending", "why pod/a"])
 async def test_a_server_without_runs(verb):
     """With `kinds.run.mode: off`, no verb asks about Runs unless the user does."""
-    kinds = Kinds([PodKind(SCHEDULING)])
+    kinds = Kinds([pod_kind(SCHEDULING)])
     options = {"kinds": kinds, "engines": {"Pod": ENGINES["Pod"]}, "metrics": new_metrics(kinds, POD_PROFILE)}
     async with served(node_json(), pod_json(namespace="ns"), **options) as (_, server):
         await server.set_synced(synced=True)

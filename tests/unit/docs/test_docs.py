@@ -23,7 +23,8 @@ from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
 from berth_server.inspection.explain.reason import WaitReason
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.messages import PHRASES
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE, MESSAGES
 from berth_server.kinds.run.plugins import PLUGINS
@@ -85,7 +86,7 @@ def test_every_word_about_a_run_itself_is_described() -> None:
 def test_every_reason_of_a_node_is_described() -> None:
     """docs/concepts/pods.md lists every reason of every filter in order, with the phrase used in messages."""
     rows = markdown.table(_read(DOCS / "concepts" / "pods.md"), "plugin", "reason", "words")
-    want = build("default", (), PodKind.PLUGINS).reasons
+    want = build("default", (), pod_kind(Ownership()).plugins).reasons
     assert rows == [[plugin, reason, PHRASES[reason]] for plugin, reason in want]
 
 

@@ -5,8 +5,8 @@ from pathlib import Path
 from berth_server.api.group_results import GroupOutcome
 from berth_server.api.requests import GroupRef, PlanGroupRequest
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import PodKind
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.pod.kind import pod_kind
+from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.scheme import Scheme
 from testkit.group_objects import FOLLOWED, stage
@@ -17,7 +17,7 @@ EXAMPLE = Path(__file__).parents[3] / "examples/groups.yaml"
 
 async def test_a_zone_and_its_racks() -> None:
     """The workers do not fit in zone a. In zone b they get the only rack that fits all eight."""
-    kinds = Kinds([RunKind(), PodKind(SCHEDULING)], FOLLOWED)
+    kinds = Kinds([run_kind(), pod_kind(SCHEDULING)], FOLLOWED)
     harness = await stage(*load_cluster(str(EXAMPLE), Scheme(kinds.followed, kinds.decoder)).objects)
     answer = await harness.service.plan_group(PlanGroupRequest(GroupRef("PodGroup", "default", "training-workers")))
     root = answer.root

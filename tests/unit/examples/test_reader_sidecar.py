@@ -8,7 +8,7 @@ import yaml
 from berth_server.config.addresses import TcpAddress, UnixAddress
 from berth_server.config.resolve import resolve
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.run.kind import run_kind
 from testkit.e2e.process import ROOT
 
 EVERY: Final[list[dict[str, Any]]] = list(yaml.safe_load_all((ROOT / "examples" / "reader-sidecar.yaml").read_text()))
@@ -43,7 +43,7 @@ def test_its_flags_are_understood() -> None:
 
 def test_its_rights_are_those_of_a_reader() -> None:
     """The reader can read the objects that Run placement needs, and the Lease. It can write nothing."""
-    followed = Kinds((RunKind(),)).followed.values()
+    followed = Kinds((run_kind(),)).followed.values()
     want = {(each.api.group, each.api.plural): ["get", "list", "watch"] for each in followed}
     assert rights("ClusterRole") == want
     assert rights("Role") == {("coordination.k8s.io", "leases"): ["get"]}

@@ -48,7 +48,7 @@ def test_flags_that_cannot_work(flags, want, tmp_path):
     ],
 )
 def test_the_extender_makes_the_server_read_pods(flags, want):
-    assert ("Pod" in [kind.NAME for kind in kinds_of(*resolve(flags, {}))]) is want
+    assert ("Pod" in [kind.name for kind in kinds_of(*resolve(flags, {}))]) is want
 
 
 @pytest.mark.parametrize(

@@ -20,14 +20,14 @@ from berth_server.api.results import BindOutcome, Fits, Reserved, Unschedulable
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.candidate import CandidateRef
 from testkit.builders import metadata, pod, run
-from testkit.fakes.toy_kind import ACTOR, ToyKind
+from testkit.fakes.toy_kind import ACTOR, TOY_KIND
 from testkit.harness import PROFILE, Harness, new_metrics
 
 Json = dict[str, Any]
-ENGINES = {"Run": Engine(PROFILE), ACTOR: Engine(build("default", (), ToyKind.PLUGINS))}
+ENGINES = {"Run": Engine(PROFILE), ACTOR: Engine(build("default", (), TOY_KIND.plugins))}
 
 
 def worker(name: str, seats: int = 1) -> Json:
@@ -47,7 +47,7 @@ def actor(name: str, status: Json | None = None) -> Json:
 async def stage(*things: Json) -> Harness:
     """Start a service with both kinds. It also has a Run, and a Runtime Pod with the same name as a Worker."""
     others = run("x"), pod("w1", capacity={"runs": 1})
-    kinds = Kinds([ToyKind(), RunKind()])
+    kinds = Kinds([TOY_KIND, run_kind()])
     metrics = new_metrics(kinds, ENGINES[ACTOR].profile)
     return await Harness(*things, *others, kinds=kinds, engines=ENGINES, metrics=metrics).start()
 

@@ -8,7 +8,7 @@ from berth_server.framework.binding import Send, Wait
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.objects.assumptions import Assumption
 from berth_server.objects.writes import PatchObject
@@ -50,7 +50,7 @@ class Provisioning(Flat):
 async def harness():
     engines = {"Pod": Engine(build("default", (), (Provisioning,)))}
     objects = node_json(), claim_json("a"), class_json(), pod_json("a")
-    started = await Harness(*objects, kinds=Kinds([PodKind(SCHEDULING)]), engines=engines).start()
+    started = await Harness(*objects, kinds=Kinds([pod_kind(SCHEDULING)]), engines=engines).start()
     yield started
     await started.service.stop()
 

@@ -3,7 +3,8 @@
 import pytest
 
 from berth.plugins import Filter, QueueSort, Reads, Score
-from berth_server.placement.preemption.planner import NoPreemption, PreemptionPlanner
+from berth_server.placement.preemption.planner import PreemptionPlanner
+from berth_server.placement.preemption.search.result import NoPreemption
 from testkit import builders
 from testkit.group_objects import RACK, member_pod, pod_group
 from testkit.pods import condition_of, node_json, node_of, pod_json

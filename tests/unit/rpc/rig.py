@@ -18,12 +18,12 @@ from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
 from berth.v1.queue_service_pb2_grpc import QueueServiceStub
 from berth_server.config.addresses import ListenAddress, TcpAddress, UnixAddress
 from berth_server.observability.metrics import Metrics
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import RpcServer, build_server
 from testkit.fakes.placement_service import FakeService
 
 ANY_PORT = TcpAddress("127.0.0.1", 0)
-_DEFAULTS = {"deadlines": Deadlines()}
+_DEFAULTS = {"deadlines": CallDeadlines()}
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2
 from berth_server.api.requests import ExistingItem
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from testkit.fakes.clock import FakeClock
 from tests.unit.rpc.rig import Rig, details_of, serving, socket_in
 
@@ -47,7 +47,7 @@ async def test_every_method_reaches_the_service(rig: Rig) -> None:
 
 async def test_a_call_without_deadline_gets_the_servers(tmp_path: Path) -> None:
     """The service receives the default deadline, and a trailer tells the caller that the server set it."""
-    async with serving(socket_in(tmp_path), deadlines=Deadlines(30.0, FakeClock())) as rig:
+    async with serving(socket_in(tmp_path), deadlines=CallDeadlines(30.0, FakeClock())) as rig:
         call = rig.placement.Score(SCORE)
         await call
         assert rig.service.asked[0].read.deadline == 1030.0
@@ -56,7 +56,7 @@ async def test_a_call_without_deadline_gets_the_servers(tmp_path: Path) -> None:
 
 async def test_a_write_may_wait_as_long_as_a_read(tmp_path: Path) -> None:
     """Reserve, Bind and every plan of a batch carry the deadline of their call."""
-    async with serving(socket_in(tmp_path), deadlines=Deadlines(30.0, FakeClock())) as rig:
+    async with serving(socket_in(tmp_path), deadlines=CallDeadlines(30.0, FakeClock())) as rig:
         await rig.placement.Reserve(RESERVE)
         await rig.placement.Bind(pb.BindRequest(reservation_id="r"))
         assert [question.deadline for question in rig.service.asked] == [1030.0, 1030.0]
@@ -66,7 +66,7 @@ async def test_a_write_may_wait_as_long_as_a_read(tmp_path: Path) -> None:
 
 async def test_a_callers_deadline_is_passed_on(tmp_path: Path) -> None:
     """The client's deadline overrides the server's default."""
-    async with serving(socket_in(tmp_path), deadlines=Deadlines(30.0, FakeClock())) as rig:
+    async with serving(socket_in(tmp_path), deadlines=CallDeadlines(30.0, FakeClock())) as rig:
         call = rig.placement.Plan(pb.PlanRequest(item=ITEM), timeout=500)
         await call
         assert rig.service.asked[0].read.deadline == pytest.approx(1500, abs=60)  # gRPC rounds it in transit
@@ -75,7 +75,7 @@ async def test_a_callers_deadline_is_passed_on(tmp_path: Path) -> None:
 
 async def test_the_servers_deadline_ends_a_call(tmp_path: Path) -> None:
     """The call fails with DEADLINE_EXCEEDED, and the message says that the server's default deadline applied."""
-    async with serving(socket_in(tmp_path), deadlines=Deadlines(0.05)) as rig:
+    async with serving(socket_in(tmp_path), deadlines=CallDeadlines(0.05)) as rig:
         rig.service.gate = asyncio.Event()
         error = await _failure(rig)
         assert error.code() is grpc.StatusCode.DEADLINE_EXCEEDED

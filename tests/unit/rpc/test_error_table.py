@@ -17,7 +17,7 @@ from berth_server.api.errors import Reason
 from berth_server.api.ports import RefusedError, ThrottledError
 from berth_server.auth import rights
 from berth_server.objects.access import User
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import RpcServer, build_server
 from testkit.builders import pod, run
 from testkit.fakes.relay import refusing
@@ -83,7 +83,7 @@ async def wire(
     harness = Harness(*WORLD)
     if synced:
         await harness.start()
-    deadlines = Deadlines(clock=harness.clock)
+    deadlines = CallDeadlines(clock=harness.clock)
     service = harness.service
     address = socket_in(directory) if reviewer is None else ANY_PORT
     access = None if reviewer is None else access_control(reviewer, harness.clock, harness.log)

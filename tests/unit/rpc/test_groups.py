@@ -13,7 +13,7 @@ from berth.v1.inspection_service_pb2 import GROUP_STATE_PARTIALLY_BOUND
 from berth_server.api.ports import RefusedError
 from berth_server.driver.loop import Driver
 from berth_server.placement.binding.group_binder import AT_ONCE
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.remote import RemotePlacing
 from berth_server.rpc.server import build_server
 from testkit.group_objects import RACK, composite, pod_group, stage
@@ -29,7 +29,7 @@ CALLER = "controller-1"
 @asynccontextmanager
 async def connected(harness: Harness, channel: type[berth.Client] = berth.Client) -> AsyncIterator[berth.Client]:
     """Serve the harness on a port and yield a connected client."""
-    deadlines = Deadlines(clock=harness.clock)
+    deadlines = CallDeadlines(clock=harness.clock)
     server = build_server(
         [ANY_PORT], harness.service, harness.inspector, new_metrics(), deadlines=deadlines, audit=harness.log
     )

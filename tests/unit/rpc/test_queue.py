@@ -12,7 +12,7 @@ from berth.v1 import queue_service_pb2 as pb
 from berth_server.api.requests import ExistingItem
 from berth_server.api.results import PoppedItem
 from berth_server.objects.timestamps import instant
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from testkit.builders import NOW
 from testkit.fakes.clock import FakeClock
 from tests.unit.rpc.rig import Rig, serving, violations_of
@@ -44,7 +44,7 @@ async def test_pop_never_waits_past_its_deadline(rig: Rig) -> None:
 async def test_pop_names_what_it_hands_out(kind: str) -> None:
     """A popped item has its UID, its attempt and the time at which its lease expires."""
     clock = FakeClock(wall=NOW)
-    async with serving(deadlines=Deadlines(clock=clock)) as rig:
+    async with serving(deadlines=CallDeadlines(clock=clock)) as rig:
         item = ExistingItem(kind, "ns", "train", "u")
         rig.service.popped = [PoppedItem("attempt", item, 2, clock.monotonic() + 30.5)]
         answer = MessageToDict(await rig.queue.Pop(pb.PopRequest()))

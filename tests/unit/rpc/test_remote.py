@@ -15,7 +15,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import BindRequest, ScoreRequest
 from berth_server.driver.loop import Driver
 from berth_server.observability.metrics import Metrics
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.remote import RemotePlacing
 from berth_server.rpc.server import RpcServer, build_server
 from testkit.builders import pod, run
@@ -35,7 +35,7 @@ async def served(*objects: Json, **options: Any) -> AsyncIterator[tuple[Harness,
     """Serve a cluster of `objects` on a port."""
     harness = await Harness(*objects, **options).start()
     service = harness.service
-    deadlines = Deadlines(clock=harness.clock)
+    deadlines = CallDeadlines(clock=harness.clock)
     server = build_server([ANY_PORT], service, harness.inspector, Metrics(CollectorRegistry()), deadlines=deadlines)
     await server.start()
     try:

@@ -18,7 +18,7 @@ from berth_server.api.requests import ExistingItem
 from berth_server.api.results import PoppedItem
 from berth_server.auth.rate_limiter import BURST, CALLS_PER_SECOND
 from berth_server.objects.access import Right, User
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.stream.session import MAX_CALLS, MAX_REFUSED, PACE_SHARE
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
@@ -248,7 +248,7 @@ async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> N
     rights = {("me", Right("create", "reservations")), ("me", Right("list", "candidates"))}
     access = access_control(FakeReviewer({"me": User("me")}, rights), clock, NullLog())
     at_once = int((BURST - 1) / PACE_SHARE) // MAX_CALLS  # the stream itself is a call, too
-    async with serving(ANY_PORT, access=access, deadlines=Deadlines(clock=clock)) as rig:
+    async with serving(ANY_PORT, access=access, deadlines=CallDeadlines(clock=clock)) as rig:
         stream: Any = rig.queue.Drive(metadata=(("authorization", "Bearer me"),))
         for count in range(1, at_once + 4):
             calls = [plan(number, f"r{number}") for number in range(MAX_CALLS)]
@@ -303,7 +303,7 @@ async def test_a_failure_on_the_stream_is_that_of_the_unary_client(rig: Rig) -> 
 
 async def test_a_stream_that_ended_is_opened_again() -> None:
     """Calls in progress fail with BerthError. The next call opens a new stream and gets the server's response."""
-    async with serving(deadlines=Deadlines(clock=FakeClock())) as first:
+    async with serving(deadlines=CallDeadlines(clock=FakeClock())) as first:
         first.service.gate = asyncio.Event()
         async with berth.StreamClient(str(first.server.addresses[0]), options=[("grpc.enable_retries", 0)]) as client:
             asking = asyncio.create_task(client.plan(item()))

@@ -12,7 +12,7 @@ from berth.v1.placement_service_pb2 import BindRequest, ScoreRequest
 from berth.v1.resources_pb2 import Item, ObjectKey
 from berth_server.api.results import PlanResult
 from berth_server.placement.context.steps import STEP_SECONDS
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from testkit.fakes.clock import FakeClock, rest
 from testkit.fakes.placement_service import make_snapshot
 from tests.unit.rpc.rig import Rig, serving
@@ -90,7 +90,7 @@ async def test_nothing_overtakes_the_plan_of_its_item(rig: Rig, later: pb.DriveC
 async def test_slow_plans_let_the_loop_run(monkeypatch: pytest.MonkeyPatch) -> None:
     """A message of plans that never block still yields to the event loop regularly."""
     clock, this_turn, counts = FakeClock(), [], []
-    async with serving(deadlines=Deadlines(clock=clock)) as rig:
+    async with serving(deadlines=CallDeadlines(clock=clock)) as rig:
         answer = rig.service.plan
 
         async def slowly(question: Any) -> PlanResult:

@@ -12,7 +12,7 @@ from berth_server.app.wiring import build_parts
 from berth_server.config.addresses import UnixAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import build_server
 from testkit.fakes.log import NullLog
 
@@ -26,7 +26,7 @@ async def client(tmp_path: Path) -> AsyncIterator[berth.Client]:
     """A client of a server on the quickstart cluster whose driver is off."""
     parts = build_parts(Settings(cluster=str(QUICKSTART), driver="off"), Config(), NullLog())
     address = UnixAddress(tmp_path / "b.sock")
-    deadlines = Deadlines(clock=parts.service.clock)
+    deadlines = CallDeadlines(clock=parts.service.clock)
     server = build_server([address], parts.service, parts.inspector, parts.metrics, deadlines=deadlines)
     await server.start()
     await parts.service.start()

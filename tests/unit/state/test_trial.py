@@ -5,7 +5,7 @@ from typing import Any
 
 import numpy as np
 
-from berth_server.kinds.run.eligibility import settled
+from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.cluster import ClusterState
@@ -119,7 +119,7 @@ def test_it_decides_as_the_state_would(seed: int) -> None:
         twin = _world(Random(rng.random()))
         for name in range(8):
             judged = item(f"n{name}", **_spec(rng))
-            assert settled(judged) is None
+            assert RunEligibility().settled(judged) is None
             real, tried = cycle_of(twin, judged), DEFAULT_PROFILE
             assert tried is real.profile
             codes = real.filter()

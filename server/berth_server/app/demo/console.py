@@ -117,7 +117,7 @@ class Console:
             token, more = "", True
             while more:
                 page = await self._inspector.list_items(
-                    kind=kind.NAME, namespace="", phases=(), page_size=PAGE, page_token=token
+                    kind=kind.name, namespace="", phases=(), page_size=PAGE, page_token=token
                 )
                 found.extend(page.rows)
                 token = page.next_page_token
@@ -130,7 +130,7 @@ class Console:
         title = textwrap.fill(f"Berth serves {self._origin}", WIDTH, break_long_words=False, break_on_hyphens=False)
         self._out(f"\n{title}\n")
         for kind in self._service.kinds:
-            await self._picture_of(kind.NAME, [item for item in items if item.kind == kind.NAME], driven=driven)
+            await self._picture_of(kind.name, [item for item in items if item.kind == kind.name], driven=driven)
         trees = [each for each in groups if each.pending]
         rows = [await waiting_row(self._service, each) for each in trees[:ROWS]]
         self._table(("WAITING GROUP", "MEMBERS", _WHERE_OR_WHY), rows, left_out=len(trees) - len(rows))

@@ -79,7 +79,7 @@ def _marked(dump: Dump, kinds: Kinds) -> Dump:
     """Prepare the dump's items for custom plugins that its server did not have."""
 
     def marked(value: Any) -> Any:
-        return kinds.of(value).kept.marked(value) if isinstance(value, Item) else value
+        return kinds.of(value).decoding.kept.marked(value) if isinstance(value, Item) else value
 
     journal = [(*entry[:3], marked(entry[3])) for entry in dump.journal]
     return replace(dump, items=[marked(item) for item in dump.items], journal=journal)

@@ -70,14 +70,16 @@ class Gaps:
         if subjects and all(each in _LISTS for each in subjects):
             followed = [self._kinds.followed[_LISTS[each]] for each in subjects]
             if "groups" in subjects:
-                followed += [*self._groups(), *(self._kinds.followed[each.NAME] for each in self._kinds)]
+                followed += [*self._groups(), *(self._kinds.followed[each.name] for each in self._kinds)]
             return list(self._incomplete(followed))
-        served = [each.NAME for each in self._kinds if self._listed[each.NAME].absent is not Absence.NOT_SERVED]
+        served = [each.name for each in self._kinds if self._listed[each.name].absent is not Absence.NOT_SERVED]
         asked = served if not subjects or _MEMBERS in subjects else [each for each in served if each in subjects]
         problems = {name: self._problem(name) for name in asked}
         if all(problems.values()):
             raise GapError(self._problem(_POD))
-        usable = [each for name, problem in problems.items() if not problem for each in self._kinds[name].follows]
+        usable = [
+            each for name, problem in problems.items() if not problem for each in self._kinds[name].decoding.follows
+        ]
         wrong = [f"what is shown of {name}s may be wrong: {problem}" for name, problem in problems.items() if problem]
         usable += self._groups()
         return [*wrong, *self._incomplete(usable), *self._confined(usable)]
@@ -92,7 +94,7 @@ class Gaps:
         if subject in _LISTS:
             return f"you may not list {resource}: {_FIX}" if self._listed[kind].absent else ""
         missing = []
-        for each in self._kinds[kind].follows:
+        for each in self._kinds[kind].decoding.follows:
             listed = self._listed[each.kind]
             if each.role in (Role.ITEM, Role.CANDIDATE) and listed.absent:
                 missing.append(each.api.resource)

@@ -27,7 +27,7 @@ from berth_server.kube.memory.errors import IsDumpError, ManifestError
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import RpcServer, build_server
 
 
@@ -85,7 +85,7 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
             parts.service,
             parts.inspector,
             parts.metrics,
-            deadlines=Deadlines(clock=parts.service.clock),
+            deadlines=CallDeadlines(clock=parts.service.clock),
             audit=StdlibLog(),
         )
         await server.start()

@@ -77,9 +77,9 @@ class PlacementContext:
             self._rows.clear()
 
     async def warm_up(self, members: Sequence[Item]) -> None:
-        """Run `Kind.warm_up` for the members, with pauses."""
+        """Run `KindEligibility.warm_up` for the members, with pauses."""
         for number, item in enumerate(members, 1):
-            for _ in self.kinds.of(item).warm_up(item, partial(self._state.view, item)):
+            for _ in self.kinds.of(item).eligibility.warm_up(item, partial(self._state.view, item)):
                 await self.pause()
             if not number % CHUNK:
                 await self.pause()
@@ -94,7 +94,10 @@ class PlacementContext:
 
     def is_independent(self, item: Item) -> bool:
         """Whether a member's placement stays valid no matter where later members are placed."""
-        return self.kinds.of(item).is_independent(item) and not self._engines[item.kind].profile.custom_reads_use
+        return (
+            self.kinds.of(item).eligibility.is_independent(item)
+            and not self._engines[item.kind].profile.custom_reads_use
+        )
 
     def rows(self, view: View, region: Region) -> Rows:
         """Return the rows of a pool that are in the region, ascending."""
@@ -140,7 +143,7 @@ class PlacementContext:
     def nominated(self, leaf: Leaf, places: Sequence[Region]) -> Region | None:
         """Return the entry of `places` that contains the members' nominated candidates, or None unless it is unique."""
         found: set[Region] = set()
-        for pool, name in {(item.pool, self.kinds.of(item).nominated(item)) for item in leaf.pending}:
+        for pool, name in {(item.pool, self.kinds.of(item).eligibility.nominated(item)) for item in leaf.pending}:
             candidate = self._state.candidate_named(pool, name)
             value = None if candidate is None else topology_value(candidate, leaf.key, self._state.related)
             if value is not None:

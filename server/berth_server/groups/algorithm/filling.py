@@ -77,7 +77,7 @@ async def fill(
 def _choose(context: PlacementContext, cycle: Cycle, rows: Rows, codes: Codes) -> int:
     """Return the item's nominated row if it is among `rows` and feasible, else the best feasible row, or -1."""
     feasible = rows[codes == 0]
-    nominated = context.kinds.of(cycle.item).nominated(cycle.item)
+    nominated = context.kinds.of(cycle.item).eligibility.nominated(cycle.item)
     row = cycle.view.columns.row_of_name.get(nominated, -1) if nominated else -1
     if row >= 0 and (feasible == row).any():
         return row

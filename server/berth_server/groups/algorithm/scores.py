@@ -33,7 +33,7 @@ class Load:
     def add(self, context: PlacementContext, item: Item, times: int = 1) -> None:
         """Add the resource usage of `times` members like `item`."""
         self.one.setdefault(item.pool, item)
-        for share in context.kinds.of(item).shares(item):
+        for share in context.kinds.of(item).eligibility.shares(item):
             key = (item.pool, share.resource, share.use)
             self.amounts[key] = self.amounts.get(key, 0) + share.amount * times
 
@@ -76,7 +76,7 @@ async def best_first(
         await context.pause()
         for item in some:
             load.add(context, item)
-            resources.add((item.pool, *(share.resource for share in context.kinds.of(item).shares(item))))
+            resources.add((item.pool, *(share.resource for share in context.kinds.of(item).eligibility.shares(item))))
     if len(resources) > 1 and not is_whole:
         return None
     points = await scores(context, [1] * len(places), dict.fromkeys(places, load))

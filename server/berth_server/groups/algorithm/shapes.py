@@ -208,7 +208,7 @@ class Shapes:
         """Classify more members. Return False if they must be tried one by one instead. Raises PluginError."""
         pool = self.view.pool.key
         for item in members:
-            index = None if item.pool != pool or self._kind.nominated(item) else self._index(item)
+            index = None if item.pool != pool or self._kind.eligibility.nominated(item) else self._index(item)
             if index is None:
                 return False
             self.of_member.append(index)

@@ -84,9 +84,9 @@ class CauseFinder:
 
     def _postponed(self, kind: Kind, item: Item) -> WaitCause | None:
         clock = self._reader.clock
-        if kind.delayed(item, wall=clock.wall(), monotonic=clock.monotonic()):
+        if kind.eligibility.delayed(item, wall=clock.wall(), monotonic=clock.monotonic()):
             return WaitCause((IneligibleReason.RETRY_DELAY.value,), "waiting for the retry delay to end")
-        if gates := kind.gates(item):
+        if gates := kind.eligibility.gates(item):
             return WaitCause(
                 (IneligibleReason.SCHEDULING_GATED.value,), f"held by the scheduling gate {', '.join(gates)}"
             )
@@ -116,7 +116,7 @@ class CauseFinder:
             but = f"{why.scheduler} has not placed it" if why.scheduler else why.detail
             return WaitCause((why.why.value,), f"fits, but {but}", verdict=unjudged or FITS)
         if unjudged is not None:
-            blockers = evaluation.kind.blockers(item, evaluation.cycle.view)
+            blockers = evaluation.kind.eligibility.blockers(item, evaluation.cycle.view)
             return WaitCause((unjudged.reason,), f"Berth cannot evaluate {', '.join(blockers)}", verdict=unjudged)
         return WaitCause((WaitReason.PENDING_EVALUATION.value,), "fits, and is waiting in the queue")
 
@@ -150,7 +150,7 @@ class CauseFinder:
 
 def _settled(kind: Kind, item: Item) -> WaitCause:
     """Return the cause of an item whose verdict does not depend on the candidates."""
-    match kind.settled(item):
+    match kind.eligibility.settled(item):
         case AlreadyAssigned():
             return WaitCause((WaitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")
         case Invalid(violations=violations):
@@ -186,8 +186,8 @@ def _no_fit(evaluation: Evaluation, now: int) -> WaitCause | None:
         return None
     nearest = nearest_candidate(kind, cycle, now)
     if nearest is None:
-        summary = f"needs {kind.describe_member(cycle.item.pool)}, and there is none"
-        return WaitCause((kind.MESSAGES.none,), summary, unschedulable=True, message=verdict.message, verdict=verdict)
+        summary = f"needs {kind.messages.describe(cycle.item.pool)}, and there is none"
+        return WaitCause((kind.messages.none,), summary, unschedulable=True, message=verdict.message, verdict=verdict)
     # The result of a row-local filter comes from the candidate's own labels or taints, which many items run into.
     row_local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
     custom = {
@@ -208,8 +208,8 @@ def _no_fit(evaluation: Evaluation, now: int) -> WaitCause | None:
 def _phrase(kind: Kind, found: ReasonCount, *, exact: bool) -> str:
     if found.lacks:
         return f"insufficient {' and '.join(each.resource for each in found.lacks)}"
-    general = kind.MESSAGES.phrases.get(found.reason) or _WORD_START.sub(" ", found.reason).lower()
-    return (exact and found.reason not in kind.MESSAGES.unavailable and found.nearest_miss) or general
+    general = kind.messages.phrases.get(found.reason) or _WORD_START.sub(" ", found.reason).lower()
+    return (exact and found.reason not in kind.messages.unavailable and found.nearest_miss) or general
 
 
 def _joined(phrases: Sequence[str]) -> str:

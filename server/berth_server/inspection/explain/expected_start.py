@@ -46,7 +46,7 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
         where = reader.state.occupancy.where(other.uid)
         for uid in where:
             forecast.add_occupant(other, uid)
-        if not where and reader.kind(other).settled(other) is None:
+        if not where and reader.kind(other).eligibility.settled(other) is None:
             forecast.add_waiting(other)
     openings: list[tuple[float, int]] = []
     async for opening in pause.each(forecast.openings()):

@@ -140,6 +140,6 @@ class Explainer:
 
 def _notes(kind: Kind, item: Item, plan: PlanResult) -> list[str]:
     """Return what else may keep another scheduler from placing the item."""
-    if gates := kind.gates(item):
+    if gates := kind.eligibility.gates(item):
         return [f"No scheduler places it while spec.schedulingGates has {', '.join(gates)}."]
     return [f"Its scheduler last reported: {item.message}"] if item.message and isinstance(plan.result, Fits) else []

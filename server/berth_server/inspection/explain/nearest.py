@@ -39,11 +39,12 @@ def nearest_candidate(kind: Kind, cycle: Cycle, now: int) -> NearestCandidate | 
 def _rank(kind: Kind, cycle: Cycle, rows: Rows, codes: list[int]) -> _Rank:
     """Rank the best of `rows`, which all have the rejections `codes`. The last element is that row."""
     reasons = [cycle.profile.reasons[code - 1][1] for code in codes]
-    unselected = sum(reason in kind.MESSAGES.selectors for reason in reasons)
+    unselected = sum(reason in kind.messages.selectors for reason in reasons)
     misses = [
         found
         for code, reason in zip(codes, reasons, strict=True)
-        if (found := kind.culprit(cycle.item, cycle.view, rows, reason) or cycle.nearest(rows, code)) and found.row >= 0
+        if (found := kind.messages.culprit(cycle.item, cycle.view, rows, reason) or cycle.nearest(rows, code))
+        and found.row >= 0
     ]
     short = next((each for each in misses if each.lacks), None)
     if short is None:

@@ -115,7 +115,9 @@ class PendingExplainer:
             namespace=item.namespace,
             name=item.name,
             uid=item.uid,
-            state=PendingState.NOT_QUEUED if self._reader.kind(item).is_ours(item) else PendingState.OTHER_SCHEDULER,
+            state=PendingState.NOT_QUEUED
+            if self._reader.kind(item).eligibility.is_ours(item)
+            else PendingState.OTHER_SCHEDULER,
             position=0,
             attempts=0,
             reasons=cause.reasons,

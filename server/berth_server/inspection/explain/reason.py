@@ -94,9 +94,9 @@ def reason_of(
 
 
 def _no_fit(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
-    words = kind.MESSAGES
+    words = kind.messages
     if not diagnosis.reasons:
-        return words.none, f"{item.title} needs {kind.describe_member(item.pool)}, and there is none."
+        return words.none, f"{item.title} needs {kind.messages.describe(item.pool)}, and there is none."
     listed = ", ".join(f"{each.count} {each.reason}" for each in diagnosis.reasons)
     sentence = f"{item.title} fits on 0 of {diagnosis.considered} {words.candidates}: {listed}."
     return diagnosis.reasons[0].reason, sentence

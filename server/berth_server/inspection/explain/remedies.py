@@ -25,7 +25,7 @@ MOST: Final = 3
 def remedies(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
     """Return up to `MOST` distinct remedies for an item that fits nowhere, for the most frequent reason first."""
     if not len(cycle.view.columns):
-        return [kind.describe_member(cycle.item.pool)]
+        return [kind.messages.describe(cycle.item.pool)]
     return [*_for_nominations(state, kind, cycle), *_for_rejections(state, kind, cycle)][:MOST]
 
 
@@ -36,7 +36,7 @@ def _for_nominations(state: ClusterState, kind: Kind, cycle: Cycle) -> Iterator[
     view = state.view(cycle.item, {other.uid for _, other in cycle.view.nominees})
     rows = np.flatnonzero(Cycle(cycle.profile, cycle.item, view).filter() == 0)
     if len(rows):
-        yield f"the capacity on {view.columns.names[rows[0]]} that is held for nominated {kind.MESSAGES.items}"
+        yield f"the capacity on {view.columns.names[rows[0]]} that is held for nominated {kind.messages.items}"
 
 
 def _for_rejections(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
@@ -66,7 +66,7 @@ def _for_reason(state: ClusterState, kind: Kind, cycle: Cycle, rows: Rows, code:
     if nearest is not None and nearest.lacks:
         yield from _for_lacks(state, kind, cycle, nearest.row, nearest.lacks)
         return
-    words = kind.MESSAGES.remedies.get(cycle.profile.reasons[code - 1][1])
+    words = kind.messages.remedies.get(cycle.profile.reasons[code - 1][1])
     if words:
         yield words
 
@@ -89,11 +89,11 @@ def _for_lacks(state: ClusterState, kind: Kind, cycle: Cycle, row: int, lacks: S
     columns = cycle.view.columns
     name, uid = columns.names[row], columns.uids[row]
     capacity = state.candidates[uid].capacity or {}
-    another = kind.describe_member(cycle.item.pool).replace("a ", "another ", 1)
+    another = kind.messages.describe(cycle.item.pool).replace("a ", "another ", 1)
     # Freeing resources helps only if the request is within the candidate's total capacity.
     if all(lack.needs <= capacity.get(lack.resource, 0) for lack in lacks):
         missing = [(lack.resource, lack.needs - lack.free) for lack in lacks]
-        more = " and ".join(f"{of_item(kind.NAME, resource, units)} more {resource}" for resource, units in missing)
+        more = " and ".join(f"{of_item(kind.name, resource, units)} more {resource}" for resource, units in missing)
         one_is_enough = any(_frees(dict(requests), missing) for requests in state.occupancy.ledger.charges(uid))
         yield f"{more} free on {name}" + (f" (one {cycle.item.kind} there uses that much)" if one_is_enough else "")
         another = f"{another.partition(' of ')[0]} like {name}"  # the name implies the pool
@@ -109,4 +109,4 @@ def _frees(requests: dict[str, int], missing: Sequence[tuple[str, int]]) -> bool
 
 
 def _listed(kind: Kind, amounts: Sequence[tuple[str, int]]) -> str:
-    return ", ".join(f"{resource}={of_item(kind.NAME, resource, units)}" for resource, units in amounts)
+    return ", ".join(f"{resource}={of_item(kind.name, resource, units)}" for resource, units in amounts)

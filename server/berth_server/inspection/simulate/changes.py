@@ -49,7 +49,7 @@ class Editor:
             case Resize() as resize, _:
                 self._fork.set_candidate(self._resized(self._named(resize.what), resize))
             case Cordon(what=key), _:
-                self._fork.set_candidate(self._kinds[key.kind].cordoned(self._named(key)))
+                self._fork.set_candidate(self._kinds[key.kind].simulation.cordoned(self._named(key)))
             case Drain(what=key), _:
                 self._drain(self._named(key))
             case _, CandidateKey() as key:
@@ -64,14 +64,14 @@ class Editor:
         like = self._resized(self._named(key) if key.name else self._typical(change), change)
         if like.capacity is None:
             raise invalid_field(f"{change.field}.like", f"the capacity of {like.name} can't be read: name another one")
-        daemons = [each for each in self._items_on(like) if self._kinds.of(each).is_daemon(each)]
+        daemons = [each for each in self._items_on(like) if self._kinds.of(each).simulation.is_daemon(each)]
         self.added.append(Added(like.name, change.count, len(daemons)))
         names = (f"{like.name}-new-{number}" for number in count(1))
         unused = (name for name in names if fork.candidate_named(like.pool, name) is None)
         uids: list[str] = []
         self.daemons += [(each, uids) for each in daemons]
         async for name in self._pause.each(islice(unused, change.count)):
-            new, related = self._kinds[key.kind].replica(like, name, fork.related)
+            new, related = self._kinds[key.kind].simulation.replica(like, name, fork.related)
             uid = f"added:{key.namespace}/{name}"
             fork.set_candidate(replace(new, uid=uid, unavailable=0))
             for each in related:
@@ -79,9 +79,9 @@ class Editor:
             uids.append(uid)
 
     def _drain(self, candidate: Candidate) -> None:
-        self._fork.set_candidate(self._kinds[candidate.pool.kind].cordoned(candidate))
+        self._fork.set_candidate(self._kinds[candidate.pool.kind].simulation.cordoned(candidate))
         for item in self._items_on(candidate):
-            if not self._kinds.of(item).is_daemon(item):
+            if not self._kinds.of(item).simulation.is_daemon(item):
                 self._fork.delete(item.uid)
                 self.evicted.append(item)
 
@@ -102,9 +102,9 @@ class Editor:
     def _resized(self, candidate: Candidate, change: Add | Resize) -> Candidate:
         capacity = dict(candidate.capacity or {})
         for resource, quantity in change.capacity.items():
-            units = self._kinds[change.what.kind].units(resource, quantity)
+            units = self._kinds[change.what.kind].simulation.units(resource, quantity)
             if units is None:
-                member = self._kinds[change.what.kind].describe_member(candidate.pool)
+                member = self._kinds[change.what.kind].messages.describe(candidate.pool)
                 fault = f"{member} can't have {shown(quantity)} of it: check the name, and use a value like 8 or 64Gi"
                 raise invalid_field(f"{change.field}.capacity[{resource}]", fault)
             capacity[resource] = min(units, MAX_UNITS)
@@ -116,7 +116,7 @@ class Editor:
             where = f" in namespace {key.namespace}" if key.namespace else ""
             raise PlacementError(
                 Reason.UNKNOWN_CANDIDATE,
-                f"none of the {self._kinds[key.kind].MESSAGES.candidates}{where} is named {key.name}.",
+                f"none of the {self._kinds[key.kind].messages.candidates}{where} is named {key.name}.",
                 metadata={"namespace": key.namespace, "candidate": key.name},
             )
         return found
@@ -124,7 +124,7 @@ class Editor:
     def _typical(self, change: Add) -> Candidate:
         """Return the first healthy worker with the most common capacity. The steps must use exactly one pool."""
         key, field = change.what, f"{change.field}.like.name"
-        candidates = self._kinds[key.kind].MESSAGES.candidates
+        candidates = self._kinds[key.kind].messages.candidates
         pools = [pool for pool in self._pools if pool[:2] == (key.kind, key.namespace)]
         if not self._pools and not key.namespace:  # a drain needs no steps
             pools = [PoolKey(key.kind, "", "")]
@@ -134,7 +134,7 @@ class Editor:
             raise invalid_field(field, f"the pool has no {candidates} to copy")
         every = self._fork.pools[pools[0]].candidates()
         kind, leaving = self._kinds[key.kind], self._leaving
-        ranks = [max(kind.replica_rank(each), replace(key, name=each.name) in leaving) for each in every]
+        ranks = [max(kind.simulation.replica_rank(each), replace(key, name=each.name) in leaving) for each in every]
         best = min(ranks)
         every = [each for each, rank in zip(every, ranks, strict=True) if rank == best]
         shapes = [frozenset((each.capacity or {}).items()) for each in every]

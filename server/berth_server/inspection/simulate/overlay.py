@@ -21,13 +21,15 @@ def apply_objects(reader: Reader, objects: Iterable[HypotheticalItem], field: st
         for kind, role in reader.kinds.followers(what.kind) if what.kind in reader.kinds.followed else ():
             if role is not Role.RELATED:
                 continue
-            manifest = kind.admit(what.kind, what.manifest, state.related).manifest
+            manifest = kind.simulation.admit(what.kind, what.manifest, state.related).manifest
             resource = reader.decode(HypotheticalItem(what.kind, manifest), field)
             namespace = what.namespace if reader.kinds.followed[what.kind].api.namespaced else ""
             uid = f"{APPLIED}{what.kind}/{namespace}/{resource.metadata.name}"
             metadata = msgspec.structs.replace(resource.metadata, namespace=namespace, uid=uid, resource_version="")
-            new = kind.translate(msgspec.structs.replace(resource, metadata=metadata), monotonic=0.0, before=None)
+            new = kind.decoding.translate(
+                msgspec.structs.replace(resource, metadata=metadata), monotonic=0.0, before=None
+            )
             if isinstance(new, Related):
                 before = state.related.get(new.key)
-                state.put_related(new if before is None else kind.applied(new, before))
+                state.put_related(new if before is None else kind.simulation.applied(new, before))
     state.take_events()

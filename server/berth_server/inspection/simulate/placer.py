@@ -57,7 +57,7 @@ class Placer:
         if isinstance(step.what, HypotheticalItem):
             item = self._creator.item(step.what, step.manifest_field, is_copy=step.copies)
         else:
-            item = (None if step.copies else fork.items.get(subject.uid)) or kind.recreated(subject)
+            item = (None if step.copies else fork.items.get(subject.uid)) or kind.simulation.recreated(subject)
         of_admission = () if item.admitted is None else item.admitted.caveats
         result = StepResult(step, name or StepName.of(subject), [item.pool], items=step.requested, caveats=of_admission)
         obstacle = self._evaluation(item).obstacle()
@@ -67,13 +67,17 @@ class Placer:
         if obstacle is not None and obstacle.code is not VerdictCode.REFUSED:
             return replace(result, last=obstacle)
         await self._reader.warm_up(item)
-        caveats = tuple(kind.caveats(item, fork.view(item)))
+        caveats = tuple(kind.eligibility.caveats(item, fork.view(item)))
         result = replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats))
         return await self._placed(result, item, None if step.copies or item.uid else subject)
 
     async def place_daemon(self, daemon: Item, candidates: Sequence[str]) -> None:
         """Put a copy of a DaemonSet's item on each added candidate, with the volumes and devices that it can get."""
-        fork, engine, item = self._fork, self._engines[daemon.kind], self._reader.kind(daemon).recreated(daemon)
+        fork, engine, item = (
+            self._fork,
+            self._engines[daemon.kind],
+            self._reader.kind(daemon).simulation.recreated(daemon),
+        )
         await self._reader.warm_up(item)
         presence, reserves = presence_of(item), bool(engine.cycle(item, fork.view(item)).reservers())
         async for uid in self._budget.pause.each(each for each in candidates if each in fork.candidates):
@@ -140,7 +144,9 @@ class Placer:
         kind, cycle = evaluation.kind, evaluation.cycle
         diagnosis = diagnose(cycle, evaluation.codes, kind)
         if self._preemptor is not None:
-            diagnosis = replace(diagnosis, caveats=tuple(kind.caveats(item, cycle.view)))  # preemption was evaluated
+            diagnosis = replace(
+                diagnosis, caveats=tuple(kind.eligibility.caveats(item, cycle.view))
+            )  # preemption was evaluated
         would_fit_if = remedies(self._fork, kind, cycle)
         return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis, would_fit_if=would_fit_if)
 
@@ -148,7 +154,7 @@ class Placer:
         """The controller selects candidates before admission adds the selector and tolerations of a RuntimeClass."""
         if isinstance(step.what, HypotheticalItem):
             item = self._reader.translate(step.what, step.manifest_field)
-        return self._reader.kind(item).daemon_candidates(item, self._fork.view(item))
+        return self._reader.kind(item).simulation.daemon_candidates(item, self._fork.view(item))
 
     async def _on_each(
         self, result: StepResult, item: Item, rows: Sequence[int], placements: Counter[str]
@@ -171,7 +177,7 @@ class Placer:
             return replace(result, last=evaluation.if_unjudged() or FITS)
         kind, cycle, failed_rows = evaluation.kind, evaluation.cycle, np.array(failed)
         diagnosis = diagnose_rows(cycle, failed_rows, evaluation.codes[failed_rows], kind)
-        diagnosis = replace(diagnosis, caveats=tuple(kind.caveats(item, cycle.view)))
+        diagnosis = replace(diagnosis, caveats=tuple(kind.eligibility.caveats(item, cycle.view)))
         return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis)
 
     def _next(self, step: Step, item: Item) -> Item:

@@ -22,7 +22,8 @@ from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.preemption.planner import NoPreemption, Preemption, PreemptionPlanner
+from berth_server.placement.preemption.planner import PreemptionPlanner
+from berth_server.placement.preemption.search.result import NoPreemption, Preemption
 from berth_server.placement.preemption.summary import NO_BUDGETS, EvictionSummary
 from berth_server.state.fork import Fork
 from berth_server.state.trial import Trial

@@ -3,8 +3,11 @@
 The checks run in this order: permanent conditions, the Pod's scheduler, temporary conditions.
 """
 
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
+
+from typing_extensions import override
 
 from berth_server.framework.eligibility import (
     AlreadyAssigned,
@@ -16,11 +19,21 @@ from berth_server.framework.eligibility import (
     Settled,
     Violation,
 )
+from berth_server.framework.kind import KindEligibility, Share
+from berth_server.kinds.pod.caveats import blockers, caveats
+from berth_server.kinds.pod.devices.conflicts import conflicts
+from berth_server.kinds.pod.devices.warm_up import warm_up
+from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.objects.candidate import CandidateRef
-from berth_server.objects.faults import InvalidSpec, UnsupportedField, shown
+from berth_server.kinds.pod.plugins.default_spread import spread_caveats
+from berth_server.kinds.pod.preemption import preemption_caveats
+from berth_server.objects.candidate import Candidate, CandidateRef
+from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField, shown
 from berth_server.objects.item import Item, Stage
+from berth_server.state.cluster import ClusterState
+from berth_server.state.view import View
 
 _RUNTIME_POD: Final = (
     "Berth does not schedule Pods with the label runtime, which marks the Runtime Pods of kruntimes: "
@@ -45,75 +58,151 @@ class Ownership:
     allocates_devices: bool = True
 
 
-def ineligibility(item: Item, claims: Ownership) -> Ineligibility | None:
-    """See Kind."""
-    return settled(item) or _not_ours(item, claims) or _gated(item) or _member(item)
+class PodEligibility(KindEligibility):
+    """Which Pods are scheduled, and when."""
+
+    def __init__(self, ownership: Ownership) -> None:
+        self._ownership = ownership
+
+    @override
+    def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
+        return self.settled(item) or _not_ours(item, self._ownership) or _gated(item) or _member(item)
+
+    @override
+    def settled(self, item: Item) -> Settled | None:
+        """The Pod's scheduler is ignored, so that a dry run works for any Pod."""
+        fault = needs_of(item).fault
+        if item.stage is Stage.TERMINAL:
+            return Ineligible(IneligibleReason.TERMINAL, detail=f"status.phase is {item.phase}")
+        if item.assigned:
+            return AlreadyAssigned(CandidateRef(item.assigned_name))
+        if item.terminating:
+            return Ineligible(IneligibleReason.TERMINATING, detail="it has a deletionTimestamp")
+        if item.stage is Stage.UNKNOWN:
+            detail = f"status.phase: a Pod without a Node can't have the value {shown(item.phase)}"
+            return Ineligible(IneligibleReason.UNSUPPORTED_FIELD, detail=detail)
+        if isinstance(fault, UnsupportedField):
+            return Ineligible(IneligibleReason.UNSUPPORTED_FIELD, detail=fault.message)
+        if isinstance(fault, InvalidSpec):
+            return Invalid((Violation(fault.reason, fault.path, fault.message),))
+        return None
+
+    @override
+    def is_queued(self, item: Item) -> bool:
+        """A Pod is queued only when its last gate is removed, and its claims are created from their templates."""
+        return (
+            item.stage is Stage.PENDING
+            and not item.assigned
+            and not item.terminating
+            and _not_ours(item, self._ownership) is None
+            and not routing_of(item).gates
+            and not _awaits_claims(item)
+        )
+
+    @override
+    def is_ours(self, item: Item) -> bool:
+        return _not_ours(item, self._ownership) is None
+
+    @override
+    def declined(self, item: Item) -> tuple[str, str] | None:
+        """No other scheduler takes a Pod that names this one, so its status must explain the wait."""
+        routing = routing_of(item)
+        if (
+            not routing.is_runtime
+            or self._ownership.runtime_pods
+            or routing.scheduler not in self._ownership.schedulers
+        ):
+            return None
+        waits = item.stage is Stage.PENDING and not item.terminating and not routing.gates
+        return ("RuntimePod", _RUNTIME_POD) if waits else None
+
+    @override
+    def is_gated(self, item: Item) -> bool:
+        return item.stage is Stage.PENDING and bool(routing_of(item).gates)
+
+    @override
+    def gates(self, item: Item) -> Sequence[str]:
+        return routing_of(item).gates
+
+    @override
+    def concerns(self, item: Item) -> object:
+        return item.labels, item.group, item.status, item.nominated, item.generation
+
+    @override
+    def fault(self, item: Item) -> Fault | None:
+        return needs_of(item).fault
+
+    @override
+    def is_independent(self, item: Item) -> bool:
+        """A later Pod can invalidate this Pod's required affinity or topology spread.
+
+        A required affinity term may be waived only while no other Pod matches it, and a later Pod can increase a
+        domain's skew.
+        """
+        needs = needs_of(item)
+        return not (needs.affinities.required or needs.spreads)
+
+    @override
+    def restriction(self, candidate: Candidate) -> str:
+        return facts_of(candidate).restriction
+
+    @override
+    def shares(self, item: Item) -> Sequence[Share]:
+        """Uses cpu and memory as NodeResourcesFit does, with defaults for containers without requests."""
+        cpu, memory = needs_of(item).asked.assumed
+        return Share(CPU, ASSUMED_CPU, cpu), Share(MEMORY, ASSUMED_MEMORY, memory)
+
+    @override
+    def caveats(self, item: Item, view: View) -> Sequence[str]:
+        found, scheduler = (*caveats(item, view), *spread_caveats(item, view)), needs_of(item).scheduler_name
+        return (*found, f"Extenders (of {scheduler})") if scheduler in self._ownership.extended else found
+
+    @override
+    def failure_caveats(self, item: Item, view: View, reasons: Sequence[str]) -> Sequence[str]:
+        return preemption_caveats(item, view, reasons)
+
+    @override
+    def blockers(self, item: Item, view: View) -> Sequence[str]:
+        return blockers(item, view)
+
+    @override
+    def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
+        needs = needs_of(item)
+        return warm_up(item, current_view) if needs.resource_claims or needs.extended else ()
+
+    @override
+    def may_release(self, item: Item) -> bool:
+        return routing_of(item).holds_devices
+
+    @override
+    def conflicts(self, state: ClusterState) -> Sequence[str]:
+        return conflicts(state)
+
+    @override
+    def is_unclaimed(self, item: Item) -> bool:
+        """A Pod has started once the kubelet moves it out of the Pending phase."""
+        return item.assigned and item.phase in ("", "Pending")
 
 
-def settled(item: Item) -> Settled | None:
-    """See Kind. The Pod's scheduler is ignored, so that a dry run works for any Pod."""
-    fault = needs_of(item).fault
-    if item.stage is Stage.TERMINAL:
-        return Ineligible(IneligibleReason.TERMINAL, detail=f"status.phase is {item.phase}")
-    if item.assigned:
-        return AlreadyAssigned(CandidateRef(item.assigned_name))
-    if item.terminating:
-        return Ineligible(IneligibleReason.TERMINATING, detail="it has a deletionTimestamp")
-    if item.stage is Stage.UNKNOWN:
-        detail = f"status.phase: a Pod without a Node can't have the value {shown(item.phase)}"
-        return Ineligible(IneligibleReason.UNSUPPORTED_FIELD, detail=detail)
-    if isinstance(fault, UnsupportedField):
-        return Ineligible(IneligibleReason.UNSUPPORTED_FIELD, detail=fault.message)
-    if isinstance(fault, InvalidSpec):
-        return Invalid((Violation(fault.reason, fault.path, fault.message),))
-    return None
-
-
-def is_queued(item: Item, claims: Ownership) -> bool:
-    """See Kind. A Pod is queued only when its last gate is removed, and its claims are created from their templates."""
-    return (
-        item.stage is Stage.PENDING
-        and not item.assigned
-        and not item.terminating
-        and _not_ours(item, claims) is None
-        and not routing_of(item).gates
-        and not _awaits_claims(item)
-    )
-
-
-def with_ownership(item: Item, claims: Ownership) -> Item:
+def with_ownership(item: Item, ownership: Ownership) -> Item:
     """Record on a Pod that may need devices whether this server allocates them."""
     needs = needs_of(item)
-    if not (needs.resource_claims or needs.extended) or _not_ours(item, claims) is not None:
+    if not (needs.resource_claims or needs.extended) or _not_ours(item, ownership) is not None:
         return item
-    allocates = claims.allocates_devices
+    allocates = ownership.allocates_devices
     return replace(item, status=replace(routing_of(item), allocates=allocates, holds_devices=allocates))
 
 
-def is_ours(item: Item, claims: Ownership) -> bool:
-    """See Kind."""
-    return _not_ours(item, claims) is None
-
-
-def declined(item: Item, claims: Ownership) -> tuple[str, str] | None:
-    """See Kind. No other scheduler takes a Pod that names this one, so its status must explain the wait."""
-    routing = routing_of(item)
-    if not routing.is_runtime or claims.runtime_pods or routing.scheduler not in claims.schedulers:
-        return None
-    waits = item.stage is Stage.PENDING and not item.terminating and not routing.gates
-    return ("RuntimePod", _RUNTIME_POD) if waits else None
-
-
-def _not_ours(item: Item, claims: Ownership) -> Ineligible | None:
+def _not_ours(item: Item, ownership: Ownership) -> Ineligible | None:
     routing = routing_of(item)
     # A server that only reads Pods has no scheduler name. A Pod that names a non-default scheduler may still be meant
     # for this server, so the message points to the configuration.
-    if not claims.schedulers and routing.scheduler != "default-scheduler":
+    if not ownership.schedulers and routing.scheduler != "default-scheduler":
         detail = f"it names scheduler {routing.scheduler}, and this server only reads Pods (see kinds.pod)"
-    elif routing.scheduler not in claims.schedulers:
+    elif routing.scheduler not in ownership.schedulers:
         detail = f"scheduled by {routing.scheduler}"
         return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail, scheduler=routing.scheduler)
-    elif routing.is_runtime and not claims.runtime_pods:
+    elif routing.is_runtime and not ownership.runtime_pods:
         detail = "this server does not schedule Pods with the label runtime (see kinds.pod in its configuration)"
     else:
         return None

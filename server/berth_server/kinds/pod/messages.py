@@ -5,7 +5,10 @@ from typing import Final
 from berth_server.framework import standing
 from berth_server.framework.kind import Messages
 from berth_server.kinds.pod.devices import reasons as device_reasons
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins import PLUGINS
+from berth_server.kinds.pod.plugins.culprits import culprit
 from berth_server.objects.changes import ChangeKind
 
 
@@ -61,6 +64,9 @@ REMEDIES: Final = {
 MESSAGES: Final = Messages(
     items="pods",
     candidates="nodes",
+    member="a Node",
+    named_member="Node {name}",
+    pool_metadata=lambda _: {"kind": POD},
     none="NoNodes",
     rights="pods/binding",
     # kube-scheduler's text, by which Kubernetes' e2e suite recognizes a binding.
@@ -83,4 +89,5 @@ MESSAGES: Final = Messages(
     },
     remedies=REMEDIES,
     selectors=frozenset({"OtherNode", "NodeAffinity", "VolumeNodeAffinity", "VolumeZone"}),
+    culprit=lambda item, view, rows, reason: culprit(needs_of(item), view, rows, reason),
 )

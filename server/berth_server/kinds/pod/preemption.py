@@ -4,7 +4,9 @@ from collections.abc import Sequence
 from typing import Any, ClassVar, Final
 
 import msgspec
+from typing_extensions import override
 
+from berth_server.framework.kind import KindPreemption
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.budget import BUDGET, Budget
@@ -16,7 +18,7 @@ from berth_server.objects.resources import Resource
 from berth_server.objects.selectors import NOTHING, compile_selector
 from berth_server.state.view import View
 
-UNRESOLVABLE: Final = frozenset(
+_UNRESOLVABLE: Final = frozenset(
     {
         "PodAffinity",
         "ClaimNotFound",
@@ -30,7 +32,6 @@ UNRESOLVABLE: Final = frozenset(
         "DriverNotInstalled",
     }
 )
-"""The rejection reasons that no eviction removes, although the removal of a Pod is among their queueing hints."""
 _RESOLVABLE: Final = frozenset(
     {
         "PortsTaken",
@@ -49,6 +50,36 @@ _RESOLVABLE: Final = frozenset(
     }
 )
 """The rejection reasons for which kube-scheduler or Berth looks for victims on a Node."""
+
+
+class PodPreemption(KindPreemption):
+    """Pods preempt unless their policy is Never, and are evicted by deletion."""
+
+    unresolvable = _UNRESOLVABLE
+    # These last until the volumes are detached, or the claims are deallocated.
+    lingering = frozenset({"TooManyVolumes", "InsufficientDevices"})
+
+    @override
+    def preempts(self, item: Item) -> bool:
+        return needs_of(item).preempts
+
+    @override
+    def can_evict(self, item: Item) -> bool:
+        """Deleting the mirror of a static Pod frees nothing, because the kubelet keeps the Pod running."""
+        return not any(each.startswith("Node/") for each in item.owners)
+
+    @override
+    def blocking_keys(self, placed: Item, pending: Item) -> list[str]:
+        """Return the topology keys of the anti-affinity terms and spread constraints between the two Pods.
+
+        Namespaces are ignored, so the result can have too many keys. The filters decide.
+        """
+        own = needs_of(pending)
+        keys = [
+            term.topology_key for term in needs_of(placed).affinities.repelled if term.selector.matches(pending.labels)
+        ]
+        keys += [term.topology_key for term in own.affinities.repelled if term.selector.matches(placed.labels)]
+        return keys + [spread.topology_key for spread in own.spreads if spread.selector.matches(placed.labels)]
 
 
 def preemption_caveats(item: Item, view: View, reasons: Sequence[str]) -> tuple[str, ...]:
@@ -99,14 +130,3 @@ def budget_of(resource: PodDisruptionBudget) -> Related:
         frozenset(status.disrupted_pods or ()),
     )
     return Related(NODES, BUDGET, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
-
-
-def blocking_keys(placed: Item, pending: Item) -> list[str]:
-    """Return the topology keys of the anti-affinity terms and spread constraints by which one Pod may block another.
-
-    Namespaces are ignored, so the result can have too many keys. The filters decide.
-    """
-    own = needs_of(pending)
-    keys = [term.topology_key for term in needs_of(placed).affinities.repelled if term.selector.matches(pending.labels)]
-    keys += [term.topology_key for term in own.affinities.repelled if term.selector.matches(placed.labels)]
-    return keys + [spread.topology_key for spread in own.spreads if spread.selector.matches(placed.labels)]

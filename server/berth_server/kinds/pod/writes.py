@@ -8,9 +8,11 @@ never failed: it stays Pending, and the condition explains why. Autoscalers add 
 from typing import Final
 
 import msgspec
+from typing_extensions import override
 
+from berth_server.framework.kind import KindWrites
 from berth_server.kinds.pod.model.objects import PodCondition
-from berth_server.kinds.pod.model.pod import GROUP_EVICTION
+from berth_server.kinds.pod.model.pod import GROUP_EVICTION, routing_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.conditions import FALSE, SCHEDULER_ERROR, TRUE, OwnCondition
 from berth_server.objects.item import Item
@@ -23,43 +25,53 @@ _PREEMPTION: Final = "PreemptionByScheduler"
 _CONDITIONS: Final = msgspec.json.Decoder(list[PodCondition])
 
 
-def assignment(candidate: Candidate) -> Binding:
-    """See Kind."""
-    return Binding(candidate.ref)
+class PodWrites(KindWrites):
+    """A binding is final: if a Node is removed, Kubernetes itself deletes its Pods."""
 
+    @override
+    def assignment(self, candidate: Candidate) -> Binding:
+        return Binding(candidate.ref)
 
-def waiting(message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
-    """See Kind."""
-    status = {} if nominated is None else {"nominatedNodeName": nominated or None}
-    return StatusPatch(status, [OwnCondition(POD_SCHEDULED, "False", reason or UNSCHEDULABLE, message, observes=True)])
+    @override
+    def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
+        status = {} if nominated is None else {"nominatedNodeName": nominated or None}
+        return StatusPatch(
+            status, [OwnCondition(POD_SCHEDULED, "False", reason or UNSCHEDULABLE, message, observes=True)]
+        )
 
+    @override
+    def shows_reason(self, item: Item, reason: str) -> bool:
+        shown = _CONDITIONS.decode(item.conditions or b"[]")
+        return any(
+            (each.reason, each.observed_generation) == (reason or UNSCHEDULABLE, item.generation) for each in shown
+        )
 
-def shows_reason(item: Item, reason: str) -> bool:
-    """See Kind."""
-    shown = _CONDITIONS.decode(item.conditions or b"[]")
-    return any((each.reason, each.observed_generation) == (reason or UNSCHEDULABLE, item.generation) for each in shown)
+    @override
+    def end(self, reason: str, message: str) -> StatusPatch:
+        """The Pod stays Pending, and loses its nomination."""
+        return self.waiting(f"{reason}: {message}", reason, nominated="")
 
+    @override
+    def invalidate(self, sent: int) -> StatusPatch:
+        """Return a patch that bumps the Pod's resourceVersion, so that a binding sent at version `sent` fails.
 
-def end(reason: str, message: str) -> StatusPatch:
-    """See Kind. The Pod stays Pending, and loses its nomination."""
-    return waiting(f"{reason}: {message}", reason, nominated="")
+        Only a real change bumps the version. The message includes `sent`, so it differs from that of any earlier call.
+        """
+        return self.waiting(
+            f"the outcome of a binding at version {sent} was unknown: scheduling again", SCHEDULER_ERROR
+        )
 
-
-def invalidate(sent: int) -> StatusPatch:
-    """Return a patch that bumps the Pod's resourceVersion, so that a binding sent at version `sent` fails.
-
-    Only a real change bumps the version. The message includes `sent`, so it differs from that of any earlier call.
-    """
-    return waiting(f"the outcome of a binding at version {sent} was unknown: scheduling again", SCHEDULER_ERROR)
-
-
-def eviction(scheduler: str, preemptor: str, mark: str) -> EvictionWrites:
-    """See Kind. As in kube-scheduler, the Pod is deleted, because the Eviction API would enforce its budgets."""
-    why = f"{scheduler}: preempting to accommodate a higher priority {preemptor}"
-    announced = [OwnCondition(DISRUPTION_TARGET, TRUE, _PREEMPTION, why, observes=True)]
-    if mark:
-        announced.append(OwnCondition(GROUP_EVICTION, TRUE, _PREEMPTION, f"its group is evicted as a whole ({mark})"))
-    # With the mark, the patch always changes the Pod, so an announcement of unknown outcome can no longer be applied.
-    called_off = f"the preemption was called off ({mark})" if mark else "the preemption was called off"
-    withdrawn = [OwnCondition(each.type, FALSE, "PreemptionCancelled", called_off) for each in announced]
-    return EvictionWrites(StatusPatch({}, announced), Deletion(), StatusPatch({}, withdrawn))
+    @override
+    def eviction(self, member: Item | None, preemptor: str, mark: str) -> EvictionWrites:
+        """As in kube-scheduler, the Pod is deleted, because the Eviction API would enforce its budgets."""
+        scheduler = "berth" if member is None else routing_of(member).scheduler
+        why = f"{scheduler}: preempting to accommodate a higher priority {preemptor}"
+        announced = [OwnCondition(DISRUPTION_TARGET, TRUE, _PREEMPTION, why, observes=True)]
+        if mark:
+            announced.append(
+                OwnCondition(GROUP_EVICTION, TRUE, _PREEMPTION, f"its group is evicted as a whole ({mark})")
+            )
+        # With the mark, the patch always changes the Pod, so an announcement of unknown outcome can no longer land.
+        called_off = f"the preemption was called off ({mark})" if mark else "the preemption was called off"
+        withdrawn = [OwnCondition(each.type, FALSE, "PreemptionCancelled", called_off) for each in announced]
+        return EvictionWrites(StatusPatch({}, announced), Deletion(), StatusPatch({}, withdrawn))

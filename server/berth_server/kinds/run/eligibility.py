@@ -5,6 +5,8 @@ Permanent conditions are checked before temporary ones, in the same order as the
 
 from typing import Final
 
+from typing_extensions import override
+
 from berth_server.framework.eligibility import (
     AlreadyAssigned,
     Ineligibility,
@@ -15,58 +17,98 @@ from berth_server.framework.eligibility import (
     Settled,
     Violation,
 )
+from berth_server.framework.kind import KindEligibility
 from berth_server.kinds.run.item import retry_of
 from berth_server.kinds.run.spec import ParsedSpec, parsed
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
-from berth_server.objects.faults import InvalidSpec, UnsupportedField, shown
+from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField, shown
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.timestamps import instant
 
 MAX_RETRY_DELAY_SECONDS: Final = 60.0
 
 
-def ineligibility(item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
-    """See Kind."""
-    return (
-        settled(item)
-        or (Member(item.group) if item.group is not None else None)
-        or delayed(item, wall=wall, monotonic=monotonic)
-    )
+class RunEligibility(KindEligibility):
+    """Which Runs are scheduled, and when."""
 
+    @override
+    def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
+        return (
+            self.settled(item)
+            or (Member(item.group) if item.group is not None else None)
+            or self.delayed(item, wall=wall, monotonic=monotonic)
+        )
 
-def settled(item: Item) -> Settled | None:
-    """See Kind."""
-    spec = parsed(item)
-    stage, fault = item.stage, spec.fault
-    if stage is Stage.ACTIVE or item.holds_capacity:
-        return AlreadyAssigned(CandidateRef(item.assigned_name, item.assigned_uid))
-    if stage is Stage.TERMINAL:
-        return Ineligible(IneligibleReason.TERMINAL, detail=f"status.phase is {item.phase}")
-    if item.terminating:
-        return Ineligible(IneligibleReason.TERMINATING, detail="it has a deletionTimestamp")
-    if item.cancelled:
-        return Ineligible(IneligibleReason.CANCELLED, detail="spec.cancelRequested is true")
-    if not _names_a_runtime(spec):
-        return Ineligible(IneligibleReason.NO_RUNTIME, detail="spec.runtime is empty")
-    if stage is Stage.UNKNOWN:
-        detail = f"status.phase: this version does not support the value {shown(item.phase)}"
-        return Ineligible(IneligibleReason.UNSUPPORTED_FIELD, detail=detail)
-    if isinstance(fault, UnsupportedField):
-        return Ineligible(IneligibleReason.UNSUPPORTED_FIELD, detail=fault.message)
-    if isinstance(fault, InvalidSpec):
-        return Invalid((Violation(fault.reason, fault.path, fault.message),))
-    return None
-
-
-def delayed(item: Item, *, wall: int, monotonic: float) -> Ineligible | None:
-    """Return a RETRY_DELAY result with the end of the delay, or None if the item is not in a retry delay."""
-    ends = retry_ends(item, wall=wall, monotonic=monotonic)
-    if ends is None or ends <= monotonic:
+    @override
+    def settled(self, item: Item) -> Settled | None:
+        spec = parsed(item)
+        stage, fault = item.stage, spec.fault
+        if stage is Stage.ACTIVE or item.holds_capacity:
+            return AlreadyAssigned(CandidateRef(item.assigned_name, item.assigned_uid))
+        if stage is Stage.TERMINAL:
+            return Ineligible(IneligibleReason.TERMINAL, detail=f"status.phase is {item.phase}")
+        if item.terminating:
+            return Ineligible(IneligibleReason.TERMINATING, detail="it has a deletionTimestamp")
+        if item.cancelled:
+            return Ineligible(IneligibleReason.CANCELLED, detail="spec.cancelRequested is true")
+        if not _names_a_runtime(spec):
+            return Ineligible(IneligibleReason.NO_RUNTIME, detail="spec.runtime is empty")
+        if stage is Stage.UNKNOWN:
+            detail = f"status.phase: this version does not support the value {shown(item.phase)}"
+            return Ineligible(IneligibleReason.UNSUPPORTED_FIELD, detail=detail)
+        if isinstance(fault, UnsupportedField):
+            return Ineligible(IneligibleReason.UNSUPPORTED_FIELD, detail=fault.message)
+        if isinstance(fault, InvalidSpec):
+            return Invalid((Violation(fault.reason, fault.path, fault.message),))
         return None
-    until = instant(wall + round((ends - monotonic) * SECOND))
-    detail = f"attempt {item.attempt} is in its retry delay"
-    return Ineligible(IneligibleReason.RETRY_DELAY, until=until, detail=detail, retry_at=ends)
+
+    @override
+    def delayed(self, item: Item, *, wall: int, monotonic: float) -> Ineligible | None:
+        """Return a RETRY_DELAY result with the end of the delay, or None if the item is not in a retry delay."""
+        ends = retry_ends(item, wall=wall, monotonic=monotonic)
+        if ends is None or ends <= monotonic:
+            return None
+        until = instant(wall + round((ends - monotonic) * SECOND))
+        detail = f"attempt {item.attempt} is in its retry delay"
+        return Ineligible(IneligibleReason.RETRY_DELAY, until=until, detail=detail, retry_at=ends)
+
+    @override
+    def is_queued(self, item: Item) -> bool:
+        return item.stage is Stage.PENDING and not item.terminating and _names_a_runtime(parsed(item))
+
+    @override
+    def concerns(self, item: Item) -> object:
+        return item.labels, item.group, item.attempt, item.status
+
+    @override
+    def fault(self, item: Item) -> Fault | None:
+        return parsed(item).fault
+
+    @override
+    def unevaluable(self, item: Item) -> tuple[str, str] | None:
+        if self.fault(item) is None and not item.pool.name:
+            return IneligibleReason.NO_RUNTIME.value, "spec.runtime is empty"
+        return super().unevaluable(item)
+
+    @override
+    def is_independent(self, item: Item) -> bool:
+        """A later Run can invalidate this Run's required affinity or anti-affinity.
+
+        A required affinity term may be waived only while no other Run matches it, and a later Run can match an
+        anti-affinity term.
+        """
+        spec = parsed(item)
+        return not (spec.required_affinity or spec.required_anti)
+
+    @override
+    def uncompiled(self, item: Item) -> int:
+        return parsed(item).uncompiled_anti
+
+    @override
+    def is_unclaimed(self, item: Item) -> bool:
+        """A Run has started once runtimed, the agent in its Runtime Pod, sets the phase to Running."""
+        return item.phase == "Scheduled"
 
 
 def retry_ends(item: Item, *, wall: int, monotonic: float) -> float | None:
@@ -83,11 +125,6 @@ def retry_ends(item: Item, *, wall: int, monotonic: float) -> float | None:
     delay = min(spec.retry_backoff_seconds * 2.0**doublings, MAX_RETRY_DELAY_SECONDS)
     by_stamp = monotonic + (retry.since - wall) / SECOND + delay
     return min(by_stamp, retry.seen + delay)
-
-
-def is_queued(item: Item) -> bool:
-    """See Kind."""
-    return item.stage is Stage.PENDING and not item.terminating and _names_a_runtime(parsed(item))
 
 
 def _names_a_runtime(spec: ParsedSpec) -> bool:

@@ -5,6 +5,9 @@ A patch lists only Berth's own conditions. The writer merges them into `status.c
 
 from typing import Final
 
+from typing_extensions import override
+
+from berth_server.framework.kind import KindWrites
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.writes import NOW, StatusPatch
@@ -12,39 +15,40 @@ from berth_server.objects.writes import NOW, StatusPatch
 _MAX_MESSAGE_BYTES: Final = 1024
 
 
-def assignment(candidate: Candidate) -> StatusPatch:
-    """See Kind."""
-    status = {"phase": "Scheduled", "assignedPod": candidate.name, "assignedPodUID": candidate.uid, "message": ""}
-    return StatusPatch(status, [OwnCondition("Scheduled", "True", "Assigned", f"assigned to {candidate.name}")])
+class RunWrites(KindWrites):
+    """Every write is a patch of the Run's status."""
 
+    can_unassign = True
 
-def waiting(message: str) -> StatusPatch:
-    """See Kind."""
-    return StatusPatch({"phase": "Pending", "message": _cut(message)})
+    @override
+    def assignment(self, candidate: Candidate) -> StatusPatch:
+        status = {"phase": "Scheduled", "assignedPod": candidate.name, "assignedPodUID": candidate.uid, "message": ""}
+        return StatusPatch(status, [OwnCondition("Scheduled", "True", "Assigned", f"assigned to {candidate.name}")])
 
+    @override
+    def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
+        """A Run has one reason for waiting, and no nomination."""
+        return StatusPatch({"phase": "Pending", "message": _cut(message)})
 
-def end(reason: str, message: str) -> StatusPatch:
-    """See Kind. A cancelled Run ends as Cancelled, and any other Run as Failed."""
-    message = _cut(message)
-    phase = reason if reason == "Cancelled" else "Failed"
-    over = [OwnCondition(kind, "False", reason, message) for kind in ("Running", "Completed")]
-    return StatusPatch({"phase": phase, "message": message, "completionTime": NOW}, over)
+    @override
+    def end(self, reason: str, message: str) -> StatusPatch:
+        """A cancelled Run ends as Cancelled, and any other Run as Failed."""
+        message = _cut(message)
+        phase = reason if reason == "Cancelled" else "Failed"
+        over = [OwnCondition(kind, "False", reason, message) for kind in ("Running", "Completed")]
+        return StatusPatch({"phase": phase, "message": message, "completionTime": NOW}, over)
 
+    @override
+    def unassigned(self, reason: str, message: str) -> StatusPatch:
+        """The attempt number does not change, because the Run never started."""
+        message = _cut(message)
+        status = {"phase": "Pending", "assignedPod": None, "assignedPodUID": None, "message": message}
+        return StatusPatch(status, [OwnCondition("Scheduled", "False", reason, message)])
 
-def unassigned(reason: str, message: str) -> StatusPatch:
-    """See Kind. The attempt number does not change, because the Run never started."""
-    message = _cut(message)
-    status = {"phase": "Pending", "assignedPod": None, "assignedPodUID": None, "message": message}
-    return StatusPatch(status, [OwnCondition("Scheduled", "False", reason, message)])
-
-
-def invalidate(sent: int) -> StatusPatch:
-    """See Kind.
-
-    The message includes the version, so it differs from any earlier invalidation message. This matters because a patch
-    that changes nothing does not bump the version, and so would not block the in-flight assignment.
-    """
-    return StatusPatch({"message": f"the outcome of an assignment at version {sent} was unknown: scheduling again"})
+    @override
+    def invalidate(self, sent: int) -> StatusPatch:
+        # The message includes the version, because a patch that changes nothing would not bump it.
+        return StatusPatch({"message": f"the outcome of an assignment at version {sent} was unknown: scheduling again"})
 
 
 def _cut(message: str) -> str:

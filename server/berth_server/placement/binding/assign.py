@@ -15,7 +15,7 @@ async def assign(api: ApiClient, kind: Kind, reservation: Reservation, item: Ite
     definitely not assigned to the candidate.
     """
     try:
-        return await api.write(item, kind.assignment(reservation.candidate))
+        return await api.write(item, kind.writes.assignment(reservation.candidate))
     except ConflictError as conflict:
         # A proxy may have sent the write twice. Then the first copy succeeded, and only the second one conflicted.
         try:
@@ -37,5 +37,5 @@ async def assigned_at(api: ApiClient, kind: Kind, reservation: Reservation) -> i
         found = await api.store.read(outgoing(item).ref)
     except NotFoundError:
         return 0
-    there = kind.is_assigned(found, reservation.candidate)
+    there = kind.decoding.is_assigned(found, reservation.candidate)
     return version_of(found) if there and found.metadata.uid == item.uid else 0

@@ -244,7 +244,7 @@ class Binder:
         waited = (self._reader.clock.wall() - reservation.item.arrival) / SECOND
         self._telemetry.metrics.run_queue_duration.observe(max(waited, 0.0))
         item, candidate = reservation.item, reservation.candidate
-        note = self._reader.kind(item).MESSAGES.scheduled
+        note = self._reader.kind(item).messages.scheduled
         self._telemetry.recorder.record(
             outgoing(item).ref,
             "Scheduled",
@@ -277,7 +277,7 @@ class Binder:
             self._telemetry.metrics.reservation_conflicts["bind"].inc()
             return CycleResult(CycleStatus.CONFLICT, answer, stale_version=reservation.version)
         if isinstance(error, RefusedError):
-            status, rights = f"{error.code} {error.reason}", self._reader.kind(item).MESSAGES.rights
+            status, rights = f"{error.code} {error.reason}", self._reader.kind(item).messages.rights
             admission = f"the rights on {rights} and the admission policies and webhooks"
             remedy = admission if error.code else "the connection to the API server"
             self._count_failure(reservation, BindFailure(status, remedy), error)

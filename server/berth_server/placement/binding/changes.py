@@ -7,7 +7,7 @@ from functools import partial
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import Clock
 from berth_server.placement.context.ingest import Update
-from berth_server.placement.context.timekeeper import ring
+from berth_server.placement.context.timers import ring
 
 
 class Changes:

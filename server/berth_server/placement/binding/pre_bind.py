@@ -145,7 +145,7 @@ class PreBinder:
                 if not self._is_open(each):
                     continue
                 item, message = self._item(each), f"waiting for {each.waiting_for or 'the claims of its group'}"
-                patch = self._reader.kind(item).waiting(message, WAITING_FOR_CLAIMS, each.candidate.name)
+                patch = self._reader.kind(item).writes.waiting(message, WAITING_FOR_CLAIMS, each.candidate.name)
                 self._api.budget.record_write(self._reader.clock.monotonic())
                 with contextlib.suppress(KubeError):
                     await self._api.writer.note(outgoing(item), patch)

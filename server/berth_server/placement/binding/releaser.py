@@ -35,7 +35,7 @@ class ClaimReleaser:
             [subject] if isinstance(subject, Item) else (item for leaf in leaves(subject.tree) for item in leaf.pending)
         )
         for item in items:
-            if self._reader.kind(item).may_release(item):
+            if self._reader.kind(item).eligibility.may_release(item):
                 try:
                     suffix = self._release(item, request.profile) or suffix
                 except PluginError:

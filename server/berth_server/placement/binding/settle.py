@@ -81,7 +81,7 @@ class Settler:
 
     async def _try(self, reservation: Reservation) -> None:
         """Try once to settle the reservation. Raises KubeError if the outcome is still unknown."""
-        write = self._reader.kind(reservation.item).invalidate(reservation.version)
+        write = self._reader.kind(reservation.item).writes.invalidate(reservation.version)
         try:
             await self._api.writer.invalidate(outgoing(reservation.item), reservation.version, write)
         except (ConflictError, NotFoundError):

@@ -6,18 +6,17 @@ the result. A call that arrives after the lease has expired fails with ATTEMPT_O
 """
 
 import secrets
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from math import inf
 from typing import Any, TypeVar
 
 from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.groups.algorithm.context import Pause
-from berth_server.objects.clock import Clock, ScheduleWakeup
-from berth_server.objects.heap import LazyHeap
+from berth_server.objects.clock import Clock
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.context.timers import Deadlines, Timers
 from berth_server.queue.pending import PendingQueue
 
 T = TypeVar("T")
@@ -55,14 +54,16 @@ class Attempt:
 class Attempts:
     """The attempts in flight, by id."""
 
-    def __init__(self, queue: PendingQueue, notifier: Notifier, clock: Clock, schedule_wakeup: ScheduleWakeup) -> None:
+    def __init__(
+        self, queue: PendingQueue, notifier: Notifier, clock: Clock, timers: Timers, lose: Callable[[Attempt], None]
+    ) -> None:
+        """`lose` is called with each attempt that ends because its lease has expired."""
         self._queue = queue
         self._notifier = notifier
         self._clock = clock
-        self._schedule_wakeup = schedule_wakeup
         self._attempts: dict[str, Attempt] = {}
         self._parts: dict[str, Attempt] = {}
-        self._leases: LazyHeap[str, float] = LazyHeap()
+        self._leases: Deadlines[str] = timers.deadlines(lambda attempt_id: lose(self.end(attempt_id)))
 
     def planning(self, attempt_id: str, uid: str | None, trace: object = None) -> Attempt | None:
         """Tell the queue that a cycle is starting, so that only later cluster events can reactivate the key.
@@ -94,8 +95,7 @@ class Attempts:
         """Start an attempt for the item or group root with this UID."""
         attempt = Attempt(secrets.token_hex(16), number, uid, now, now + lease, is_group=is_group, lease=lease)
         self._attempts[attempt.id] = attempt
-        self._leases.push(attempt.id, attempt.lease_until)
-        self._schedule_wakeup(attempt.lease_until)
+        self._leases.set(attempt.id, attempt.lease_until)
         return attempt
 
     def part(self, whole: Attempt, uid: str) -> Attempt:
@@ -111,7 +111,7 @@ class Attempts:
         attempt = self._attempts.get(attempt_id.partition("/")[0])
         if attempt is not None and not attempt.is_retained:
             attempt.lease_until = max(attempt.lease_until, now + attempt.lease)
-            self._leases.push(attempt.id, attempt.lease_until)
+            self._leases.set(attempt.id, attempt.lease_until)
 
     def steps(self, attempt_id: str) -> Pause:
         """Return a Pause that also renews the attempt's lease, so that a long evaluation does not let it expire."""
@@ -129,7 +129,7 @@ class Attempts:
         """Keep an attempt, if there is one, until `release`."""
         if attempt := self._attempts.get(attempt_id):
             attempt.is_retained = True
-            self._leases.discard(attempt_id)
+            self._leases.cancel(attempt_id)
 
     def defer_end(self, attempt_id: str) -> bool:
         """Return whether the attempt is retained. If so, note that its driver has finished with it."""
@@ -146,7 +146,6 @@ class Attempts:
             return False
         attempt.is_retained = False
         self.extend(attempt_id, self._clock.monotonic())
-        self._schedule_wakeup(attempt.lease_until)
         return attempt.is_done
 
     def end(self, attempt_id: str) -> Attempt:
@@ -154,7 +153,7 @@ class Attempts:
         attempt = self._attempts.pop(attempt_id, None)
         if attempt is None:
             raise _over(attempt_id)
-        self._leases.discard(attempt_id)
+        self._leases.cancel(attempt_id)
         for part in attempt.parts.values():
             del self._parts[part.id]
         return attempt
@@ -174,16 +173,6 @@ class Attempts:
     def find(self, attempt_id: str) -> Attempt | None:
         """Return the attempt or child attempt with this id, or None if it is not in flight."""
         return self._attempts.get(attempt_id) or self._parts.get(attempt_id)
-
-    def overdue(self, now: float) -> Iterator[Attempt]:
-        """Yield the attempts whose lease has expired. The caller must end each before it asks for the next."""
-        while (head := self._leases.head()) is not None and head[0] <= now:
-            yield self._attempts[head[1]]
-
-    def next_end(self) -> float:
-        """Return the monotonic time at which the next lease expires, or infinity if there is none."""
-        head = self._leases.head()
-        return inf if head is None else head[0]
 
     def __iter__(self) -> Iterator[Attempt]:
         return iter(self._attempts.values())

@@ -257,7 +257,7 @@ class Ingest:
             return
         self.views[resource].absent = absent
         for kind, _ in self._kinds.followers(resource):
-            marker = Related(PoolKey(kind.NAME, "", ""), FORBIDDEN, "", resource, uid="", version=0, value=None)
+            marker = Related(PoolKey(kind.name, "", ""), FORBIDDEN, "", resource, uid="", version=0, value=None)
             if absent is Absence.FORBIDDEN:
                 self.state.put_related(marker)
             else:
@@ -315,7 +315,7 @@ class Ingest:
         metadata = resource.metadata
         monotonic = self._clock.monotonic()
         before = self.state.items.get(metadata.uid) if role is Role.ITEM else None
-        match kind.translate(resource, monotonic=monotonic, before=before):
+        match kind.decoding.translate(resource, monotonic=monotonic, before=before):
             case Item() as observed:
                 self.state.put_item(item := self._amend(observed))
                 self._publish(before, item)
@@ -338,7 +338,7 @@ class Ingest:
             case Role.CANDIDATE:
                 self.state.remove_candidate(uid)
             case Role.RELATED:
-                self.state.remove_related((kind.NAME, resource, *name))
+                self.state.remove_related((kind.name, resource, *name))
         self._publish(before, None)
 
     def _delete(self, kind: str, metadata: Identity) -> None:

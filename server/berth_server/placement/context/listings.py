@@ -63,7 +63,7 @@ async def assigned_first(pages: AsyncIterator[Listing], kind: Kind) -> AsyncIter
             pending.clear()
         parts: dict[bool, list[Resource]] = {False: [], True: []}
         for resource in page.resources:
-            item = kind.translate(resource, monotonic=0.0, before=None)
+            item = kind.decoding.translate(resource, monotonic=0.0, before=None)
             parts[isinstance(item, Item) and not item.holds_capacity].append(resource)
         pending.append(replace(page, resources=parts[True], undecodable=(), first=False))
         yield replace(page, resources=parts[False], last=False)

@@ -4,7 +4,7 @@ import asyncio
 from functools import partial
 
 from berth_server.objects.clock import Clock
-from berth_server.placement.context.timekeeper import ring
+from berth_server.placement.context.timers import ring
 
 
 class Notifier:

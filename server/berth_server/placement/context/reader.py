@@ -87,9 +87,9 @@ class Reader:
         return await self.locate(ref, read) if await self.warm_up(item) else item
 
     async def warm_up(self, item: Item) -> bool:
-        """Run `Kind.warm_up` in short steps. Return whether other tasks ran meanwhile."""
+        """Run `KindEligibility.warm_up` in short steps. Return whether other tasks ran meanwhile."""
         pause, has_yielded = ShortSteps(self.clock), False
-        for _ in self.kind(item).warm_up(item, partial(self.state.view, item)):
+        for _ in self.kind(item).eligibility.warm_up(item, partial(self.state.view, item)):
             has_yielded |= await pause()
         return has_yielded
 
@@ -134,17 +134,17 @@ class Reader:
         """
         self.decode(ref, field)  # admission relies on the shape that decoding checks
         kind = self.kinds[ref.kind]
-        admitted = kind.admit(ref.kind, ref.manifest, self.state.related)
+        admitted = kind.simulation.admit(ref.kind, ref.manifest, self.state.related)
         item = self.translate(replace(ref, manifest=admitted.manifest), field)
         stored = self.state.items.get(item.uid)
         # Access was checked only for the manifest's namespace, so drop a UID that belongs to an item elsewhere.
         if is_copy or (stored is not None and stored.namespace != item.namespace):
             item, stored = replace(item, uid=""), None
-        if isinstance(kind.settled(item), AlreadyAssigned) and not (stored and stored.assigned):
+        if isinstance(kind.eligibility.settled(item), AlreadyAssigned) and not (stored and stored.assigned):
             # Nothing runs there yet: the manifest only asks for that candidate.
-            is_valid = kind.fault(item) is None
-            pinned = replace(ref, manifest=kind.pinned(admitted.manifest))
-            item = replace(self.translate(pinned, field), uid=item.uid) if is_valid else kind.recreated(item)
+            is_valid = kind.eligibility.fault(item) is None
+            pinned = replace(ref, manifest=kind.simulation.pinned(admitted.manifest))
+            item = replace(self.translate(pinned, field), uid=item.uid) if is_valid else kind.simulation.recreated(item)
         if stored is not None:
             admitted = replace(admitted, charges=())  # its quotas count it already
         # The manifest's resourceVersion did not come from this view, so ignore it.
@@ -152,7 +152,9 @@ class Reader:
 
     def translate(self, ref: HypotheticalItem, field: str) -> Item:
         """Build the item of a manifest as it is, without admission. Raises PlacementError INVALID_FIELD."""
-        item = self.kinds[ref.kind].translate(self.decode(ref, field), monotonic=self.clock.monotonic(), before=None)
+        item = self.kinds[ref.kind].decoding.translate(
+            self.decode(ref, field), monotonic=self.clock.monotonic(), before=None
+        )
         assert isinstance(item, Item)
         return item
 
@@ -166,7 +168,7 @@ class Reader:
     def check_kind(self, kind: str, field: str) -> None:
         """Raise PlacementError INVALID_FIELD if this server does not watch items of this kind."""
         if kind not in self.kinds:
-            known = ", ".join(each.NAME for each in self.kinds)
+            known = ", ".join(each.name for each in self.kinds)
             description = f"this server does not watch {kind}s, only {known}: see `kinds` in its configuration"
             raise not_watched(field, kind, description)
 
@@ -224,13 +226,17 @@ class Reader:
 
     def ineligibility(self, item: Item) -> Ineligibility | None:
         """Return why the item cannot be scheduled now, or None if it can. Ignores reservations."""
-        return self.kinds.of(item).ineligibility(item, wall=self.clock.wall(), monotonic=self.clock.monotonic())
+        return self.kinds.of(item).eligibility.ineligibility(
+            item, wall=self.clock.wall(), monotonic=self.clock.monotonic()
+        )
 
     def member_ineligibility(self, item: Item) -> Ineligibility | None:
         """Return why a member cannot be scheduled with its group now, or None if it can."""
         why = self.ineligibility(item)
         if isinstance(why, Member):
-            return self.kinds.of(item).delayed(item, wall=self.clock.wall(), monotonic=self.clock.monotonic())
+            return self.kinds.of(item).eligibility.delayed(
+                item, wall=self.clock.wall(), monotonic=self.clock.monotonic()
+            )
         return why
 
     # --- the view -------------------------------------------------------------------------------------------------

@@ -46,7 +46,7 @@ class Admission:
     def _exceeded(self, item: Item, charge: Charge, asked: int | Fraction) -> Verdict:
         kind = self._reader.kind(item)
         amounts = asked, max(charge.hard - self._usage(charge), 0), charge.hard
-        needs, free, hard = (of_item(kind.NAME, charge.resource, ceil(amount)) for amount in amounts)
+        needs, free, hard = (of_item(kind.name, charge.resource, ceil(amount)) for amount in amounts)
         message = f"ResourceQuota {charge.quota} would refuse it: {charge.limit}: needs {needs}, free {free} of {hard}"
         return Verdict(VerdictCode.REFUSED, EXCEEDED_QUOTA, message)
 

@@ -29,9 +29,11 @@ def diagnose(cycle: Cycle, codes: Codes, kind: Kind, now: int | None = None) -> 
     stale heartbeat is.
     """
     diagnosis = diagnose_rows(cycle, np.arange(len(codes)), codes, kind, now)
-    caveats = tuple(kind.caveats(cycle.item, cycle.view))
+    caveats = tuple(kind.eligibility.caveats(cycle.item, cycle.view))
     if not diagnosis.feasible:
-        caveats += tuple(kind.failure_caveats(cycle.item, cycle.view, [each.reason for each in diagnosis.reasons]))
+        caveats += tuple(
+            kind.eligibility.failure_caveats(cycle.item, cycle.view, [each.reason for each in diagnosis.reasons])
+        )
     return replace(diagnosis, caveats=caveats)
 
 
@@ -63,6 +65,6 @@ def _diagnosis(considered: int, reasons: Sequence[ReasonCount], kind: Kind) -> D
     """Build a diagnosis with a message like `0/12 runtime pods: 7 InsufficientCapacity, 5 StaleHeartbeat`."""
     if feasible := considered - sum(each.count for each in reasons):
         return Diagnosis(considered, feasible, tuple(reasons), "")
-    words = kind.MESSAGES
+    words = kind.messages
     listed = ", ".join(f"{each.count} {words.phrases.get(each.reason, each.reason)}" for each in reasons)
     return Diagnosis(considered, 0, tuple(reasons), f"0/{considered} {words.candidates}: {listed or words.none}")

@@ -25,7 +25,9 @@ def dry_run(
 ) -> results.PlanResult:
     """Return the plan that an evaluation amounts to. See `diagnose` for `now`."""
     cycle, item, kind, verdict = evaluation.cycle, evaluation.item, evaluation.kind, evaluation.verdict()
-    why = kind.settled(item) or kind.delayed(item, wall=reader.clock.wall(), monotonic=reader.clock.monotonic())
+    why = kind.eligibility.settled(item) or kind.eligibility.delayed(
+        item, wall=reader.clock.wall(), monotonic=reader.clock.monotonic()
+    )
     if why is not None:
         return answered(reader, cycle, EMPTY_DIAGNOSIS, why, verdict)
     held, row = reservations.of_item(item.uid), evaluation.row

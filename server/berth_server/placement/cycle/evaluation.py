@@ -61,7 +61,7 @@ class Evaluation:
     def obstacle(self) -> Verdict | None:
         """Return the verdict if it does not depend on the candidates, or else None."""
         item, reader = self.item, self._reader
-        if (settled := self.kind.settled(item)) is not None:
+        if (settled := self.kind.eligibility.settled(item)) is not None:
             return verdict_of_settled(self.kind, item, settled)
         if item.admitted is not None:
             return (self._admission or Admission(reader)).refusal([item])
@@ -122,7 +122,7 @@ class Evaluation:
 
 def unschedulable(kind: Kind, diagnosis: Diagnosis) -> Verdict:
     """Return the verdict on an item that the filters reject. The reason is the most frequent one."""
-    reason = diagnosis.reasons[0].reason if diagnosis.reasons else kind.MESSAGES.none
+    reason = diagnosis.reasons[0].reason if diagnosis.reasons else kind.messages.none
     return Verdict(VerdictCode.UNSCHEDULABLE, reason, diagnosis.message)
 
 
@@ -144,5 +144,5 @@ def verdict_of_settled(kind: Kind, item: Item, why: Settled) -> Verdict:
 
 def invalid_fields(kind: Kind, item: Item) -> list[InvalidField]:
     """Return the first invalid or unsupported field of the item, if it has one."""
-    fault = kind.fault(item)
+    fault = kind.eligibility.fault(item)
     return [] if fault is None else [InvalidField(item.name, fault.path, fault.problem)]

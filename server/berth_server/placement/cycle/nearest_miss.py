@@ -18,15 +18,15 @@ from berth_server.state.view import Rows, View
 def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int | None) -> ReasonCount:
     """Describe the rows that were rejected with `code`, and their nearest miss. See `diagnose` for `now`."""
     (plugin, reason), view = cycle.profile.reasons[code - 1], cycle.view
-    if now is not None and reason in kind.MESSAGES.unavailable and (silent := _longest_silent(view, rows)):
+    if now is not None and reason in kind.messages.unavailable and (silent := _longest_silent(view, rows)):
         text = "no heartbeat yet" if silent.stamp is None else f"oldest {max(now - silent.stamp, 0) // SECOND} s"
         return ReasonCount(plugin, reason, len(rows), text, silent.ref)
-    found = kind.culprit(cycle.item, view, rows, reason) or cycle.nearest(rows, code)
+    found = kind.messages.culprit(cycle.item, view, rows, reason) or cycle.nearest(rows, code)
     if found is None:
         return ReasonCount(plugin, reason, len(rows))
     text = found.note or "; ".join(_needs(kind, lack) + _held(kind, view, found.row, lack) for lack in found.lacks)
     if now is not None and found.lacks and (ties := _ties(cycle, rows, found.lacks)) > 1:
-        text += f" on {ties} {kind.MESSAGES.candidates}"
+        text += f" on {ties} {kind.messages.candidates}"
     nearest = CandidateRef(view.columns.names[found.row], view.columns.uids[found.row]) if found.row >= 0 else None
     return ReasonCount(plugin, reason, len(rows), text, nearest, found.lacks, found.missing_kind)
 
@@ -41,22 +41,22 @@ def group_miss_text(
     """
     words = [_free(kind, *each) for each in totals] + [f"{each.count} {each.reason}" for each in others]
     count = "1 member" if members == 1 else f"{'' if exact else 'up to '}{members} members"
-    return f"lacks {count}: {', '.join(words) or kind.MESSAGES.none}"
+    return f"lacks {count}: {', '.join(words) or kind.messages.none}"
 
 
 def _needs(kind: Kind, lack: Lack) -> str:
-    return shortage(kind.NAME, lack.resource, lack.needs, lack.free)
+    return shortage(kind.name, lack.resource, lack.needs, lack.free)
 
 
 def _held(kind: Kind, view: View, row: int, lack: Lack) -> str:
     index = view.columns.resources.get(lack.resource)
     if view.nominated is None or index is None or not (units := view.nominated.item(index, row)):
         return ""
-    return f" ({of_item(kind.NAME, lack.resource, units)} held for nominated {kind.MESSAGES.items})"
+    return f" ({of_item(kind.name, lack.resource, units)} held for nominated {kind.messages.items})"
 
 
 def _free(kind: Kind, total: Lack, request: int) -> str:
-    free, needs, one = (of_item(kind.NAME, total.resource, units) for units in (total.free, total.needs, request))
+    free, needs, one = (of_item(kind.name, total.resource, units) for units in (total.free, total.needs, request))
     if total.free < total.needs:
         return f"{total.resource} {free} of {needs} free"
     return f"{total.resource} {free} free but not in pieces of {one}"

@@ -211,7 +211,7 @@ class Planner:
     def _unschedulable(self, cycle: Cycle, diagnosis: results.Diagnosis, owner: str) -> _Result:
         item, recorded = cycle.item, decision_results.of_cycle(cycle, -1, diagnosis)
         decision_id = self._decisions.record(item, recorded, owner, cycle.profile.name)
-        reasons = tuple(each.reason for each in diagnosis.reasons) or (self._reader.kind(item).MESSAGES.none,)
+        reasons = tuple(each.reason for each in diagnosis.reasons) or (self._reader.kind(item).messages.none,)
         verdict = unschedulable(self._reader.kind(item), diagnosis)
         answer = answered(self._reader, cycle, diagnosis, results.Unschedulable(), verdict)
         return CycleResult(CycleStatus.UNSCHEDULABLE, answer, reasons, diagnosis.message, decision_id=decision_id)

@@ -17,7 +17,7 @@ async def filter_candidates(reader: Reader, request: FilterRequest) -> results.F
     cycle = reader.new_cycle(item, request.read.profile)
     evaluation = Evaluation(reader, cycle)
     snapshot, verdict = reader.snapshot(cycle), evaluation.verdict()
-    if fault := evaluation.kind.unevaluable(item):
+    if fault := evaluation.kind.eligibility.unevaluable(item):
         return results.FilterResult(snapshot, item.pool, invalid_spec_diagnosis(*fault), (), verdict=verdict)
     codes, columns = evaluation.codes, cycle.view.columns
     page, token = paging.page(columns.names, request.page_size, request.page_token, str(columns.epoch))
@@ -31,7 +31,7 @@ async def score_candidates(reader: Reader, request: ScoreRequest) -> results.Sco
     cycle = reader.new_cycle(item, request.read.profile)
     evaluation = Evaluation(reader, cycle)
     snapshot, verdict, names = reader.snapshot(cycle), evaluation.verdict(), list(dict.fromkeys(request.candidates))
-    if fault := evaluation.kind.unevaluable(item):
+    if fault := evaluation.kind.eligibility.unevaluable(item):
         return results.ScoreResult(snapshot, item.pool, invalid_spec_diagnosis(*fault), None, (), names, verdict)
     codes, ranked, known = evaluation.codes, evaluation.ranked, cycle.view.columns.row_of_name
     if names:

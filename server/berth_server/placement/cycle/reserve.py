@@ -161,8 +161,8 @@ def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:
     if row is None:
         raise PlacementError(
             Reason.UNKNOWN_CANDIDATE,
-            f"there is no {kind.describe_pool(item.pool, candidate.name)}.",
-            metadata={"candidate": candidate.name, **kind.pool_metadata(item.pool)},
+            f"there is no {kind.messages.describe(item.pool, candidate.name)}.",
+            metadata={"candidate": candidate.name, **kind.messages.pool_metadata(item.pool)},
         )
     if candidate.uid and candidate.uid != columns.uids[row]:
         raise stale_target(item, candidate, columns.uids[row], kind)
@@ -171,7 +171,7 @@ def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:
 
 def stale_target(item: Item, candidate: CandidateRef, uid: str, kind: Kind) -> PlacementError:
     """Return the STALE_TARGET error. `uid` is the recreated candidate's UID, or "" if the candidate left the pool."""
-    now = f"has uid {uid} now" if uid else f"is not {kind.describe_member(item.pool)} any more"
+    now = f"has uid {uid} now" if uid else f"is not {kind.messages.describe(item.pool)} any more"
     return PlacementError(
         Reason.STALE_TARGET,
         f"{candidate.name} {now}, it was {candidate.uid}: filter again.",

@@ -13,7 +13,7 @@ from berth_server.objects.candidate import CandidateRef
 
 def chosen(kind: Kind, cycle: Cycle, best: int) -> int:
     """Return the row of the item's nominated candidate if it is feasible, otherwise the top-scoring row `best`."""
-    name = kind.nominated(cycle.item)
+    name = kind.eligibility.nominated(cycle.item)
     row = cycle.view.columns.row_of_name.get(name, -1) if name else -1
     return row if row >= 0 and not cycle.filter_one(row) else best
 

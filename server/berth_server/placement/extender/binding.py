@@ -63,7 +63,7 @@ class ExtenderBinder:
     async def _bind(self, item: Item, node: str) -> BindOutcome:
         held = self._reservations.of_item(item.uid)
         target = item.assigned_name or (node if held is None else held.candidate.name)
-        if self._reader.kind(item).is_ours(item):
+        if self._reader.kind(item).eligibility.is_ours(item):
             raise _not_eligible(item, "its schedulerName selects Berth: use Bind of the gRPC API")
         if target != node:
             raise _not_eligible(item, f"it is {'already' if item.assigned else 'being'} bound to {target}")
@@ -88,7 +88,7 @@ class ExtenderBinder:
         state = self._reader.state
         candidate = state.candidate_named(item.pool, node)
         if candidate is None:
-            where = self._reader.kind(item).describe_pool(item.pool, node)
+            where = self._reader.kind(item).messages.describe(item.pool, node)
             raise PlacementError(Reason.UNKNOWN_CANDIDATE, f"there is no {where}.")
         why = self._checks.rejections(item, [node]).get(node)
         if why is None:

@@ -115,7 +115,11 @@ class Waker:
         """Wake items until cancelled. Start this when the replica becomes the leader."""
         # The previous leader's reservations ended with it.
         for item in self._reader.state.items.values():
-            if SIGNATURE in item.message and _is_pending(item) and not self._reader.kind(item).is_ours(item):
+            if (
+                SIGNATURE in item.message
+                and _is_pending(item)
+                and not self._reader.kind(item).eligibility.is_ours(item)
+            ):
                 self._wake(item)
         async with asyncio.TaskGroup() as tasks:
             for number in range(WRITERS):

@@ -128,7 +128,7 @@ class GroupDescriber:
             if item.uid in placed:
                 if item.pool not in views:
                     views[item.pool] = self._reader.state.view(item)
-                caveats = self._reader.kind(item).caveats(item, views[item.pool])
+                caveats = self._reader.kind(item).eligibility.caveats(item, views[item.pool])
                 member = _member(item, candidate=self._candidate(placed[item.uid]))
                 yield replace(member, caveats=caveats) if caveats else member
             elif item.uid in refused:

@@ -174,7 +174,9 @@ class GroupPlacer:
     def _foreign_member(self, ready: ReadyTree) -> PlacementError | None:
         """Return NOT_ELIGIBLE if a waiting member belongs to another scheduler, because its bind would be refused."""
         for item in (item for leaf in leaves(ready.tree) for item in leaf.pending):
-            if not self._reader.kind(item).is_ours(item) and (why := self._reader.member_ineligibility(item)):
+            if not self._reader.kind(item).eligibility.is_ours(item) and (
+                why := self._reader.member_ineligibility(item)
+            ):
                 return not_eligible(item, why)
         return None
 

@@ -67,7 +67,7 @@ class Rejections:
             found.append(TOPOLOGY)
         if outcome.skipped:
             found.append(SKIPPED)
-        return tuple(found) or tuple(sorted({kind.MESSAGES.none for kind in self._kinds}))
+        return tuple(found) or tuple(sorted({kind.messages.none for kind in self._kinds}))
 
     def with_first_rejection(self, message: str, ready: ReadyTree) -> str:
         """Return the group's message, followed by the diagnosis of the first member that did not fit.

@@ -133,7 +133,9 @@ class Trees:
 
     def _takes_part(self, item: Item) -> bool:
         kind, clock = self._reader.kind(item), self._reader.clock
-        return kind.settled(item) is None and not kind.delayed(item, wall=clock.wall(), monotonic=clock.monotonic())
+        return kind.eligibility.settled(item) is None and not kind.eligibility.delayed(
+            item, wall=clock.wall(), monotonic=clock.monotonic()
+        )
 
     def _is_gated(self, item: Item) -> bool:
-        return self._reader.kind(item).is_gated(item)
+        return self._reader.kind(item).eligibility.is_gated(item)

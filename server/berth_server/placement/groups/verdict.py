@@ -48,7 +48,7 @@ async def if_unjudged(reader: Reader, members: Sequence[Placed], pause: Pause) -
         for item in (placed.item for placed in some):
             if item.pool not in views:
                 views[item.pool] = reader.state.view(item)
-            if blockers := reader.kind(item).blockers(item, views[item.pool]):
+            if blockers := reader.kind(item).eligibility.blockers(item, views[item.pool]):
                 message = f"{item.title} has constraints that Berth does not evaluate: {', '.join(blockers)}"
                 return Verdict(VerdictCode.NOT_JUDGED, IneligibleReason.NOT_JUDGED.value, message)
     return None

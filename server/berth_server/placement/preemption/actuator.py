@@ -8,27 +8,25 @@ times. If it keeps failing, or the plan no longer holds, the remaining evictions
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
-from math import inf
+from dataclasses import InitVar, dataclass, field
 from typing import Final
 
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.changes import ChangeKind
-from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.group import Group
-from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption.departures import BudgetCharge, Departures
 from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.marks import mark_of
 from berth_server.placement.preemption.nominator import Nominator, is_waiting
-from berth_server.placement.preemption.planner import Preemption
+from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.units import Unit
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
@@ -76,7 +74,7 @@ class Ongoing:
 
 @dataclass(eq=False)
 class Actuator:
-    """Subscribe `updated` to `Ingest`, and set `Departures.left` to `left`. Not thread-safe."""
+    """Subscribe `updated` to `Ingest`. Not thread-safe."""
 
     _reader: Reader
     _telemetry: Telemetry
@@ -87,13 +85,15 @@ class Actuator:
     _validator: Validator
     _limits: EvictionLimits
     _wakeups: Wakeups
-    _schedule_wakeup: ScheduleWakeup
+    timers: InitVar[Timers]
     ongoing: dict[str, Ongoing] = field(default_factory=dict)
     """By the UID of the preemptor's queue key."""
     _of_member: dict[str, Ongoing] = field(default_factory=dict)
     _awaiting: dict[str, list[Ongoing]] = field(default_factory=dict)
-    _timers: LazyHeap[str, float] = field(default_factory=LazyHeap)
-    """When each preemption retries its writes, or else stops holding capacity."""
+
+    def __post_init__(self, timers: Timers) -> None:
+        self._timers = timers.deadlines(self._retry_or_end)
+        """When each preemption retries its writes, or else stops holding capacity."""
 
     def is_preempting(self, item: Item) -> bool:
         """Whether the item is nominated by an ongoing preemption."""
@@ -140,7 +140,7 @@ class Actuator:
             if not self._awaiting[uid]:
                 del self._awaiting[uid]
         if ongoing.uid in self._timers:  # no task is running, so nothing else would conclude the evictions
-            self._timers.discard(ongoing.uid)
+            self._timers.cancel(ongoing.uid)
             self._conclude(ongoing)
         for uid in sorted(ongoing.waiting):
             del self._of_member[uid]
@@ -156,12 +156,12 @@ class Actuator:
 
     def _eviction(self, unit: Unit, preemptor: Item | ReadyTree, plan: Preemption, cause: EvictionCause) -> Eviction:
         kind, is_unit = self._reader.kind(unit.items[0]), len(unit.items) > 1
-        member = next((each.item for each in plan.placed if each.item.kind == kind.NAME), None)
+        member = next((each.item for each in plan.placed if each.item.kind == kind.name), None)
         mark = mark_of(unit.items, self._reader.clock.wall()) if is_unit else ""
         counts = Counter(key for keys in unit.budgets for key in keys)
         versions = {use.budget.key: use.budget.version for use in plan.budgets} if counts else {}
         charge = BudgetCharge({key: (versions[key], count) for key, count in counts.items()})
-        writes = kind.eviction(member, subject_of(preemptor).kind.lower(), mark)
+        writes = kind.writes.eviction(member, subject_of(preemptor).kind.lower(), mark)
         return Eviction({each.uid: each for each in unit.items}, writes, cause, charge, is_unit)
 
     # --- the writes -----------------------------------------------------------------------------------------------
@@ -244,7 +244,7 @@ class Actuator:
         state, placed = self._reader.state, ongoing.plan.placed
         lower = [each for each in self._nominees(placed) if state.groups.priority_of(each) < ongoing.plan.priority]
         for item in lower:
-            if item.uid not in self._of_member and self._reader.kind(item).is_ours(item):
+            if item.uid not in self._of_member and self._reader.kind(item).eligibility.is_ours(item):
                 self._nominator.clear(item.uid, "preemption: a higher priority took its nominated place")
                 self._wakeups.now(item.uid)
         for other in {self._of_member[each.uid]: None for each in lower if each.uid in self._of_member}:
@@ -303,21 +303,12 @@ class Actuator:
                 self._wakeups.at(ongoing.uid, self._reader.clock.monotonic() + RETRY_SECONDS[1])
 
     def _set_timer(self, ongoing: Ongoing, seconds: float) -> None:
-        self._timers.push(ongoing.uid, self._reader.clock.monotonic() + seconds)
-        self._schedule_wakeup(self._timers[ongoing.uid])
+        self._timers.set(ongoing.uid, self._reader.clock.monotonic() + seconds)
 
-    def next_due(self) -> float:
-        """See Timed."""
-        head = self._timers.head()
-        return inf if head is None else head[0]
-
-    def pass_time(self, now: float) -> None:
-        """See Timed."""
-        while (head := self._timers.head()) is not None and head[0] <= now:
-            self._timers.discard(head[1])
-            ongoing = self.ongoing[head[1]]
-            if ongoing.is_writing:
-                self._tasks.start(self._write(ongoing), f"preempt for {ongoing.uid}")
-            else:
-                self.end(ongoing, "it did not use the freed capacity in time")
-                self._wakeups.now(ongoing.uid)
+    def _retry_or_end(self, uid: str) -> None:
+        ongoing = self.ongoing[uid]
+        if ongoing.is_writing:
+            self._tasks.start(self._write(ongoing), f"preempt for {uid}")
+        else:
+            self.end(ongoing, "it did not use the freed capacity in time")
+            self._wakeups.now(uid)

@@ -24,14 +24,16 @@ from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.post_filter import PostFilterRequest, PostFilterResult
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.context.timekeeper import Timekeeper
+from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption.actuator import Actuator, subject_of
 from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.evictor import EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.nominator import Nominator, is_waiting
-from berth_server.placement.preemption.planner import InFlight, NoPreemption, Obstacle, Preemption, PreemptionPlanner
+from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
+from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
+from berth_server.placement.preemption.search.units import InFlight
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.preemption.writes import WriteTasks
@@ -66,7 +68,7 @@ class DefaultPreemption:
         telemetry: Telemetry,
         decisions: DecisionRing,
         wakeups: Wakeups,
-        timers: Timekeeper,
+        timers: Timers,
     ) -> None:
         self._config = config
         self._planner = planner
@@ -77,20 +79,17 @@ class DefaultPreemption:
         self._wakeups = wakeups
         self._lock = asyncio.Lock()
         """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
-        wakeup = timers.schedule_wakeup
         self.tasks = tasks = WriteTasks(telemetry.log, api.clock)
         self._limits = limits = EvictionLimits(config)
-        self._departures = departures = Departures(reader, config.termination_timeout, wakeup, self._victim_left)
+        self._departures = departures = Departures(reader, config.termination_timeout, timers, self._victim_left)
         self._validator = validator = Validator(reader, departures, config.hard_budgets)
-        self._evictor = evictor = Evictor(reader, api, telemetry, departures, tasks, wakeup)
-        self.nominator = nominator = Nominator(reader, ingest, api, tasks, telemetry.log, wakeup)
+        self._evictor = evictor = Evictor(reader, api, telemetry, departures, tasks, timers)
+        self.nominator = nominator = Nominator(reader, ingest, api, tasks, telemetry.log, timers)
         self.actuator = Actuator(
-            reader, telemetry, tasks, nominator, evictor, departures, validator, limits, wakeups, wakeup
+            reader, telemetry, tasks, nominator, evictor, departures, validator, limits, wakeups, timers
         )
         ingest.subscribe(departures.updated)
         ingest.subscribe(self.actuator.updated)
-        for source in (departures, self.actuator, evictor, nominator, wakeups):
-            timers.add(source)
 
     @property
     def open_writes(self) -> int:
@@ -100,7 +99,7 @@ class DefaultPreemption:
     def in_flight(self) -> InFlight:
         """Return the effects of the preemptions in progress, which a new plan must allow for."""
         departures = self._departures
-        return InFlight(departures.evicting, departures.stuck, departures.spent(), self._protects)
+        return InFlight(frozenset(departures.evicting), frozenset(departures.stuck), departures.spent(), self._protects)
 
     def _victim_left(self, uid: str) -> None:
         self.actuator.left(uid)
@@ -114,10 +113,10 @@ class DefaultPreemption:
         """See PostFilter. The signature of a tree has its priority already."""
         state, kind = self._reader.state, self._reader.kind
         if (item := state.items.get(uid)) is not None:
-            return item.priority, kind(item).preempts(item)
+            return item.priority, kind(item).preemption.preempts(item)
         root = state.groups.by_uid(uid)
         members = map(state.items.__getitem__, members_below(state, root))
-        return root.preemption_policy or all(kind(each).preempts(each) for each in members)
+        return root.preemption_policy or all(kind(each).preemption.preempts(each) for each in members)
 
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
         """See PostFilter."""
@@ -143,7 +142,7 @@ class DefaultPreemption:
         reason, kind = self._rejection(waiting[0], request.profile), self._reader.kind(waiting[0].item)
         if isinstance(preemptor, Item) and reason and self._is_unresolvable(preemptor, reason, request.profile):
             self.actuator.end(ongoing, "its nominated place no longer accepts it", "cancelled")
-        elif not (ongoing.is_writing or ongoing.awaited or reason in kind.LINGERING):
+        elif not (ongoing.is_writing or ongoing.awaited or reason in kind.preemption.lingering):
             self.actuator.end(ongoing, "the freed capacity did not make it fit")
         elif isinstance(preemptor, Item):
             return _Ending("not eligible due to a terminating pod on the nominated node.", own=True)
@@ -178,13 +177,15 @@ class DefaultPreemption:
     def _is_unresolvable(self, item: Item, reason: str, profile: str) -> bool:
         """Whether no eviction removes a reason for rejection."""
         hints = self._reader.engine(profile, item.kind).profile.hints[reason]
-        return reason in self._reader.kind(item).UNRESOLVABLE or all(hint.kind not in FREED for hint in hints)
+        return reason in self._reader.kind(item).preemption.unresolvable or all(
+            hint.kind not in FREED for hint in hints
+        )
 
     def _has_lower_priority(self, request: PostFilterRequest) -> bool:
         """Whether a victim may exist at all. Most failed attempts end here, without a search and without a message."""
         state, priority = self._reader.state, subject_of(request.preemptor).priority
         kinds = {each.kind for each in pending_of(request.preemptor)}
-        kinds = {name for name in kinds if self._config.runs or self._reader.kinds[name].unassigned("", "") is None}
+        kinds = {name for name in kinds if self._config.runs or not self._reader.kinds[name].writes.can_unassign}
         if any(kind in kinds and other < priority for kind, other in state.occupancy.priorities):
             return True
         return bool(kinds) and any(group.priority < priority for group in state.groups)

@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
-from berth_server.objects.clock import SECOND, ScheduleWakeup
-from berth_server.objects.heap import LazyHeap
+from berth_server.objects.clock import SECOND
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.timers import Timers
 
 BUDGET_LAG_SECONDS: Final = 5.0
 """For this long after an eviction, even a new version of a budget's status may not count it yet."""
@@ -35,16 +35,13 @@ class BudgetCharge:
 class Departures:
     """Subscribe `updated` to `Ingest`. Not thread-safe."""
 
-    def __init__(
-        self, reader: Reader, timeout: float, schedule_wakeup: ScheduleWakeup, left: Callable[[str], None]
-    ) -> None:
+    def __init__(self, reader: Reader, timeout: float, timers: Timers, left: Callable[[str], None]) -> None:
         self._reader = reader
         self._timeout = timeout
-        self._schedule_wakeup = schedule_wakeup
         self.evicting: set[str] = set()
         """The UIDs of the victims that the watch does not show as terminating or gone yet."""
         self.stuck: set[str] = set()
-        self._deadlines: LazyHeap[str, float] = LazyHeap()
+        self._deadlines = timers.deadlines(self._overdue)
         """When each evicted or terminating item is no longer expected to go."""
         self._charges: dict[BudgetCharge, None] = {}
         self._left = left
@@ -83,30 +80,20 @@ class Departures:
                 self._forget(before.uid)
 
     def _expect(self, uid: str, grace: float) -> None:
-        self._deadlines.push(uid, self._reader.clock.monotonic() + grace + self._timeout)
-        self._schedule_wakeup(self._deadlines[uid])
+        self._deadlines.set(uid, self._reader.clock.monotonic() + grace + self._timeout)
 
     def _forget(self, uid: str) -> None:
         self.evicting.discard(uid)
         self.stuck.discard(uid)
-        self._deadlines.discard(uid)
+        self._deadlines.cancel(uid)
         self._left(uid)
 
-    def next_due(self) -> float:
-        """See Timed."""
-        head = self._deadlines.head()
-        return inf if head is None else head[0]
-
-    def pass_time(self, now: float) -> None:
-        """See Timed."""
-        while (head := self._deadlines.head()) is not None and head[0] <= now:
-            uid = head[1]
-            self._deadlines.discard(uid)
-            if uid in self.evicting:
-                self.evicting.discard(uid)  # the eviction was undone, for example by a restore of etcd
-            else:
-                self.stuck.add(uid)
-            self._left(uid)
+    def _overdue(self, uid: str) -> None:
+        if uid in self.evicting:
+            self.evicting.discard(uid)  # the eviction was undone, for example by a restore of etcd
+        else:
+            self.stuck.add(uid)
+        self._left(uid)
 
     # --- budgets --------------------------------------------------------------------------------------------------
 

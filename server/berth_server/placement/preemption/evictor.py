@@ -7,16 +7,17 @@ members of a unit of mode `all` follow, whatever happens to the preemptor. `mark
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import count
 from math import inf
 from typing import Final
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, OutcomeUnknownError, RefusedError
-from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.item import Item
 from berth_server.objects.writes import EvictionWrites, Write
 from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption import marks
 from berth_server.placement.preemption.departures import BudgetCharge, Departures
 from berth_server.placement.preemption.writes import WriteTasks, for_each
@@ -68,19 +69,21 @@ class Evictor:
         telemetry: Telemetry,
         departures: Departures,
         tasks: WriteTasks,
-        schedule_wakeup: ScheduleWakeup,
+        timers: Timers,
     ) -> None:
         self._reader = reader
         self._api = api
         self._telemetry = telemetry
         self._departures = departures
         self._tasks = tasks
-        self._schedule_wakeup = schedule_wakeup
         self._owners: dict[str, Eviction] = {}
         """The latest eviction of each item. Only that one writes to it."""
         self._refused: dict[str, float] = {}
         """When the protection of each item ends, in the order in which it does."""
-        self._retries: list[tuple[float, Callable[[], None]]] = []
+        self._retries = timers.deadlines(self._retry)
+        self._clean_ups: dict[int, Callable[[], None]] = {}
+        """What to retry, by serial number."""
+        self._serials = count()
         self._has_resumed = False
         self.uncertain_until = -inf
         """Until when a write of unknown outcome may still be applied."""
@@ -122,7 +125,7 @@ class Evictor:
             return
         self._has_resumed = True
         for each in marks.interrupted(self._reader.state, self._reader.clock.wall()):
-            writes = self._reader.kind(each.items[0]).eviction(None, "preemptor", each.mark)
+            writes = self._reader.kind(each.items[0]).writes.eviction(None, "preemptor", each.mark)
             cause = EvictionCause("Preempted with the other members of its group")
             eviction = Eviction({item.uid: item for item in each.items}, writes, cause, BudgetCharge({}), is_unit=True)
             eviction.announced = {item.uid for item in each.items if item.eviction_mark}
@@ -152,7 +155,7 @@ class Evictor:
         write = eviction.writes.remove
         async with self._tasks.slots.take(eviction.left[uid].namespace):
             item = self._victim(eviction, uid)
-            if item is not None and not (is_wanted() and self._reader.kind(item).can_evict(item, unassign=True)):
+            if item is not None and not (is_wanted() and self._reader.kind(item).preemption.can_evict(item)):
                 return False
             error = None if item is None else await self._send(eviction, item, write)
         if isinstance(error, OutcomeUnknownError):
@@ -246,8 +249,9 @@ class Evictor:
             at = self._reader.clock.monotonic() + backoff(failures + 1, lambda: 0.0, _RETRY_LIMIT)
             if eviction.left and at < until:
                 again = partial(self._clean_up, eviction, completes=completes, failures=failures + 1, until=until)
-                self._retries.append((at, again))
-                self._schedule_wakeup(at)
+                serial = next(self._serials)
+                self._clean_ups[serial] = again
+                self._retries.set(serial, at)
             elif eviction.left:
                 self._telemetry.log.error("gave up on an eviction", item=next(iter(eviction.left.values())).title)
                 self._spare(eviction)
@@ -255,13 +259,5 @@ class Evictor:
 
         self._tasks.start(work(), "clean up an eviction")
 
-    def next_due(self) -> float:
-        """See Timed."""
-        return min((at for at, _ in self._retries), default=inf)
-
-    def pass_time(self, now: float) -> None:
-        """See Timed."""
-        retries, self._retries = self._retries, [each for each in self._retries if each[0] > now]
-        for at, again in retries:
-            if at <= now:
-                again()
+    def _retry(self, serial: int) -> None:
+        self._clean_ups.pop(serial)()

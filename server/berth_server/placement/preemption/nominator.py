@@ -6,16 +6,15 @@ exists only in memory.
 """
 
 from dataclasses import dataclass, replace
-from math import inf
 from typing import Final
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
-from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.item import Item, Stage
 from berth_server.observability.logging import Log
 from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption.writes import WriteTasks, for_each
 
 RETRY_SECONDS: Final = 2.0
@@ -41,16 +40,16 @@ class Nominator:
     """Not thread-safe."""
 
     def __init__(
-        self, reader: Reader, ingest: Ingest, api: ApiClient, tasks: WriteTasks, log: Log, wakeup: ScheduleWakeup
+        self, reader: Reader, ingest: Ingest, api: ApiClient, tasks: WriteTasks, log: Log, timers: Timers
     ) -> None:
         self._reader = reader
         self._ingest = ingest
         self._api = api
         self._tasks = tasks
         self._log = log
-        self._schedule_wakeup = wakeup
         self._wanted: dict[str, _Nomination] = {}
-        self._clear_at = inf
+        self._clearing = timers.deadlines(self._start_clearing)
+        """One deadline, at which all cleared nominations are written."""
 
     def nominate(self, uid: str, name: str, message: str) -> None:
         """Nominate a waiting item in the state. The caller must `write` it, and `clear` it if it does not come true."""
@@ -83,7 +82,7 @@ class Nominator:
                 return True
             if uid in self._reader.state.holds:
                 return bool(wanted.name)  # it is being bound, and needs no nomination unless that fails
-            patch = self._reader.kind(item).waiting(wanted.message, nominated=wanted.name)
+            patch = self._reader.kind(item).writes.waiting(wanted.message, nominated=wanted.name)
             self._api.budget.record_write(self._reader.clock.monotonic())
             try:
                 wanted.version = await self._api.writer.note(outgoing(item), patch) or 0
@@ -106,20 +105,12 @@ class Nominator:
             return item
         return replace(item, nominated=wanted.name)
 
-    def next_due(self) -> float:
-        """See Timed."""
-        return self._clear_at
-
-    def pass_time(self, now: float) -> None:
-        """See Timed. Writes the nominations that were cleared."""
-        if self._clear_at <= now:
-            self._clear_at = inf
-            self._tasks.start(self._write_cleared(), "clear nominations")
+    def _start_clearing(self, name: str) -> None:
+        self._tasks.start(self._write_cleared(), name)
 
     async def _write_cleared(self) -> None:
         if not await for_each([uid for uid, each in self._wanted.items() if not each.name], self.write):
             self._clear_in(RETRY_SECONDS)
 
     def _clear_in(self, seconds: float) -> None:
-        self._clear_at = min(self._clear_at, self._reader.clock.monotonic() + seconds)
-        self._schedule_wakeup(self._clear_at)
+        self._clearing.set_earliest("clear nominations", self._reader.clock.monotonic() + seconds)

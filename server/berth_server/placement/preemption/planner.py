@@ -1,16 +1,15 @@
 """Plans a preemption: the victims and the placement for one waiting item or tree of groups. It changes nothing.
 
-Previews and real preemptions both use this planner, with the same options, so a preview shows what Berth would do. A
+Previews and real preemptions both use this planner, with the same config, so a preview shows what Berth would do. A
 plan is computed in short steps, so the cluster can change before the caller acts on it.
 """
 
-from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
-from enum import Enum
 from typing import Final
 
+from berth_server.config.preemption import PreemptionConfig
 from berth_server.framework.contracts import PluginError
 from berth_server.groups.algorithm.context import Pause, PinnedError, PlacementContext, chunks
 from berth_server.groups.algorithm.surplus import remainder
@@ -21,93 +20,16 @@ from berth_server.objects.budget import BUDGET
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
-from berth_server.objects.related import FORBIDDEN, Related
+from berth_server.objects.related import FORBIDDEN
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
-from berth_server.placement.preemption.search.choice import ClusterChangedError, VictimChoice, choose
-from berth_server.placement.preemption.search.cost import Cost
-from berth_server.placement.preemption.search.units import Unit, Units, VictimRules, disruption_root
+from berth_server.placement.preemption.search.choice import ClusterChangedError, choose
+from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
+from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules, disruption_root
 from berth_server.state.trial import Trial
 
 TRIES: Final = 3
 """How many times a plan is computed while changes of the cluster invalidate it."""
-
-
-@dataclass(frozen=True, slots=True)
-class Options:
-    """The settings that limit the choice of victims."""
-
-    hard_budgets: bool = False
-    """Whether no eviction may exceed a PodDisruptionBudget."""
-    min_run_time: float = 0.0
-    """The seconds after its start during which an item is not evicted."""
-    runs: bool = False
-    """Whether a Run that is scheduled and not yet claimed can be a victim."""
-
-
-@dataclass(frozen=True, slots=True)
-class InFlight:
-    """What earlier preemptions have done and the watches do not show. The fields are those of `VictimRules`."""
-
-    evicting: AbstractSet[str] = frozenset()
-    stuck: AbstractSet[str] = frozenset()
-    spent: Mapping[tuple[str, int], int] = field(default_factory=dict)
-    protects: Callable[[Item], bool] = lambda _: False
-    """Whether an item must not be chosen, for example because the API server has refused to evict it."""
-
-
-@dataclass(frozen=True, slots=True)
-class BudgetUse:
-    """The evictions that count against one PodDisruptionBudget."""
-
-    budget: Related
-    allowed: int
-    evictions: int
-
-    @property
-    def broken(self) -> bool:
-        """Whether there are more evictions than the budget allows."""
-        return self.evictions > self.allowed
-
-
-@dataclass(frozen=True, slots=True)
-class Preemption:
-    """Once `victims` and `awaited` are gone, the preemptor passes every filter as `placed`. Both may be empty."""
-
-    priority: int
-    """The preemptor's priority."""
-    placed: tuple[Placed, ...]
-    victims: tuple[Unit, ...]
-    awaited: tuple[Item, ...]
-    """The items that are terminating already, and whose capacity the placement needs."""
-    cost: Cost
-    budgets: tuple[BudgetUse, ...]
-    """Every budget that covers a victim."""
-
-    @property
-    def items(self) -> list[Item]:
-        """The items of all victim units."""
-        return [item for unit in self.victims for item in unit.items]
-
-
-class Obstacle(Enum):
-    """Why there is no preemption."""
-
-    NEVER = "PolicyNever"
-    NO_VICTIMS = "NoLowerPriority"
-    NOT_HELPFUL = "NotHelpful"
-    BUDGETS_UNKNOWN = "BudgetsUnknown"
-    """Budgets are a hard limit, and Berth may not list them."""
-    CLUSTER_CHANGED = "ClusterChanged"
-    ERROR = "SchedulerError"
-
-
-@dataclass(frozen=True, slots=True)
-class NoPreemption:
-    """No set of victims was found with which the preemptor fits."""
-
-    reason: Obstacle
-    message: str
 
 
 @dataclass(eq=False)
@@ -115,14 +37,14 @@ class PreemptionPlanner:
     """Chooses victims on the reader's state. It does not check that the preemptor is eligible for scheduling."""
 
     reader: Reader
-    options: Options = field(default_factory=Options)
+    config: PreemptionConfig = field(default_factory=PreemptionConfig)
     in_flight: Callable[[], InFlight] = InFlight
     now: int | None = None
     """The wall microseconds at which run times are measured, if not the clock's."""
 
     async def for_item(self, item: Item, *, profile: str = "", pause: Pause | None = None) -> Preemption | NoPreemption:
         """Plan for a pending item that is in no group. The item needs a UID."""
-        if not self.reader.kind(item).preempts(item):
+        if not self.reader.kind(item).preemption.preempts(item):
             return _NEVER
         return await self._plan(Leaf(item.name, 1, (item,)), item.priority, profile, pause, (), alone=True)
 
@@ -139,7 +61,7 @@ class PreemptionPlanner:
             preempts = root.preemption_policy != "Never"
         else:
             preempts = all(
-                self.reader.kind(item).preempts(item) for leaf in leaves(ready.tree) for item in leaf.pending
+                self.reader.kind(item).preemption.preempts(item) for leaf in leaves(ready.tree) for item in leaf.pending
             )
         if not preempts:
             return _NEVER
@@ -155,7 +77,7 @@ class PreemptionPlanner:
     ) -> Preemption | NoPreemption:
         reader, state = self.reader, self.reader.state
         kinds = {item.kind for leaf in leaves(tree) for item in leaf.pending}
-        if self.options.hard_budgets and not all(map(self.knows_budgets, kinds)):
+        if self.config.hard_budgets and not all(map(self.knows_budgets, kinds)):
             message = "budgets are a hard limit, and Berth may not list poddisruptionbudgets"
             return NoPreemption(Obstacle.BUDGETS_UNKNOWN, message)
         pause = pause or ShortSteps(reader.clock)
@@ -167,39 +89,39 @@ class PreemptionPlanner:
                 for each in some:
                     context.trial.place(each.item, each.candidate, each.assumed)
             try:
-                choice = await choose(context, units, tree, alone=alone)
+                preemption = await choose(context, units, tree, alone=alone)
             except ClusterChangedError:
                 continue
             except (PinnedError, PluginError) as error:
                 return NoPreemption(Obstacle.ERROR, str(error))
-            if choice is None:
+            if preemption is None:
                 return self._hopeless(kinds, priority)
-            if all(each.candidate in state.candidates for each in choice.placed):
-                return _preemption(units, choice)
+            if all(member.candidate in state.candidates for member in preemption.placed):
+                return preemption
         return NoPreemption(Obstacle.CLUSTER_CHANGED, f"the cluster changed during each of {TRIES} searches")
 
     def _rules(self, preemptor_kinds: AbstractSet[str], priority: int) -> VictimRules:
-        kinds, options, flight = self.reader.kinds, self.options, self.in_flight()
-        latest_start = (self.now or self.reader.clock.wall()) - options.min_run_time * SECOND
+        kinds, config, flight = self.reader.kinds, self.config, self.in_flight()
+        latest_start = (self.now or self.reader.clock.wall()) - config.min_run_time * SECOND
 
         def can_evict(item: Item) -> bool:
-            is_young = options.min_run_time > 0 and (item.started or item.arrival) > latest_start
+            is_young = config.min_run_time > 0 and (item.started or item.arrival) > latest_start
             kind = kinds.of(item)
-            if is_young or not kind.can_evict(item, unassign=options.runs) or flight.protects(item):
+            if kind.writes.can_unassign and not config.runs:
+                return False
+            if is_young or not kind.preemption.can_evict(item) or flight.protects(item):
                 return False
             if item.priority >= priority and not self._has_group_priority(item):
                 return False
             # An unassignment fails if the item starts first, so a unit of such items could be split.
-            return not (item.group and kind.unassigned("", "") and disruption_root(self.reader.state, item))
+            return not (item.group and kind.writes.can_unassign and disruption_root(self.reader.state, item))
 
         return VictimRules(
-            blocking_keys=lambda placed, pending: kinds.of(pending).blocking_keys(placed, pending),
-            unresolvable=frozenset().union(*(kinds[name].UNRESOLVABLE for name in preemptor_kinds)),
+            blocking_keys=lambda placed, pending: kinds.of(pending).preemption.blocking_keys(placed, pending),
+            unresolvable=frozenset().union(*(kinds[name].preemption.unresolvable for name in preemptor_kinds)),
             can_evict=can_evict,
-            hard_budgets=options.hard_budgets,
-            evicting=frozenset(flight.evicting),
-            stuck=frozenset(flight.stuck),
-            spent=dict(flight.spent),
+            hard_budgets=config.hard_budgets,
+            in_flight=flight,
         )
 
     def _has_group_priority(self, item: Item) -> bool:
@@ -207,21 +129,18 @@ class PreemptionPlanner:
         group = self.reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         return group is not None and group.has_priority
 
-    def _is_unassigned(self, kind: str) -> bool:
-        """Whether items of this kind are evicted by taking their assignment back."""
-        return self.reader.kinds[kind].unassigned("", "") is not None
-
     def _hopeless(self, kinds: AbstractSet[str], priority: int) -> NoPreemption:
-        state, options = self.reader.state, self.options
+        state, config = self.reader.state, self.config
         own = (other for kind, other in state.occupancy.priorities if kind in kinds)
         if all(each >= priority for each in own) and all(group.priority >= priority for group in state.groups):
             return NoPreemption(Obstacle.NO_VICTIMS, f"nothing runs with a priority below {priority}")
+        has_runs = any(self.reader.kinds[name].writes.can_unassign for name in kinds)
         limits = [
             text
             for text, applies in (
-                ("budgets are a hard limit", options.hard_budgets),
-                ("Runs are not victims", not options.runs and any(self._is_unassigned(each) for each in kinds)),
-                (f"victims must have run for {options.min_run_time:g} s", options.min_run_time > 0),
+                ("budgets are a hard limit", config.hard_budgets),
+                ("Runs are not victims", not config.runs and has_runs),
+                (f"victims must have run for {config.min_run_time:g} s", config.min_run_time > 0),
             )
             if applies
         ]
@@ -230,9 +149,3 @@ class PreemptionPlanner:
 
 
 _NEVER: Final = NoPreemption(Obstacle.NEVER, "its preemptionPolicy is Never")
-
-
-def _preemption(units: Units, choice: VictimChoice) -> Preemption:
-    charged = Counter(key for unit in choice.victims for keys in unit.budgets for key in keys)
-    budgets = tuple(BudgetUse(units.budgets[key], units.allowed[key], charged[key]) for key in sorted(charged))
-    return Preemption(units.priority, choice.placed, choice.victims, choice.awaited, choice.cost, budgets)

@@ -27,7 +27,8 @@ from berth_server.placement.groups.inline_group import check_size
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.groups.verdict import if_unjudged
-from berth_server.placement.preemption.planner import NoPreemption, Preemption, PreemptionPlanner
+from berth_server.placement.preemption.planner import PreemptionPlanner
+from berth_server.placement.preemption.search.result import NoPreemption, Preemption
 from berth_server.placement.preemption.summary import NO_BUDGETS, EvictionSummary
 
 _MANIFEST: Final = "item.manifest"
@@ -127,7 +128,7 @@ class Previewer:
         caveats: dict[str, None] = {}
         for item in {each.template: each for each in members}.values():
             await self._steps()
-            caveats |= dict.fromkeys(reader.kind(item).caveats(item, reader.state.view(item)))
+            caveats |= dict.fromkeys(reader.kind(item).eligibility.caveats(item, reader.state.view(item)))
             if result.evictions.victims and not self._planner.knows_budgets(item.kind):
                 caveats[NO_BUDGETS] = None
         return replace(result, caveats=list(caveats), notes=self._notes(members) if result.evictions.victims else ())
@@ -135,9 +136,9 @@ class Previewer:
     def _notes(self, members: Sequence[Item]) -> list[str]:
         """Say why the victims would not be evicted as shown."""
         kind = self._reader.kind
-        if any(kind(each).is_gated(each) for each in members):
+        if any(kind(each).eligibility.is_gated(each) for each in members):
             return ["Nothing is evicted for it while it has scheduling gates."]
-        if not all(kind(each).is_ours(each) for each in members):
+        if not all(kind(each).eligibility.is_ours(each) for each in members):
             return ["Another scheduler places it, and may choose other victims."]
         return ["This server evicts nothing, because preemption.enabled is false."] if self._is_off else []
 

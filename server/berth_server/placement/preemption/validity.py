@@ -20,7 +20,7 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.marks import running_members
 from berth_server.placement.preemption.nominator import is_waiting
-from berth_server.placement.preemption.planner import Preemption
+from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.units import Unit, disruption_root
 from berth_server.state.trial import Trial
 
@@ -133,7 +133,7 @@ class Validator:
             root = disruption_root(state, item)
             if (root and root.uid) != (unit.group and unit.group.uid) or item.assigned_name != chosen.assigned_name:
                 return False
-            if state.groups.priority_of(item) >= priority or not self.reader.kind(item).can_evict(item, unassign=True):
+            if state.groups.priority_of(item) >= priority or not self.reader.kind(item).preemption.can_evict(item):
                 return False
         if unit.group is None:
             return True

@@ -106,7 +106,7 @@ class EventHandlers:
         if self._stale.caught_up(after):
             self._wake(after)
         reset = before is not None and before.spec != after.spec
-        concerns = self._reader.kind(after).concerns
+        concerns = self._reader.kind(after).eligibility.concerns
         if before is None or not self._is_ours(before) or reset or concerns(before) != concerns(after):
             self._enqueue(after, reset=reset)
             self._metrics.queue_activations["run_eligible" if before is None else "run_changed"].inc()
@@ -117,7 +117,7 @@ class EventHandlers:
         woken = self._queue.happened(ClusterEvent(event.change, event.pool), self._reader.clock.monotonic())
         if woken:
             self._notifier.notify()
-            words = self._reader.kinds[event.pool.kind].MESSAGES
+            words = self._reader.kinds[event.pool.kind].messages
             if event.change in words.wakeups:
                 self._metrics.pending_run_wakeups[words.wakeups[event.change]].inc(woken)
             else:
@@ -147,7 +147,7 @@ class EventHandlers:
 
     def _is_ours(self, item: Item) -> bool:
         """Whether the item belongs in this scheduler's queue."""
-        return self._reader.kind(item).is_queued(item)
+        return self._reader.kind(item).eligibility.is_queued(item)
 
 
 def _merged(events: Iterable[StateEvent]) -> Iterable[StateEvent]:

@@ -7,7 +7,6 @@ thousand members that arrive together cause one update.
 
 from collections.abc import Callable, Collection
 from dataclasses import replace
-from math import inf
 from typing import Final
 
 from berth_server.framework.eligibility import Ineligible
@@ -27,13 +26,12 @@ from berth_server.groups.model.rank import rank_of
 from berth_server.groups.model.succeeded import has_succeeded, record_of
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
-from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.group import POD_GROUP, Group
-from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.timers import Deadlines, Timers
 from berth_server.placement.queueing.signature import signature
 from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.pending import PendingQueue
@@ -55,13 +53,12 @@ class GroupKeys:
         self,
         reader: Reader,
         queue: PendingQueue,
-        schedule_wakeup: ScheduleWakeup,
+        timers: Timers,
         notifier: Notifier,
         report: Callable[[str, str, str], None],
     ) -> None:
         self._reader = reader
         self._queue = queue
-        self._schedule_wakeup = schedule_wakeup
         self._notifier = notifier
         self._waiting: dict[_Named, set[str]] = {}
         """The UIDs of each PodGroup's unassigned members, including reserved ones. The PodGroup need not exist."""
@@ -71,18 +68,20 @@ class GroupKeys:
         """For each PodGroup's UID, the UID of its tree's key."""
         self._changed: dict[str, None] = {}
         """The UIDs of PodGroups whose tree has changed since the keys were last updated."""
-        self._delays: LazyHeap[str, float] = LazyHeap()
+        self._delays = timers.deadlines(self._delay_ended)
         """When each member's retry delay ends, by UID."""
-        self._latest_ends: LazyHeap[str, float] = LazyHeap()
+        self._latest_ends = timers.deadlines(self._delay_ended)
         """For each retry delay that is over by the wall clock: when it ends by the monotonic clock.
 
         Until then, a backward jump of the wall clock can put the member back into its delay.
         """
         self._incomplete: dict[str, QueueKey] = {}
         """The keys of trees that lack members. They are cached to avoid recomputing them for each new member."""
-        self._releasing: LazyHeap[str, float] = LazyHeap()
+        self._releasing = timers.deadlines(self._released)
         """For each tree whose gates are being removed, when it stops waiting for the rest."""
-        self._reports: LazyHeap[str, float] = LazyHeap()
+        self._flushing: Deadlines[str] = timers.deadlines(lambda _: self.flush())
+        """One deadline, so that the changes of one step update each key once."""
+        self._reports = timers.deadlines(self._report)
         """For each tree that cannot be evaluated, when its members get the reason and message in `_messages`."""
         self._messages: dict[str, tuple[str, str]] = {}
         self._write_report = report
@@ -97,7 +96,7 @@ class GroupKeys:
 
     def has(self, item: Item) -> bool:
         """Whether a pending item is queued under its group's key instead of its own."""
-        if not item.group or self._reader.kind(item).settled(item) is not None:
+        if not item.group or self._reader.kind(item).eligibility.settled(item) is not None:
             return False
         return self._reader.state.groups.named(POD_GROUP, item.namespace, item.group) is not None
 
@@ -112,7 +111,7 @@ class GroupKeys:
         for item in (before, after):
             if item is not None and item.group:
                 kind = self._reader.kind(item)
-                waits = item is after and kind.is_queued(item) and kind.settled(item) is None
+                waits = item is after and kind.eligibility.is_queued(item) and kind.eligibility.settled(item) is None
                 self._note(item, waits=waits)
                 self._time_delay(item, waits=waits)
         if before is not None and after is not None and after.group:
@@ -127,7 +126,7 @@ class GroupKeys:
         """Note that candidates were added or removed, because a member counts only while its candidate exists."""
         if self._waiting and any(event.change in _CANDIDATES for event in change.events):
             self._candidates_changed = True
-            self._schedule_wakeup(self._reader.clock.monotonic())
+            self._flushing.set_earliest("", self._reader.clock.monotonic())
 
     def freed(self, item: Item) -> None:
         """Update the key of a member whose retry delay ended, or whose reservation ended without an assignment."""
@@ -167,9 +166,8 @@ class GroupKeys:
     def _note_release(self, before: Item, after: Item) -> None:
         """Gates are removed from one Pod at a time, so wait for the others and decide them together."""
         kind = self._reader.kind(after)
-        if kind.is_gated(before) and not kind.is_gated(after) and self.has(after):
-            self._releasing.push(self.key_of(after), self._reader.clock.monotonic() + RELEASE_SECONDS)
-            self._schedule_wakeup(self._reader.clock.monotonic() + RELEASE_SECONDS)
+        if kind.eligibility.is_gated(before) and not kind.eligibility.is_gated(after) and self.has(after):
+            self._releasing.set(self.key_of(after), self._reader.clock.monotonic() + RELEASE_SECONDS)
 
     def _relevant_fields(self, item: Item | None, held: str | None) -> object:
         """Return the properties of a member that affect its group. For a placed one, that is mainly its candidate."""
@@ -181,41 +179,34 @@ class GroupKeys:
         if item.stage is Stage.TERMINAL:
             return item.group, None, has_succeeded(item)
         kind = self._reader.kind(item)
-        return item.group, kind.concerns(item), item.spec, item.stage, item.terminating, item.cancelled
+        return item.group, kind.eligibility.concerns(item), item.spec, item.stage, item.terminating, item.cancelled
 
     def _touch(self, leaf: Group | None) -> None:
         if leaf is not None:
             self._changed[leaf.uid] = None
-            self._schedule_wakeup(self._reader.clock.monotonic())
+            self._flushing.set_earliest("", self._reader.clock.monotonic())
 
     # --- keys -----------------------------------------------------------------------------------------------------
 
-    def next_due(self) -> float:
-        """See Timed."""
-        heads = filter(
-            None, (each.head() for each in (self._delays, self._latest_ends, self._releasing, self._reports))
-        )
-        return -inf if self._changed or self._candidates_changed else min(heads, default=(inf, ""))[0]
-
-    def pass_time(self, now: float) -> None:
-        """See Timed. Ends retry delays, and updates the keys of all trees that have changed."""
-        for ends in (self._delays, self._latest_ends):
-            while (head := ends.head()) is not None and head[0] <= now:
-                item = self._reader.state.items[head[1]]
-                self._time_delay(item, waits=True)  # a jump of the wall clock may have extended the delay
-                self.freed(item)
-        while (head := self._releasing.head()) is not None and head[0] <= now:
-            self._releasing.discard(head[1])
-            top = self._reader.state.groups.get(head[1])
-            for leaf in () if top is None else self._leaves(top):
-                self._touch(leaf)
+    def flush(self) -> None:
+        """Update the keys of all trees that have changed."""
         if self._candidates_changed:
             self._check_leaving()
         if self._changed:
-            self._update_keys(now)
-        while (head := self._reports.head()) is not None and head[0] <= now:
-            self._reports.discard(head[1])
-            self._write_report(head[1], *self._messages.pop(head[1]))
+            self._update_keys(self._reader.clock.monotonic())
+
+    def _delay_ended(self, uid: str) -> None:
+        item = self._reader.state.items[uid]
+        self._time_delay(item, waits=True)  # a jump of the wall clock may have extended the delay
+        self.freed(item)
+
+    def _released(self, uid: str) -> None:
+        top = self._reader.state.groups.get(uid)
+        for leaf in () if top is None else self._leaves(top):
+            self._touch(leaf)
+
+    def _report(self, uid: str) -> None:
+        self._write_report(uid, *self._messages.pop(uid))
 
     def report_later(self, uid: str, reason: str = "", message: str = "") -> None:
         """Tell the pending members of a tree why it cannot be evaluated, unless the tree changes soon.
@@ -223,13 +214,12 @@ class GroupKeys:
         Without a message, cancel the report.
         """
         if not message:
-            self._reports.discard(uid)
+            self._reports.cancel(uid)
             self._messages.pop(uid, None)
             return
         self._messages[uid] = reason, message
         if uid not in self._reports:
-            self._reports.push(uid, self._reader.clock.monotonic() + REPORT_SECONDS)
-            self._schedule_wakeup(self._reports[uid])
+            self._reports.set(uid, self._reader.clock.monotonic() + REPORT_SECONDS)
 
     def _check_leaving(self) -> None:
         """Update the keys of the trees in which a member has lost or regained its candidate."""
@@ -305,15 +295,14 @@ class GroupKeys:
     def _time_delay(self, item: Item, *, waits: bool) -> None:
         """Update the timer for the end of a member's retry delay."""
         clock = self._reader.clock
-        self._delays.discard(item.uid)
-        self._latest_ends.discard(item.uid)
+        self._delays.cancel(item.uid)
+        self._latest_ends.cancel(item.uid)
         if not waits:
             return
         for ends, wall in ((self._delays, clock.wall()), (self._latest_ends, 0)):
-            delay = self._reader.kind(item).delayed(item, wall=wall, monotonic=clock.monotonic())
+            delay = self._reader.kind(item).eligibility.delayed(item, wall=wall, monotonic=clock.monotonic())
             if isinstance(delay, Ineligible) and delay.retry_at is not None:
-                ends.push(item.uid, delay.retry_at)
-                self._schedule_wakeup(delay.retry_at)
+                ends.set(item.uid, delay.retry_at)
                 return
 
     def _update_key(self, uid: str, now: float) -> None:
@@ -322,7 +311,7 @@ class GroupKeys:
         self.report_later(uid)
         self._leaving.pop(uid, None)
         if top is None:
-            self._releasing.discard(uid)
+            self._releasing.cancel(uid)
         elif any(self._waiting_by_leaf(uid)) and (leaving := self._leaving_now(uid)):
             self._leaving[uid] = leaving
         if why is None or key is None or not any(self._waiting_by_leaf(uid)):
@@ -349,9 +338,9 @@ class GroupKeys:
             return root.why.value, root.message
         if top.uid in self._releasing:
             members = map(state.items.__getitem__, members_below(state, top))
-            if gated := next((item for item in members if self._reader.kind(item).is_gated(item)), None):
+            if gated := next((item for item in members if self._reader.kind(item).eligibility.is_gated(item)), None):
                 return IncompleteReason.GATED.value, f"{gated.title} has scheduling gates, which may be removed next"
-            self._releasing.discard(top.uid)
+            self._releasing.cancel(top.uid)
         valid = root is top and not fault_of(state, top)
         message = missing(state, top, lambda leaf: state.groups.size(leaf) + record_of(leaf).count) if valid else ""
         return (IncompleteReason.WAITING_FOR_MEMBERS.value, message) if message else None

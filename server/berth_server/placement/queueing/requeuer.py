@@ -144,7 +144,7 @@ class Requeuer:
     def _bound(self, uid: str) -> Requeue:
         """Forget the key of a bound item, unless the view already shows the item as Pending again."""
         item = self._reader.state.items.get(uid)
-        pending = item is not None and self._reader.kind(item).is_queued(item)
+        pending = item is not None and self._reader.kind(item).eligibility.is_queued(item)
         return Conflict() if pending and self._reservations.of_item(uid) is None else Forget()
 
     def _conflict(self, attempts: Sequence[Attempt]) -> Requeue:
@@ -165,7 +165,7 @@ class Requeuer:
         if item is None or item.stage is not Stage.PENDING:
             return Forget()
         try:
-            await self._api.write(item, self._reader.kind(item).end(reason, message))
+            await self._api.write(item, self._reader.kind(item).writes.end(reason, message))
         except KubeError as error:
             self._telemetry.log.warning("terminal status not written", run_uid=uid, reason=str(error))
             return Error(str(error))

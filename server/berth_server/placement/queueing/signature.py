@@ -22,13 +22,13 @@ def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
     Only a tree with no placed members has a signature. The members of each PodGroup must also be alike, because
     otherwise their order affects the result. Raises PluginError.
     """
-    if not 0 < len(waiting) <= MOST_MEMBERS or any(reader.kind(item).nominated(item) for item in waiting):
+    if not 0 < len(waiting) <= MOST_MEMBERS or any(reader.kind(item).eligibility.nominated(item) for item in waiting):
         return None
     if len(waiting) < _size(reader, top):
         return None  # some members are placed or have finished
     # An item's signature omits labels that no placed item selects. But a member may select the labels of other members,
     # and then all labels must be compared.
-    selects = any(item.terms or not reader.kind(item).is_independent(item) for item in waiting)
+    selects = any(item.terms or not reader.kind(item).eligibility.is_independent(item) for item in waiting)
     if any(item.spec != waiting[0].spec for item in waiting):
         return None  # the tree's message names one of its members, so other trees cannot share it
     found = _of(reader, top, labelled=selects)

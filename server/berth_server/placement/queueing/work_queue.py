@@ -1,4 +1,4 @@
-"""Implements Pop and Done, and runs the timers of the queue.
+"""Implements Pop and Done.
 
 A key is a queue entry: a Pod, a Run or a tree of groups. Pop hands a key to a driver, which starts an attempt. The
 attempt ends when the driver calls Done, or when its lease (its time limit) expires.
@@ -39,8 +39,6 @@ class WorkQueue:
     popped: int = 0
     ended: int = 0
     """`popped` and `ended` count attempts since the server started."""
-
-    # --- pop and done ---------------------------------------------------------------------------------------------
 
     async def pop(self, *, max_items: int, wait: float, lease: float) -> Sequence[results.PoppedItem]:
         """See ports.Service."""
@@ -83,7 +81,7 @@ class WorkQueue:
         item = self._reader.state.items[uid]
         named = ExistingItem(item.kind, item.namespace, item.name, uid)
         reads_use = self._reader.engine("", item.kind).profile.custom_reads_use
-        independent = not reads_use and self._reader.kind(item).is_independent(item)
+        independent = not reads_use and self._reader.kind(item).eligibility.is_independent(item)
         return results.PoppedItem(attempt.id, named, item.attempt, attempt.lease_until, is_independent=independent)
 
     def _has_ready_keys(self) -> bool:
@@ -109,30 +107,6 @@ class WorkQueue:
         for attempt in filter(None, map(self._attempts.find, attempt_ids)):
             if not self._attempts.defer_end(attempt.id):
                 self._requeuer.lose(self._attempts.end(attempt.id))
-        self.notifier.notify()
-
-    # --- time -----------------------------------------------------------------------------------------------------
-
-    def next_due(self) -> float:
-        """See Timed."""
-        return min(
-            self._reservations.next_due(),
-            self._attempts.next_end(),
-            self._queue.next_due(),
-            self.groups.next_due(),
-            self._breaker.next_due(),
-            self._reporter.next_due(),
-        )
-
-    def pass_time(self, now: float) -> None:
-        """See Timed. Covers reservations, leases, backoffs, retry delays, breaker probes and status messages."""
-        self._reservations.pass_time(now)
-        for attempt in self._attempts.overdue(now):
-            self._requeuer.lose(self._attempts.end(attempt.id))
-        self.groups.pass_time(now)
-        self._queue.pass_time(now)
-        self._breaker.pass_time(now)
-        self._reporter.pass_time(now)
         self.notifier.notify()
 
     def is_idle(self) -> bool:

@@ -16,7 +16,7 @@ class ConflictReporter:
 
     def check(self) -> None:
         """Look for conflicts."""
-        found = {each for kind in self._reader.kinds for each in kind.conflicts(self._reader.state)}
+        found = {each for kind in self._reader.kinds for each in kind.eligibility.conflicts(self._reader.state)}
         for each in sorted(found - self._known):
             self._telemetry.log.warning(
                 "a device is allocated twice: does another scheduler use its pool?", reason=each

@@ -55,7 +55,7 @@ class PartialGroups:
     def check(self) -> None:
         """Update the set of partly bound groups, and unassign at most one that has exceeded the timeout."""
         now = self._reader.clock.monotonic()
-        self._groups.pass_time(now)  # brings `news` up to date
+        self._groups.flush()  # brings `news` up to date
         looked, self._groups.news = {*self._since, *self._groups.news}, set()
         found = [group for uid in looked if (group := self._partly_bound(uid)) is not None]
         self._since = {group.uid: self._since.get(group.uid, now) for group in found}
@@ -105,17 +105,17 @@ class PartialGroups:
 
     def _unclaimed(self, group: Group) -> list[Item]:
         """Return the assigned members that have not started and whose kind supports unassigning."""
-        kinds = {kind.NAME for kind in self._reader.kinds if kind.unassigned(REASON, "") is not None}
+        kinds = {kind.name for kind in self._reader.kinds if kind.writes.can_unassign}
         members = (self._reader.state.items[uid] for uid in members_below(self._reader.state, group))
         return [
             item
             for item in members
-            if item.kind in kinds and item.holds_capacity and self._reader.kind(item).is_unclaimed(item)
+            if item.kind in kinds and item.holds_capacity and self._reader.kind(item).eligibility.is_unclaimed(item)
         ]
 
     async def _unassign(self, item: Item, message: str) -> bool:
         """Unassign one item, and return whether that succeeded. The write fails if the item has started meanwhile."""
-        write = self._reader.kind(item).unassigned(REASON, message)
+        write = self._reader.kind(item).writes.unassigned(REASON, message)
         assert write is not None
         try:
             await self._api.write(item, write)

@@ -36,11 +36,15 @@ def lost(reader: Reader) -> Iterator[Item]:
             continue
         for uid in state.occupancy.ledger.items_on(candidate):
             item = state.items.get(uid)
-            if item is not None and item.assigned_uid == candidate and reader.kind(item).is_unclaimed(item):
+            if item is not None and item.assigned_uid == candidate and reader.kind(item).eligibility.is_unclaimed(item):
                 yield item
     for uid in state.occupancy.unresolved():
         item = state.items[uid]
-        if item.assigned_name and reader.kind(item).is_unclaimed(item) and reader.kind(item).unassigned(REASON, ""):
+        if (
+            item.assigned_name
+            and reader.kind(item).eligibility.is_unclaimed(item)
+            and reader.kind(item).writes.can_unassign
+        ):
             yield item
 
 
@@ -80,7 +84,7 @@ class Rescuer:
     async def _unassign(self, item: Item) -> None:
         kind = self._reader.kind(item)
         try:
-            write = kind.unassigned(REASON, f"{item.assigned_name} disappeared before the {item.kind} started")
+            write = kind.writes.unassigned(REASON, f"{item.assigned_name} disappeared before the {item.kind} started")
             if write is None:
                 return
             await self._api.write(item, write)

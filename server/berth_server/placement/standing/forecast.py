@@ -76,7 +76,9 @@ class Forecast:
             await pause()
             used[:, row] = columns.used[:, row]
             placed = filter(None, map(items.get, ledger.items_on(candidate)))
-            for guess, item in _guesses((each for each in placed if not self._kinds.of(each).is_daemon(each)), now):
+            for guess, item in _guesses(
+                (each for each in placed if not self._kinds.of(each).simulation.is_daemon(each)), now
+            ):
                 rows.append(row)
                 of_item.append(shapes.setdefault(ledger.own(candidate, item.uid), len(shapes)))
                 seconds.append(guess)

@@ -178,7 +178,7 @@ class StandingKeeper:
             return None
         members = [item for leaf in leaves(tree) for item in leaf.pending]
         alike = {(item.pool, item.requests): item for item in members}.values()
-        if not members or any(reader.kind(item).blockers(item, self._state.view(item)) for item in alike):
+        if not members or any(reader.kind(item).eligibility.blockers(item, self._state.view(item)) for item in alike):
             return None
         return _Owner(key, subject, tree, members)
 

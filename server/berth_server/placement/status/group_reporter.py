@@ -103,7 +103,7 @@ class GroupReporter:
     def _remember(self, item: Item) -> None:
         """Keep the name of a succeeded member that is being deleted, and record it at once."""
         leaf = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
-        if leaf is not None and self._reader.kind(item).is_ours(item) and condition_for(leaf, {item.name}):
+        if leaf is not None and self._reader.kind(item).eligibility.is_ours(item) and condition_for(leaf, {item.name}):
             self._succeeded.setdefault(leaf.uid, set()).add(item.name)
             self._look(leaf.uid, 0.0)
 
@@ -189,11 +189,15 @@ class GroupReporter:
     def _is_ours(self, group: Group) -> bool:
         if any(each.uid in self._succeeded for each in below(self._reader.state, group)):
             return True
-        return any(self._reader.kind(item).is_ours(item) for item in self._members(group))
+        return any(self._reader.kind(item).eligibility.is_ours(item) for item in self._members(group))
 
     def _mixed_schedulers(self, root: Group) -> str:
         """Return a message if pending members name different schedulers, because then no scheduler places the tree."""
-        owners = {self._reader.kind(item).is_ours(item) for item in self._members(root) if item.stage is Stage.PENDING}
+        owners = {
+            self._reader.kind(item).eligibility.is_ours(item)
+            for item in self._members(root)
+            if item.stage is Stage.PENDING
+        }
         return f"{root.title}: its members must all name the same scheduler" if len(owners) > 1 else ""
 
     def _members(self, group: Group) -> Iterator[Item]:

@@ -43,7 +43,7 @@ _URGENT_PAUSE_SECONDS: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class _Waiting:
-    """Why an item waits. `reason` is as in `Kind.waiting`."""
+    """Why an item waits. `reason` is as in `KindWrites.waiting`."""
 
     message: str
     reason: str = ""
@@ -106,7 +106,7 @@ class Reporter:
 
     def not_queued(self, item: Item) -> None:
         """Queue a message for an item that names this scheduler but is declined, unless the item already shows it."""
-        found = self._reader.kind(item).declined(item)
+        found = self._reader.kind(item).eligibility.declined(item)
         if found is not None and self._is_news(item, waiting := _Waiting(found[1], found[0])):
             self._unreported[item.uid] = waiting
             self.schedule_messages()
@@ -119,7 +119,7 @@ class Reporter:
     def waits(self, item: Item, message: str, note: str = "", *, reason: str = "", decision_id: str = "") -> None:
         """Report why an item is pending, in an Event and in its status.
 
-        `note` overrides the Event's text. See `Kind.waiting` for `reason`.
+        `note` overrides the Event's text. See `KindWrites.waiting` for `reason`.
         """
         self._report(item, _Waiting(message, reason, decision_id), note)
 
@@ -138,7 +138,9 @@ class Reporter:
         return not same_reasons(item.message, waiting.message) or self._is_urgent(item, waiting)
 
     def _is_urgent(self, item: Item, waiting: _Waiting) -> bool:
-        return not self._reader.kind(item).shows_reason(item, waiting.reason) or self._ends_nomination(item, waiting)
+        return not self._reader.kind(item).writes.shows_reason(item, waiting.reason) or self._ends_nomination(
+            item, waiting
+        )
 
     def _ends_nomination(self, item: Item, waiting: _Waiting) -> bool:
         if not item.nominated:
@@ -195,7 +197,7 @@ class Reporter:
         self._noted_at[uid] = now
         self._api.budget.record_message(now)
         nominated = "" if self._ends_nomination(item, waiting) else None
-        patch = self._reader.kind(item).waiting(waiting.message, waiting.reason, nominated)
+        patch = self._reader.kind(item).writes.waiting(waiting.message, waiting.reason, nominated)
         self._tasks.start(self._note(item, waiting, patch), f"note {uid}")
 
     async def drain(self) -> None:

@@ -19,7 +19,7 @@ from berth_server.objects.tasks import Tasks
 from berth_server.observability.metrics import Metrics, ObserveCall
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.rpc.admission import CallLimiter
-from berth_server.rpc.deadlines import Deadlines
+from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.read_throttle import ReadThrottle
 from berth_server.rpc.stream.call import Call
 from berth_server.rpc.stream.call_ordering import CallOrdering
@@ -41,7 +41,7 @@ class StreamRules:
     """The limits, deadlines and metrics that all streams of a server share."""
 
     def __init__(
-        self, admission: CallLimiter, pace: RateLimiter, turns: ReadThrottle, metrics: Metrics, deadlines: Deadlines
+        self, admission: CallLimiter, pace: RateLimiter, turns: ReadThrottle, metrics: Metrics, deadlines: CallDeadlines
     ) -> None:
         self.admission = admission
         self.pace = pace

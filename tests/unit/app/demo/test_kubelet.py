@@ -10,7 +10,7 @@ from berth_server.api.ports import ObjectRef
 from berth_server.app.demo.kubelet import Kubelet
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from testkit.fakes.clock import FakeClock, rest
@@ -21,7 +21,7 @@ class Playing:
     """A simulated kubelet with its store and clock."""
 
     def __init__(self) -> None:
-        kinds = Kinds([PodKind(Ownership())])
+        kinds = Kinds([pod_kind(Ownership())])
         self.time = FakeClock()
         self.store = EmbeddedStore(Scheme(kinds.followed, kinds.decoder))
         self.kubelet = Kubelet(self.store, self.time, duration=20, sleep=self.time.sleep)

@@ -84,7 +84,7 @@ def pods(*things: dict[str, Any]) -> tuple[PlacementContext, list[Item]]:
     state = state_of()
     for thing in things:
         resource = PODS.decoder.decode(thing["kind"], json.dumps(thing).encode())
-        seen = PODS["Pod"].translate(resource, monotonic=MONOTONIC, before=None)
+        seen = PODS["Pod"].decoding.translate(resource, monotonic=MONOTONIC, before=None)
         assert isinstance(seen, Item | Candidate)
         see(state, seen)
     return PlacementContext(state, ENGINES, PODS, Trial(state)), list(state.items.values())

@@ -5,8 +5,9 @@ from typing import Any
 import pytest
 
 from berth_server.framework.profile import build
-from berth_server.kinds.pod.kind import PodKind
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.kinds.pod.kind import pod_kind
+from berth_server.kinds.run.kind import run_kind
 from testkit.builders import ago, avoids, pod, run, term
 from testkit.harness import Harness
 from tests.unit.inspection.explain.test_explainer import explain
@@ -26,10 +27,10 @@ SMALL, LARGE = {"runs": 9, "gpu": 2}, {"runs": 9, "gpu": 8}
 WANTS = run("r", requests={"gpu": 4})
 
 
-@pytest.mark.parametrize("kind", [RunKind, PodKind])
-def test_every_reason_has_a_remedy(kind: type[RunKind | PodKind]) -> None:
-    words = {reason for _, reason in build("default", (), kind.PLUGINS).reasons}
-    assert words == {*kind.MESSAGES.remedies, *OF_LACKS[kind.NAME]}
+@pytest.mark.parametrize("kind", [run_kind(), pod_kind(Ownership())], ids=["Run", "Pod"])
+def test_every_reason_has_a_remedy(kind) -> None:
+    words = {reason for _, reason in build("default", (), kind.plugins).reasons}
+    assert words == {*kind.messages.remedies, *OF_LACKS[kind.name]}
 
 
 @pytest.mark.parametrize(

@@ -139,7 +139,7 @@ async def test_preemption_is_a_caveat_only_if_it_might_help(other, spec, want_ca
 def test_the_caveat_covers_every_reason_for_which_berth_looks_for_victims():
     freed = {reason for reason, hints in POD_PROFILE.hints.items() if any(each.kind in FREED for each in hints)}
 
-    assert freed - preemption.UNRESOLVABLE - {"ReservedForWaiting"} == preemption._RESOLVABLE
+    assert freed - preemption._UNRESOLVABLE - {"ReservedForWaiting"} == preemption._RESOLVABLE
 
 
 # The struct that decodes a type, if it has another name. Similar types share one.

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
-from berth_server.kinds.run.eligibility import delayed, ineligibility, retry_ends, settled
+from berth_server.kinds.run.eligibility import RunEligibility, retry_ends
 from berth_server.kinds.run.item import NEVER
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
@@ -21,7 +21,7 @@ CANCELLED: dict[str, Any] = {"cancelRequested": True}
 
 def word(judged: Item) -> str:
     """Summarize the item's eligibility as a short string."""
-    match ineligibility(judged, wall=NOW, monotonic=MONOTONIC):
+    match RunEligibility().ineligibility(judged, wall=NOW, monotonic=MONOTONIC):
         case None:
             return "eligible"
         case AlreadyAssigned(candidate=found):
@@ -67,22 +67,22 @@ def test_what_an_item_is_told(judged: Item, want: str) -> None:
 
 def test_membership_and_delay_are_not_settled() -> None:
     """A dry run ignores both. `settled` returns only reasons that last until the item itself changes."""
-    assert settled(item(group="g", **WAITS)) is None
+    assert RunEligibility().settled(item(group="g", **WAITS)) is None
 
 
 def test_details_name_what_is_wrong() -> None:
     """The result names the unsupported value, the invalid path or the assigned candidate."""
-    unknown = settled(item(phase="Odd"))
+    unknown = RunEligibility().settled(item(phase="Odd"))
     assert isinstance(unknown, Ineligible)
     assert unknown.detail == 'status.phase: this version does not support the value "Odd"'
-    unsupported = settled(item(**UNSUPPORTED))
+    unsupported = RunEligibility().settled(item(**UNSUPPORTED))
     assert isinstance(unsupported, Ineligible)
     assert unsupported.detail == "spec.affinity: this version does not support the value 7"
-    invalid = settled(item(**INVALID))
+    invalid = RunEligibility().settled(item(**INVALID))
     assert isinstance(invalid, Invalid)
     (violation,) = invalid.violations
     assert (violation.reason, violation.field) == ("InvalidResources", "spec.resources.requests.gpu")
-    assert settled(item(on="p1")) == AlreadyAssigned(CandidateRef("p1", "ns/p1"))
+    assert RunEligibility().settled(item(on="p1")) == AlreadyAssigned(CandidateRef("p1", "ns/p1"))
 
 
 @pytest.mark.parametrize(
@@ -108,10 +108,10 @@ def test_retry_delay(attempt: int, backoff: str | None, since: float | None, see
     policy: dict[str, Any] = {} if backoff is None else {"retryPolicy": {"backoff": backoff}}
     retry_from = NEVER if since is None else NOW + round(since * SECOND)
     judged = item(attempt=attempt, retry_from=retry_from, retry_seen=MONOTONIC + seen, **policy)
-    found = delayed(judged, wall=NOW, monotonic=MONOTONIC)
+    found = RunEligibility().delayed(judged, wall=NOW, monotonic=MONOTONIC)
     if want is None:
         assert found is None
-        assert ineligibility(judged, wall=NOW, monotonic=MONOTONIC) is None
+        assert RunEligibility().ineligibility(judged, wall=NOW, monotonic=MONOTONIC) is None
         return
     assert found is not None
     assert found.until == instant(NOW + round(want * SECOND))

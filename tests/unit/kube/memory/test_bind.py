@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import PodKind
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from tests.contract.bind_contract import BindContract, BindSubject
@@ -16,6 +16,6 @@ class TestContract(BindContract):
     @pytest.fixture
     def subject(self) -> BindSubject:
         """An empty store."""
-        kinds = Kinds([PodKind(Ownership())])
+        kinds = Kinds([pod_kind(Ownership())])
         store = EmbeddedStore(Scheme(kinds.followed, kinds.decoder))
         return BindSubject(store, "ns", store.create, store.delete)

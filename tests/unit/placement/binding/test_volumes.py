@@ -9,7 +9,7 @@ from berth_server.api.ports import Listing, OutcomeUnknownError
 from berth_server.api.requests import BindGroupRequest, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.objects.followed import Absence
 from berth_server.placement.binding.pre_bind import NOMINATE_SECONDS, TIMEOUT_SECONDS
-from berth_server.placement.preemption.planner import NoPreemption
+from berth_server.placement.preemption.search.result import NoPreemption
 from testkit import group_objects
 from testkit.group_objects import composite, member_pod, pod_group
 from testkit.pods import claim_json, class_json, condition_of, named, node_json, node_of, pod_json, storage_json

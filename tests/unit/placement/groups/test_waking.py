@@ -80,7 +80,7 @@ async def test_a_runtime_pod_that_gets_its_node_joins_that_domain() -> None:
 async def test_every_change_can_be_counted_as_a_wake_up() -> None:
     """Groups wait for some changes that no ungrouped item of their kind waits for."""
     for kind in (await stage()).kinds:
-        assert {*kind.MESSAGES.wakeups, *kind.MESSAGES.causes} == set(ChangeKind), kind.NAME
+        assert {*kind.messages.wakeups, *kind.messages.causes} == set(ChangeKind), kind.name
 
 
 @pytest.mark.parametrize("depth", [1, 1500], ids=["another priority", "a very long chain"])

@@ -4,8 +4,8 @@ import pytest
 
 from berth_server.api.requests import GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import PodKind
-from berth_server.kinds.run.kind import RunKind
+from berth_server.kinds.pod.kind import pod_kind
+from berth_server.kinds.run.kind import run_kind
 from testkit.builders import ago, pod, run
 from testkit.group_objects import composite, member_pod, member_run, pod_group
 from testkit.pods import SCHEDULING, budget_json, named, node_json, node_of, pod_json
@@ -126,7 +126,7 @@ async def test_nobody_is_evicted_on_an_old_view_until_it_is_fresh():
 
 
 async def test_a_member_of_a_group_that_is_not_watched_is_no_victim():
-    kinds = Kinds([RunKind(), PodKind(SCHEDULING)])
+    kinds = Kinds([run_kind(), pod_kind(SCHEDULING)])
     h = await Preempting(node_json("n0"), member_pod("u0", "u", cpu="2", on="n0"), high(), kinds=kinds).start()
     await h.drive()
     assert not h.evicted

@@ -9,7 +9,7 @@ import pytest
 from berth_server.placement.preemption.search.index import occupants
 from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.scenario import Scenario
-from berth_server.placement.preemption.search.units import Units, VictimRules
+from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules
 from berth_server.placement.preemption.search.victim_search import VictimSearch
 from testkit.builders import ago, metadata
 from testkit.group_objects import member_pod, pod_group
@@ -38,7 +38,7 @@ async def test_a_terminating_pod_is_awaited_instead_of_a_victim():
     objects += [pod_json("low", cpu="2", on="n1"), pod_json("going", cpu="2", on="n2", priority=5, terminating=True)]
     choice = await World(objects).choose("Pod", "ns", "job")
     assert (names(choice), [each.name for each in choice.awaited]) == (set(), ["going"])
-    assert names(await World(objects).choose("Pod", "ns", "job", stuck={"ns/going"})) == {"ns/low"}
+    assert names(await World(objects).choose("Pod", "ns", "job", in_flight=InFlight(stuck={"ns/going"}))) == {"ns/low"}
 
 
 @pytest.mark.parametrize(("hard", "victims"), [(False, {"ns/low"}), (True, None)], ids=["soft", "hard"])
@@ -135,6 +135,6 @@ async def test_the_index_leaves_out_earlier_victims_until_they_are_spared():
     victim = next(each for each in state.items.values() if each.name == "a")
     for evicting, priorities in ((set(), {1, 2}), ({victim.uid}, {2}), (set(), {1, 2})):
         index = await occupants(
-            Units(state, 9, VictimRules(evicting=evicting)), state.view(victim).pool, ["cpu"], pause
+            Units(state, 9, VictimRules(in_flight=InFlight(evicting))), state.view(victim).pool, ["cpu"], pause
         )
         assert set(index.priorities) == priorities

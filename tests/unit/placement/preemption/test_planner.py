@@ -2,10 +2,12 @@
 
 import pytest
 
+from berth_server.config.preemption import PreemptionConfig
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.preemption.planner import InFlight, NoPreemption, Obstacle, Options
+from berth_server.placement.preemption.search.result import NoPreemption, Obstacle
+from berth_server.placement.preemption.search.units import InFlight
 from berth_server.state.trial import Trial
 from testkit.builders import ago, pod, run
 from testkit.group_objects import member_pod, member_run, pod_group, stage
@@ -14,7 +16,7 @@ from testkit.pods import budget_json, node_json, pod_json
 JOB = pod_json("job", cpu="2", priority=9)
 LOW = pod_json("low", cpu="2", on="n1", labels={"app": "low"})
 HIGHER = [node_json("n2"), pod_json("higher", cpu="2", on="n2", priority=5)]
-HARD, OLD_ONLY = Options(hard_budgets=True), Options(min_run_time=30)
+HARD, OLD_ONLY = PreemptionConfig(hard_budgets=True), PreemptionConfig(min_run_time=30)
 
 
 def low(**changes):
@@ -74,7 +76,7 @@ CASES = {
 @pytest.mark.parametrize(("objects", "options", "expected"), CASES.values(), ids=CASES)
 async def test_victims(objects, options, expected):
     harness = await stage(node_json(), *objects)
-    assert outcome(await plan(harness, options=options or Options())) == expected
+    assert outcome(await plan(harness, config=options or PreemptionConfig())) == expected
 
 
 @pytest.mark.parametrize(
@@ -86,7 +88,7 @@ async def test_a_run_is_a_victim_only_while_it_is_unclaimed(phase, runs, expecte
     runtime = pod("p1", capacity={"runs": 1})
     objects = [runtime, run("low", phase=phase, on=runtime), pod_group("job", 1, priority=9)]
     harness = await stage(*objects, member_run("m", "job"))
-    assert outcome(await plan(harness, options=Options(runs=runs))) == expected
+    assert outcome(await plan(harness, config=PreemptionConfig(runs=runs))) == expected
 
 
 async def test_budgets_follow_the_watch_and_earlier_evictions():
@@ -111,7 +113,7 @@ async def test_hard_budgets_that_cannot_be_listed_forbid_every_eviction():
     state = harness.service.state
     state.put_related(Related(state.items["ns/job"].pool, FORBIDDEN, "", BUDGET, "", 0, None))
     assert outcome(await plan(harness)) == ["low"]
-    assert outcome(await plan(harness, options=HARD)) is Obstacle.BUDGETS_UNKNOWN
+    assert outcome(await plan(harness, config=HARD)) is Obstacle.BUDGETS_UNKNOWN
 
 
 async def test_a_view_shows_the_assigned_items_that_its_trial_has_removed():

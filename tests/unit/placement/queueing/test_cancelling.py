@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from berth_server.placement.context.timekeeper import Timekeeper
+from berth_server.placement.context.timers import Timers
 from testkit.builders import pod, run
 from testkit.harness import Harness
 
@@ -16,7 +16,7 @@ Wait = Callable[[Harness], Coroutine[Any, Any, object]]
 @pytest.mark.parametrize(
     "wait",
     [
-        pytest.param(lambda harness: Timekeeper(harness.clock).keep(), id="time"),
+        pytest.param(lambda harness: Timers(harness.clock).keep(), id="time"),
         pytest.param(lambda harness: harness.service.pop(max_items=1, wait=1000.0), id="pop"),
         pytest.param(lambda harness: harness.service.ingest.wait_for("Run", 10**9, 10**9), id="view"),
     ],

@@ -5,7 +5,7 @@ from berth_server.state.cluster import ClusterState
 
 
 def conflicts(state: ClusterState) -> list[str]:
-    """See Kind."""
+    """Describe each exclusive device that is allocated to more than one claim."""
     return [
         f"device {'/'.join(device)} is in {' and '.join(each.title for each in claims)}"
         for device, claims in sorted(state.indexes.get(DeviceIndex).conflicts().items())

@@ -23,7 +23,7 @@ _SIGNS: Final = {NodeOperator.IN: "=", NodeOperator.NOT_IN: "!=", NodeOperator.G
 
 
 def culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | None:
-    """See Kind."""
+    """Name the Pod's constraint for which `rows` are rejected, or return None to leave that to the filter."""
     row, text = int(rows[0]), ""
     match reason:
         case "NodeAffinity":

@@ -7,7 +7,9 @@ from typing import Final
 
 import msgspec
 import numpy as np
+from typing_extensions import override
 
+from berth_server.framework.kind import KindSimulation
 from berth_server.kinds.pod.devices.stored import replica_slices
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.node import NodeFacts, facts_of
@@ -17,14 +19,17 @@ from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import NO_SCHEDULE, Taint
 from berth_server.kinds.pod.plugins.nodes import selected, tolerated
 from berth_server.kinds.pod.related import NAMESPACE
+from berth_server.kinds.pod.simulation.admission.chain import admit, admit_group
 from berth_server.kinds.pod.simulation.admission.policies import ResourceQuota, with_usage
 from berth_server.kinds.pod.simulation.admission.values import at, entries, fill
 from berth_server.kinds.pod.volumes.capacity import replica_reports
 from berth_server.kinds.pod.volumes.facts import CLAIM, CSI_NODE, UNSUBMITTED, default_class
 from berth_server.kinds.pod.volumes.objects import StorageClass
+from berth_server.kinds.pod.volumes.templates import with_new_claims
 from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.faults import Faults
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.view import View
@@ -50,39 +55,110 @@ _BOUND_ONCE: Final = ("PersistentVolumeClaim", "PersistentVolume", "ResourceClai
 _CORDON: Final = Taint(f"{_CONDITION}unschedulable", "", NO_SCHEDULE)
 
 
-def replica(node: Candidate, name: str, related: Mapping[RelatedKey, Related]) -> tuple[Candidate, list[Related]]:
-    """See Kind. It copies the labels, features, devices, volume limits, storage capacity and lasting taints."""
-    taints = tuple(each for each in facts_of(node).taints if not each.key.startswith(_TRANSIENT))
-    facts = NodeFacts(taints, features=facts_of(node).features)
-    labels = {HOSTNAME: node.name, **(node.labels or {})}
-    own = {
-        key: value
-        for key, value in labels.items()
-        if key.endswith(_NAME_LABELS) and value in (node.name, labels[HOSTNAME])
-    }
-    new = replace(node, name=name, node=name, labels=labels | dict.fromkeys(own, name), status=facts)
-    limits = related.get((POD, CSI_NODE, "", node.name))
-    copies = [*replica_slices(node.name, name, related.values()), *replica_reports(own, name, related.values())]
-    return new, copies if limits is None else [*copies, replace(limits, name=name)]
+class PodSimulation(KindSimulation):
+    """Pods as the API server would create them, and Nodes as a node group would add them."""
+
+    @override
+    def admit(self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+        if resource in (POD_GROUP, COMPOSITE_POD_GROUP):
+            return admit_group(manifest, related)
+        return admit(manifest, related) if resource == POD else _admit_related(resource, manifest, related)
+
+    @override
+    def pinned(self, manifest: bytes) -> bytes:
+        """Rewrite a Pod with `spec.nodeName`, so that the filters check what the kubelet of that Node would.
+
+        No scheduler sees such a Pod. The kubelet checks resources, ports, node affinity and NoExecute taints, and
+        ignores NoSchedule taints, the Pod's affinity to other Pods, and topology spread.
+        """
+        pod = msgspec.json.decode(manifest)
+        pod.pop("status", None)
+        spec = pod["spec"]
+        is_named = {"key": "metadata.name", "operator": "In", "values": [spec.pop("nodeName")]}
+        required = at(spec, "affinity", "nodeAffinity", _REQUIRED)
+        terms = [
+            term | {"matchFields": [*entries(term.get("matchFields")), is_named]}
+            for term in entries(required.get("nodeSelectorTerms")) or [{}]
+        ]
+        spec["affinity"] = {"nodeAffinity": {_REQUIRED: {"nodeSelectorTerms": terms}}}
+        spec["tolerations"] = [*entries(spec.get("tolerations")), {"operator": "Exists", "effect": "NoSchedule"}]
+        spec["preemptionPolicy"] = "Never"
+        spec.pop("topologySpreadConstraints", None)
+        return msgspec.json.encode(pod)
+
+    @override
+    def applied(self, new: Related, before: Related) -> Related:
+        """`kubectl apply` keeps the labels of a Namespace that the manifest does not mention."""
+        if new.kind == NAMESPACE:
+            return replace(new, value={**before.value, **new.value})
+        if new.kind == ResourceQuota.kind:
+            return with_usage(new, before)
+        return before if new.kind in _BOUND_ONCE else new
+
+    @override
+    def recreated(self, item: Item) -> Item:
+        return with_new_claims(super().recreated(item))
+
+    @override
+    def is_daemon(self, item: Item) -> bool:
+        """A static Pod is owned by its Node."""
+        return any(each.startswith(("DaemonSet/", "Node/")) for each in item.owners)
+
+    @override
+    def daemon_candidates(self, item: Item, view: View) -> list[int]:
+        """The DaemonSet controller considers only the node selector, node affinity and taints."""
+        needs = needs_of(item)
+        rows: list[int] = np.flatnonzero(selected(view, needs) & tolerated(view, needs.tolerations)).tolist()
+        return rows
+
+    @override
+    def replica_rank(self, candidate: Candidate) -> int:
+        """Healthy workers come first, then other workers, then the control plane."""
+        facts = facts_of(candidate)
+        keys = [each.key for each in facts.taints]
+        is_unwell = (
+            bool(candidate.unavailable) or facts.unschedulable or any(key.startswith(_TRANSIENT) for key in keys)
+        )
+        return is_unwell + 2 * (not _CONTROL_PLANE.isdisjoint([*(candidate.labels or ()), *keys]))
+
+    @override
+    def replica(
+        self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
+    ) -> tuple[Candidate, list[Related]]:
+        """It copies the labels, features, devices, volume limits, storage capacity and lasting taints."""
+        taints = tuple(each for each in facts_of(candidate).taints if not each.key.startswith(_TRANSIENT))
+        facts = NodeFacts(taints, features=facts_of(candidate).features)
+        labels = {HOSTNAME: candidate.name, **(candidate.labels or {})}
+        own = {
+            key: value
+            for key, value in labels.items()
+            if key.endswith(_NAME_LABELS) and value in (candidate.name, labels[HOSTNAME])
+        }
+        new = replace(candidate, name=name, node=name, labels=labels | dict.fromkeys(own, name), status=facts)
+        limits = related.get((POD, CSI_NODE, "", candidate.name))
+        copies = [
+            *replica_slices(candidate.name, name, related.values()),
+            *replica_reports(own, name, related.values()),
+        ]
+        return new, copies if limits is None else [*copies, replace(limits, name=name)]
+
+    @override
+    def cordoned(self, candidate: Candidate) -> Candidate:
+        """Also adds the unschedulable taint, as the node controller does.
+
+        The taint affects topology spread constraints that set nodeTaintsPolicy to Honor.
+        """
+        facts = facts_of(candidate)
+        return replace(candidate, status=replace(facts, unschedulable=True, taints=(*facts.taints, _CORDON)))
+
+    @override
+    def units(self, resource: str, quantity: str) -> int | None:
+        amount = amounts({resource: quantity}, "", Faults()).get(resource)
+        return ceil(amount) if amount is not None and is_counted(resource) else None
 
 
-def replica_rank(node: Candidate) -> int:
-    """See Kind. Healthy workers come first, then other workers, then the control plane."""
-    facts = facts_of(node)
-    keys = [each.key for each in facts.taints]
-    is_unwell = bool(node.unavailable) or facts.unschedulable or any(key.startswith(_TRANSIENT) for key in keys)
-    return is_unwell + 2 * (not _CONTROL_PLANE.isdisjoint([*(node.labels or ()), *keys]))
-
-
-def daemon_nodes(item: Item, view: View) -> list[int]:
-    """See Kind. The DaemonSet controller considers only the node selector, node affinity and taints."""
-    needs = needs_of(item)
-    rows: list[int] = np.flatnonzero(selected(view, needs) & tolerated(view, needs.tolerations)).tolist()
-    return rows
-
-
-def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
-    """See Kind.admit. A Namespace gets a label with its name.
+def _admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+    """A Namespace gets a label with its name.
 
     A claim gets the default StorageClass if it names none. It is also marked, because no controller has seen it.
     """
@@ -96,49 +172,3 @@ def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, R
         ):
             fill(content, ("spec",), {"storageClassName": default})
     return Admitted(msgspec.json.encode(content))
-
-
-def applied(new: Related, before: Related) -> Related:
-    """See Kind. `kubectl apply` keeps the labels of a Namespace that the manifest does not mention."""
-    if new.kind == NAMESPACE:
-        return replace(new, value={**before.value, **new.value})
-    if new.kind == ResourceQuota.kind:
-        return with_usage(new, before)
-    return before if new.kind in _BOUND_ONCE else new
-
-
-def cordoned(node: Candidate) -> Candidate:
-    """See Kind. Also adds the unschedulable taint, as the node controller does.
-
-    The taint affects topology spread constraints that set nodeTaintsPolicy to Honor.
-    """
-    facts = facts_of(node)
-    return replace(node, status=replace(facts, unschedulable=True, taints=(*facts.taints, _CORDON)))
-
-
-def units(resource: str, quantity: str) -> int | None:
-    """See Kind."""
-    amount = amounts({resource: quantity}, "", Faults()).get(resource)
-    return ceil(amount) if amount is not None and is_counted(resource) else None
-
-
-def pinned(manifest: bytes) -> bytes:
-    """Rewrite a Pod with `spec.nodeName`, so that the filters check what the kubelet of that Node would.
-
-    No scheduler sees such a Pod. The kubelet checks resources, ports, node affinity and NoExecute taints, and ignores
-    NoSchedule taints, the Pod's affinity to other Pods, and topology spread.
-    """
-    pod = msgspec.json.decode(manifest)
-    pod.pop("status", None)
-    spec = pod["spec"]
-    is_named = {"key": "metadata.name", "operator": "In", "values": [spec.pop("nodeName")]}
-    required = at(spec, "affinity", "nodeAffinity", _REQUIRED)
-    terms = [
-        term | {"matchFields": [*entries(term.get("matchFields")), is_named]}
-        for term in entries(required.get("nodeSelectorTerms")) or [{}]
-    ]
-    spec["affinity"] = {"nodeAffinity": {_REQUIRED: {"nodeSelectorTerms": terms}}}
-    spec["tolerations"] = [*entries(spec.get("tolerations")), {"operator": "Exists", "effect": "NoSchedule"}]
-    spec["preemptionPolicy"] = "Never"
-    spec.pop("topologySpreadConstraints", None)
-    return msgspec.json.encode(pod)

@@ -1,19 +1,19 @@
 """Chooses the victims and the placement of one preemptor: the cheaper of Berth's search and kube-scheduler's answer."""
 
+from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from math import inf
 from typing import Final
 
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.algorithm.feasibility import is_unresolvable
-from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search import upstream
-from berth_server.placement.preemption.search.cost import Cost, Solution, cost_of
+from berth_server.placement.preemption.search.cost import Solution, cost_of
 from berth_server.placement.preemption.search.index import Occupants, occupants
 from berth_server.placement.preemption.search.problem import Problem, resources_of
+from berth_server.placement.preemption.search.result import BudgetUse, Preemption
 from berth_server.placement.preemption.search.scenario import Scenario, needed
 from berth_server.placement.preemption.search.steps import LayoutChangedError
 from berth_server.placement.preemption.search.units import Unit, Units
@@ -27,18 +27,7 @@ class ClusterChangedError(Exception):
     """The cluster changed during the choice, so that its result is not valid. Try again."""
 
 
-@dataclass(frozen=True, slots=True)
-class VictimChoice:
-    """A preemption that the filters have confirmed: without `victims` and `awaited`, the members fit as `placed`."""
-
-    placed: tuple[Placed, ...]
-    victims: tuple[Unit, ...]
-    awaited: tuple[Item, ...]
-    """The items that are terminating already, and whose capacity the placement needs."""
-    cost: Cost
-
-
-async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: bool = False) -> VictimChoice | None:
+async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: bool = False) -> Preemption | None:
     """Return the cheapest preemption that was found, or None. The caller must discard the context's trial.
 
     With `alone`, the tree is a leaf that wraps one item without a group. Every member needs a UID. Raises
@@ -82,14 +71,18 @@ class _Chooser:
             return await self._for_all()
         # kube-scheduler places every member that fits the emptied cluster, so compare on the same members.
         theirs = await upstream.for_tree(self._scenario, self._tree)
-        best, hopeful = None, {each.item.uid: each.item for each in theirs.placed} if theirs else {}
+        best = None
+        placeable = {member.item.uid: member.item for member in theirs.placed} if theirs else {}
         if theirs is not None:
-            problem = await self._problem(hopeful.values())
+            problem = await self._problem(placeable.values())
             best = await self._polished(problem, await self._search(problem, self._allowed(theirs)))
-        if best is None and (fewest := list(_required(self._tree, hopeful)) or [*hopeful.values(), *self._members][:1]):
-            problem = await self._problem(fewest)
-            best = await self._polished(problem, await self._search(problem))
-        return best
+        if best is not None:
+            return best
+        # No placement was found for those members, so try the smallest set that lets the group start. If the group
+        # runs already, that is one more member.
+        required = list(_required(self._tree, placeable)) or [*placeable.values(), *self._members][:1]
+        problem = await self._problem(required)
+        return await self._polished(problem, await self._search(problem))
 
     async def _for_all(self) -> Solution | None:
         problem = await self._problem(self._members)
@@ -127,13 +120,13 @@ class _Chooser:
         return None if found and found.cost.violations and self._scenario.units.rules.hard_budgets else found
 
 
-def _required(tree: Tree, hopeful: Container[str] = ()) -> Iterator[Item]:
-    """Yield the first members with which a tree reaches its minimum. Those whose UIDs are `hopeful` come first."""
+def _required(tree: Tree, placeable: Container[str] = ()) -> Iterator[Item]:
+    """Yield the first members with which a tree reaches its minimum. Those whose UIDs are `placeable` come first."""
     if isinstance(tree, Leaf):
-        yield from sorted(tree.pending, key=lambda item: item.uid not in hopeful)[: max(tree.needed, 0)]
+        yield from sorted(tree.pending, key=lambda item: item.uid not in placeable)[: max(tree.needed, 0)]
         return
-    needs = [list(_required(child, hopeful)) for child in tree.children if not is_unresolvable(child)]
-    needs.sort(key=lambda some: (bool(some), any(item.uid not in hopeful for item in some)))
+    needs = [list(_required(child, placeable)) for child in tree.children if not is_unresolvable(child)]
+    needs.sort(key=lambda some: (bool(some), any(item.uid not in placeable for item in some)))
     for members in needs[: tree.minimum]:
         yield from members
 
@@ -148,11 +141,11 @@ def _sample(problem: Problem, best: Solution | None) -> list[str]:
         return found
 
     if best is None or best.cost.violations:
-        hopeful = rows(problem.levels[-1], inf)
+        promising = rows(problem.levels[-1], inf)
     else:
         lower = [level for level in problem.levels if level < best.cost.priority]
-        hopeful = [*(rows(lower[-1], inf) if lower else ()), *rows(best.cost.priority, best.cost.items)]
-    return [problem.room.columns.uids[row] for row in list(dict.fromkeys(hopeful))[:MAX_SAMPLE]]
+        promising = [*(rows(lower[-1], inf) if lower else ()), *rows(best.cost.priority, best.cost.items)]
+    return [problem.room.columns.uids[row] for row in list(dict.fromkeys(promising))[:MAX_SAMPLE]]
 
 
 async def _indexes(context: PlacementContext, units: Units, members: Sequence[Item]) -> list[Occupants]:
@@ -167,11 +160,11 @@ def _leaving(units: Units, indexes: Iterable[Occupants]) -> list[Item]:
     """Return the items of lower priority whose capacity becomes free without a further eviction."""
     state, rules = units.state, units.rules
     uids = {item.uid for index in indexes for items in index.terminating.values() for item in items}
-    items = filter(None, map(state.items.get, sorted({*uids, *rules.evicting} - rules.stuck)))
+    items = filter(None, map(state.items.get, sorted({*uids, *rules.in_flight.evicting} - rules.in_flight.stuck)))
     return [item for item in items if state.groups.priority_of(item) < units.priority]
 
 
-async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]) -> VictimChoice:
+async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]) -> Preemption:
     """Check a solution against the current state, drop what it does not need, and find the items to wait for."""
     units, placed, trial = scenario.units, best.placed, scenario.context.trial
     if not await scenario.holds(best.victims, placed):
@@ -194,4 +187,9 @@ async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]
     near = {item.uid: item for item in leaving if not is_local or item.terms or not used.isdisjoint(where(item.uid))}
     order = sorted(near, key=lambda uid: not used.isdisjoint(where(uid)))
     awaited = tuple(near[uid] for uid in await needed(order, can_stay))
-    return VictimChoice(placed, tuple(victims), awaited, cost_of(units, victims))
+    return Preemption(units.priority, placed, tuple(victims), awaited, cost_of(units, victims), _uses(units, victims))
+
+
+def _uses(units: Units, victims: Iterable[Unit]) -> tuple[BudgetUse, ...]:
+    charged = Counter(key for unit in victims for keys in unit.budgets for key in keys)
+    return tuple(BudgetUse(units.budgets[key], units.allowed[key], charged[key]) for key in sorted(charged))

@@ -50,9 +50,9 @@ class Occupants:
     async def refresh(self, units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> None:
         """Catch up with the state, and index `resources` from now on. `pool` must have this index's layout."""
         state, everything, row_of = units.state, range(len(self.columns)), self.columns.row_of_uid
-        for uid in self._evicting ^ units.rules.evicting:
+        for uid in self._evicting ^ units.rules.in_flight.evicting:
             self._outdate(row_of[each] for each in state.occupancy.where(uid) if each in row_of)
-        self._evicting = units.rules.evicting
+        self._evicting = units.rules.in_flight.evicting
         changed = None if self._position is None else pool.changed_since(self._position)
         self._position = pool.position()
         self._stale.update(everything if changed is None else changed)

@@ -22,6 +22,20 @@ _ITEM, _POD_GROUP, _COMPOSITE = range(3)
 
 
 @dataclass(frozen=True, slots=True)
+class InFlight:
+    """What earlier preemptions have done and the watches do not show."""
+
+    evicting: AbstractSet[str] = frozenset()
+    """The UIDs of earlier victims that the watch does not show as terminating yet."""
+    stuck: AbstractSet[str] = frozenset()
+    """The UIDs of terminating items that are no longer expected to go."""
+    spent: Mapping[tuple[str, int], int] = field(default_factory=dict)
+    """The evictions that a budget's status does not show yet, by the budget's UID and version."""
+    protects: Callable[[Item], bool] = lambda _: False
+    """Whether an item must not be chosen, for example because the API server has refused to evict it."""
+
+
+@dataclass(frozen=True, slots=True)
 class VictimRules:
     """What limits the choice of victims, besides priority."""
 
@@ -32,12 +46,7 @@ class VictimRules:
     can_evict: Callable[[Item], bool] = lambda _: True
     hard_budgets: bool = False
     """Whether no eviction may exceed a budget."""
-    evicting: AbstractSet[str] = frozenset()
-    """The UIDs of earlier victims that the watch does not show as terminating yet."""
-    stuck: AbstractSet[str] = frozenset()
-    """The UIDs of terminating items that are no longer expected to go."""
-    spent: Mapping[tuple[str, int], int] = field(default_factory=dict)
-    """The evictions that a budget's status does not show yet, by the budget's UID and version."""
+    in_flight: InFlight = field(default_factory=InFlight)
 
 
 class Unit(Struct, frozen=True, eq=False):
@@ -110,7 +119,7 @@ class Units:
 
     def is_leaving(self, item: Item) -> bool:
         """Whether an item is terminating, or has just been evicted."""
-        return item.terminating or item.uid in self.rules.evicting
+        return item.terminating or item.uid in self.rules.in_flight.evicting
 
     def _members(self, group: Group) -> list[Item]:
         members = (self.state.items[uid] for uid in sorted(members_below(self.state, group)))
@@ -150,7 +159,7 @@ class Units:
             found = self._budgets_in[item.kind, item.namespace] = [self.state.related[key] for key in keys]
             for each in found:
                 self.budgets[each.key] = each
-                spent = self.rules.spent.get((each.uid, each.version), 0)
+                spent = self.rules.in_flight.spent.get((each.uid, each.version), 0)
                 self.allowed[each.key] = max(each.value.allowed - spent, 0)
         return found
 

@@ -85,7 +85,7 @@ async def _marks(scenario: Scenario, every: set[Unit]) -> dict[Unit, int]:
     return marks
 
 
-class _Bill(NamedTuple):
+class _CandidateCost(NamedTuple):
     """The units on one candidate that no earlier member has condemned."""
 
     violations: int
@@ -95,23 +95,23 @@ class _Bill(NamedTuple):
     kinds: tuple[tuple[int, int], ...]
 
 
-def _bill(units: list[Unit], marks: Mapping[Unit, int]) -> _Bill:
+def _cost_of(units: list[Unit], marks: Mapping[Unit, int]) -> _CandidateCost:
     levels: Counter[int] = Counter()
     for unit in units:
         levels[unit.priority] += len(unit.items)
     kinds = tuple((unit.level, len(unit.items)) for unit in units)
-    return _Bill(sum(marks.get(unit, 0) for unit in units), tuple(levels.items()), levels.total(), kinds)
+    return _CandidateCost(sum(marks.get(unit, 0) for unit in units), tuple(levels.items()), levels.total(), kinds)
 
 
-def _compare(one: _Bill, other: _Bill) -> int:
+def _compare(one: _CandidateCost, other: _CandidateCost) -> int:
     shared = min(len(one.levels), len(other.levels))
     left, right = ((each.items > 0, each.violations, each.levels[:shared], each[2:]) for each in (one, other))
     return (left > right) - (left < right)
 
 
 async def _ranked(scenario: Scenario, outcome: Outcome, marks: Mapping[Unit, int]) -> tuple[Placed, ...]:
-    """Place the members again in the chosen domains, each on its cheapest bill. Return () if a minimum is missed."""
-    context, placed, bills = scenario.context, list[Placed](), _Bills(scenario, marks)
+    """Place the members again in the chosen domains, each where that costs least. Return () if a minimum is missed."""
+    context, placed, costs = scenario.context, list[Placed](), _Costs(scenario, marks)
     for part in placed_leaves(outcome):
         leaf, before = part.group, len(placed)
         assert isinstance(leaf, Leaf)
@@ -119,40 +119,40 @@ async def _ranked(scenario: Scenario, outcome: Outcome, marks: Mapping[Unit, int
             await context.pause()
             columns, rows = _feasible(scenario, item, part)
             if len(rows):
-                placed.append(Placed(item, await bills.condemn_cheapest(columns, rows)))
+                placed.append(Placed(item, await costs.condemn_cheapest(columns, rows)))
                 scenario.place(placed[-1])
         if len(placed) - before < leaf.needed:
             return ()
     return tuple(placed)
 
 
-class _Bills:
-    """The bill of each candidate, computed on first use and again after one of its units is condemned."""
+class _Costs:
+    """The cost of each candidate, computed on first use and again after one of its units is condemned."""
 
     def __init__(self, scenario: Scenario, marks: Mapping[Unit, int]) -> None:
         self._scenario = scenario
         self._marks = marks
         self._condemned: set[Unit] = set()
-        self._bills: dict[str, _Bill] = {}
+        self._costs: dict[str, _CandidateCost] = {}
         self._heads: dict[int, tuple[Columns, Floats]] = {}
-        """For each layout, the first criteria of each row's bill as float64[3, N]. NaN means not computed."""
+        """For each layout, the first criteria of each row's cost as float64[3, N]. NaN means not computed."""
 
     async def condemn_cheapest(self, columns: Columns, rows: Rows) -> str:
-        """Return the candidate with the cheapest bill, the earliest in `rows` among equals, and condemn its units."""
+        """Return the candidate with the cheapest cost, the earliest in `rows` among equals, and condemn its units."""
         units = self._scenario.units
         _, heads = self._heads.setdefault(id(columns), (columns, np.full((3, len(columns)), np.nan)))
         for row in rows[np.isnan(heads[0, rows])].tolist():
             uid = columns.uids[row]
-            bill = self._bills[uid] = _bill(
+            cost = self._costs[uid] = _cost_of(
                 [each for each in units.on(uid) if each not in self._condemned], self._marks
             )
-            heads[:, row] = (bill.violations, *bill.levels[0]) if bill.items else (-1, 0, 0)
+            heads[:, row] = (cost.violations, *cost.levels[0]) if cost.items else (-1, 0, 0)
             await self._scenario.context.pause()
         for head in heads:
             rows = rows[head[rows] == head[rows].min()]
-        distinct: dict[_Bill, str] = {}
+        distinct: dict[_CandidateCost, str] = {}
         for row in rows.tolist():
-            distinct.setdefault(self._bills[columns.uids[row]], columns.uids[row])
+            distinct.setdefault(self._costs[columns.uids[row]], columns.uids[row])
         chosen = distinct[min(distinct, key=cmp_to_key(_compare))]
         newly = set(units.on(chosen)) - self._condemned
         self._condemned |= newly

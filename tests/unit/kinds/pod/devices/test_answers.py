@@ -7,7 +7,7 @@ import pytest
 from berth import whatif
 from berth.v1 import simulation_pb2 as pb
 from berth_server.inspection import gauges
-from berth_server.placement.preemption.planner import Preemption
+from berth_server.placement.preemption.search.result import Preemption
 from berth_server.rpc.codec.simulation import simulate_question, simulate_response
 from testkit.devices import allocated, claim_template, device_claim, device_class, device_slice, from_template, uses
 from testkit.group_objects import member_pod, pod_group, stage

@@ -13,7 +13,7 @@ from berth_server.api.requests import ExistingItem, FilterRequest, PlanGroupRequ
 from berth_server.kinds.pod.devices import cel, inventory
 from berth_server.kinds.pod.devices.inventory import Extent
 from berth_server.kinds.pod.devices.selectors import compiled
-from berth_server.placement.preemption.planner import NoPreemption
+from berth_server.placement.preemption.search.result import NoPreemption
 from testkit.devices import DRIVER, allocated, device_claim, device_class, device_slice, selectors, uses
 from testkit.group_objects import member_pod, pod_group, stage
 from testkit.pods import node_json, pod_json

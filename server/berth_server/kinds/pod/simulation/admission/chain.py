@@ -22,7 +22,7 @@ from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
 
 
 def admit(manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
-    """See Kind."""
+    """Predict what the API server would do with the manifest of a Pod."""
     pod = msgspec.json.decode(manifest)
     if not isinstance(pod.get("spec"), dict):
         return Admitted(manifest)

@@ -9,7 +9,7 @@ import pytest
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import BindRequest, FilterRequest, PlanRequest, ReserveRequest, ScoreRequest
 from berth_server.api.results import AlreadyReserved, Reserved, Unschedulable
-from berth_server.placement.context.timekeeper import Timekeeper
+from berth_server.placement.context.timers import Timers
 from berth_server.queue.outcomes import Error
 from testkit.builders import ago, pod, run
 from testkit.fakes.clock import FakeClock, rest
@@ -167,7 +167,7 @@ async def test_whoever_waits_hears_of_a_nearer_deadline(deadline: Callable[[Harn
 class Fuse:
     """A timer source that fires at a time set by the test, and then at each time in `again`."""
 
-    def __init__(self, keeper: Timekeeper, clock: FakeClock) -> None:
+    def __init__(self, keeper: Timers, clock: FakeClock) -> None:
         self.due = inf
         self.burnt: list[float] = []
         self.again: list[float] = []
@@ -191,10 +191,10 @@ class Fuse:
 
 
 @pytest.fixture
-async def fuses() -> tuple[Timekeeper, FakeClock, Fuse, Fuse]:
-    """A running Timekeeper with two timer sources."""
+async def fuses() -> tuple[Timers, FakeClock, Fuse, Fuse]:
+    """Running Timers with two sources."""
     clock = FakeClock(monotonic=0.0)
-    keeper = Timekeeper(clock)
+    keeper = Timers(clock)
     fuses = Fuse(keeper, clock), Fuse(keeper, clock)
     keeping = asyncio.create_task(keeper.keep())
     await rest()
@@ -202,7 +202,7 @@ async def fuses() -> tuple[Timekeeper, FakeClock, Fuse, Fuse]:
     return keeper, clock, *fuses
 
 
-async def test_each_at_its_own_moment(fuses: tuple[Timekeeper, FakeClock, Fuse, Fuse]) -> None:
+async def test_each_at_its_own_moment(fuses: tuple[Timers, FakeClock, Fuse, Fuse]) -> None:
     """This includes deadlines that are set, in any order, while the timer task sleeps."""
     _, clock, one, other = fuses
     one.set(10.0)
@@ -212,7 +212,7 @@ async def test_each_at_its_own_moment(fuses: tuple[Timekeeper, FakeClock, Fuse, 
     assert (one.burnt, other.burnt) == ([10.0], [3.0])
 
 
-async def test_what_one_sets_off_in_another_is_not_lost(fuses: tuple[Timekeeper, FakeClock, Fuse, Fuse]) -> None:
+async def test_what_one_sets_off_in_another_is_not_lost(fuses: tuple[Timers, FakeClock, Fuse, Fuse]) -> None:
     """A source that fires may set a new deadline that has already passed."""
     _, clock, one, _ = fuses
     one.again = [4.0, 5.0]
@@ -221,7 +221,7 @@ async def test_what_one_sets_off_in_another_is_not_lost(fuses: tuple[Timekeeper,
     assert one.burnt == [5.0, 5.0, 5.0]
 
 
-async def test_an_early_look_costs_nobody_a_wake_up(fuses: tuple[Timekeeper, FakeClock, Fuse, Fuse]) -> None:
+async def test_an_early_look_costs_nobody_a_wake_up(fuses: tuple[Timers, FakeClock, Fuse, Fuse]) -> None:
     """A caller runs the due timers before the timer task wakes. The task still fires the next deadline on time."""
     keeper, clock, one, other = fuses
     one.set(1.0)

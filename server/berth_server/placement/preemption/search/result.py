@@ -1,0 +1,64 @@
+"""The result of planning for a preemptor: a `Preemption`, or why there is none."""
+
+from dataclasses import dataclass
+from enum import Enum
+
+from berth_server.groups.model.outcome import Placed
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related
+from berth_server.placement.preemption.search.cost import Cost
+from berth_server.placement.preemption.search.units import Unit
+
+
+@dataclass(frozen=True, slots=True)
+class BudgetUse:
+    """The evictions that count against one PodDisruptionBudget."""
+
+    budget: Related
+    allowed: int
+    evictions: int
+
+    @property
+    def broken(self) -> bool:
+        """Whether there are more evictions than the budget allows."""
+        return self.evictions > self.allowed
+
+
+@dataclass(frozen=True, slots=True)
+class Preemption:
+    """Once `victims` and `awaited` are gone, the preemptor passes every filter as `placed`. Both may be empty."""
+
+    priority: int
+    """The preemptor's priority."""
+    placed: tuple[Placed, ...]
+    victims: tuple[Unit, ...]
+    awaited: tuple[Item, ...]
+    """The items that are terminating already, and whose capacity the placement needs."""
+    cost: Cost
+    budgets: tuple[BudgetUse, ...]
+    """Every budget that covers a victim."""
+
+    @property
+    def items(self) -> list[Item]:
+        """The items of all victim units."""
+        return [item for unit in self.victims for item in unit.items]
+
+
+class Obstacle(Enum):
+    """Why there is no preemption."""
+
+    NEVER = "PolicyNever"
+    NO_VICTIMS = "NoLowerPriority"
+    NOT_HELPFUL = "NotHelpful"
+    BUDGETS_UNKNOWN = "BudgetsUnknown"
+    """Budgets are a hard limit, and Berth may not list them."""
+    CLUSTER_CHANGED = "ClusterChanged"
+    ERROR = "SchedulerError"
+
+
+@dataclass(frozen=True, slots=True)
+class NoPreemption:
+    """No set of victims was found with which the preemptor fits."""
+
+    reason: Obstacle
+    message: str
