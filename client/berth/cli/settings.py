@@ -17,13 +17,14 @@ Paths are relative to the file. Certificates are read only when a server is call
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from berth.cli.failures import CliError
 
 DEFAULT_SERVER: Final = "127.0.0.1:50051"
 DEFAULT_NAMESPACE: Final = "default"
-_FILES: Final = ("ca-file", "cert-file", "key-file", "token-file")
+_FILES: Final = ("ca_file", "cert_file", "key_file", "token_file")
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +39,11 @@ class Settings:
     token_file: str = ""
 
 
-_KEYS: Final = {field.name.replace("_", "-"): field.name for field in fields(Settings)}
+@dataclass(frozen=True, slots=True)
+class _SettingsFile:
+    contexts: Any = None
+    """Only the selected context is validated, so that a mistake in one does not lock the user out of the others."""
+    current_context: Any = None
 
 
 def settings_from(environment: Mapping[str, str], given: Mapping[str, str | None], context: str | None) -> Settings:
@@ -72,10 +77,10 @@ def names_server(environment: Mapping[str, str], context: str | None) -> bool:
     if "BERTH_CONFIG" not in environment and not path.is_file():
         return False
     content = _read(path)
-    contexts = content.get("contexts") or {}
+    contexts = content.contexts or {}
     if not isinstance(contexts, dict) or context in contexts:
         return True
-    current = content.get("current-context")
+    current = content.current_context
     values = contexts.get(current) if isinstance(current, str) else None
     # A malformed context counts as a configured server, so that `settings_from` runs and reports the error.
     return current is not None and (not isinstance(values, dict) or "server" in values)
@@ -95,19 +100,24 @@ def _of_file(path: Path, context: str | None, *, required: bool) -> Settings:
             raise CliError(f"context {context}: the configuration file {path} does not exist")
         return Settings()
     content = _read(path)
-    contexts = content.get("contexts") or {}
+    contexts = content.contexts or {}
     if not isinstance(contexts, dict):
         raise CliError(f"{path}: contexts must be a mapping of names to settings")
-    name = context or content.get("current-context")
+    name = context or content.current_context
     if name is None:
         return Settings()
     if name not in contexts:
         there = ", ".join(sorted(map(str, contexts))) or "none"
         raise CliError(f"{path}: there is no context {name}; known contexts: {there}")
-    return _context(contexts[name], f"{path}: contexts.{name}", path.parent)
+    settings = _converted(contexts[name], Settings, path, f"contexts.{name}")
+    for key, value in (contexts[name] or {}).items():
+        if not value:  # in Settings, that would mean unset
+            raise CliError(f"{path}: contexts.{name}.{key}: must be a non-empty string")
+    files = {name: str(path.parent / getattr(settings, name)) for name in _FILES if getattr(settings, name)}
+    return replace(settings, **files)
 
 
-def _read(path: Path) -> dict[str, Any]:
+def _read(path: Path) -> _SettingsFile:
     import yaml  # noqa: PLC0415 - takes 15 ms, and most users have no such file
 
     from berth.manifests.limits import read_bytes  # noqa: PLC0415 - as above
@@ -119,26 +129,13 @@ def _read(path: Path) -> dict[str, Any]:
         raise CliError(f"{path}: {error.strerror}") from None
     except yaml.YAMLError as error:
         raise CliError(f"{path}: invalid YAML: {' '.join(str(error).split())}") from None
-    if content is None:
-        return {}
-    if not isinstance(content, dict):
-        raise CliError(f"{path}: must be a mapping with contexts and current-context")
-    _no_other_keys(content, ("contexts", "current-context"), str(path))
-    return content
+    return _converted(content, _SettingsFile, path)
 
 
-def _context(values: Any, where: str, folder: Path) -> Settings:
-    if not isinstance(values, dict):
-        raise CliError(f"{where}: must be a mapping with {', '.join(_KEYS)}")
-    _no_other_keys(values, tuple(_KEYS), where)
-    for key, value in values.items():
-        if not isinstance(value, str) or not value:
-            raise CliError(f"{where}.{key}: must be a non-empty string")
-    found = {key: str(folder / value) if key in _FILES else value for key, value in values.items()}
-    return Settings(**{_KEYS[key]: value for key, value in found.items()})
+def _converted(data: object, schema: type[T], file: Path, path: str = "") -> T:
+    from berth.manifests.schema import SchemaError, convert  # noqa: PLC0415 - imports msgspec
 
-
-def _no_other_keys(values: Mapping[Any, Any], known: tuple[str, ...], where: str) -> None:
-    for key in values:
-        if key not in known:
-            raise CliError(f"{where}: unknown setting {key}; known settings: {', '.join(known)}")
+    try:
+        return convert(data, schema, path, key_of=lambda name: name.replace("_", "-"))
+    except SchemaError as error:
+        raise CliError(f"{file}: {error.faults[0]}") from None

@@ -51,11 +51,6 @@ def flag_of(name: str) -> str:
     return "--" + name.replace("_", "-")
 
 
-def file_key_of(name: str) -> str:
-    """Return the file key of a field: `logFormat` for `log_format`."""
-    return name[0] + name.title().replace("_", "")[1:]
-
-
 def given_values(settings: type[Any], flags: Mapping[str, Any], environ: Mapping[str, str]) -> dict[str, Given]:
     """Return the values of flags and variables by field name. None, `()` and an empty variable count as not given."""
     given = {}

@@ -1,6 +1,9 @@
 """`preemption` in the configuration file."""
 
 from dataclasses import dataclass
+from typing import Annotated
+
+from berth_server.config.values import Count, duration
 
 
 @dataclass(frozen=True, slots=True)
@@ -11,14 +14,14 @@ class PreemptionConfig:
     """Whether Berth evicts. None means only in a simulated cluster (`--play`)."""
     hard_budgets: bool = False
     """Whether no eviction may exceed a PodDisruptionBudget."""
-    min_run_time: float = 0.0
+    min_run_time: Annotated[float, duration(zero="no protection")] = 0.0
     """How long after its start a Pod is protected."""
     runs: bool = False
     """Whether a Run that is scheduled and not yet claimed can be a victim."""
-    termination_timeout: float = 120.0
+    termination_timeout: Annotated[float, duration()] = 120.0
     """How long after the end of its grace period a terminating Pod is still expected to go."""
-    max_repeats: int = 3
+    max_repeats: Count = 3
     """How often one preemptor may evict without being scheduled, before it has to pause."""
-    repeat_pause: float = 600.0
+    repeat_pause: Annotated[float, duration()] = 600.0
     """The first such pause. Each further one is twice as long."""
-    evictions_per_minute: int = 1000
+    evictions_per_minute: Count = 1000

@@ -1,14 +1,19 @@
 """`queue` in the configuration file: the policy of standing reservations."""
 
 from dataclasses import dataclass
+from typing import Annotated
+
+from msgspec import Meta
+
+from berth_server.config.values import duration
 
 
 @dataclass(frozen=True, slots=True)
 class QueueConfig:
     """Durations are in seconds."""
 
-    reserve_after: float = 300.0
+    reserve_after: Annotated[float, duration(zero="never")] = 300.0
     """How long an item or group waits before it can get a standing reservation; 0 turns them off."""
-    max_reservations: int = 4
-    give_up_after: float = 1800.0
+    max_reservations: Annotated[int, Meta(ge=1, le=64)] = 4
+    give_up_after: Annotated[float, duration()] = 1800.0
     """How long a standing reservation may last without progress."""

@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 from berth.durations import parse_duration
+from berth.manifests.schema import camel_case
 from berth_server.config.addresses import ListenAddress, TcpAddress, parse_listen_address, parse_tcp_address
-from berth_server.config.options import choice, file_key_of, option, options_of, parse_path, parse_text
+from berth_server.config.options import choice, option, options_of, parse_path, parse_text
 from berth_server.objects.timestamps import parse_time
 
 KUBERNETES: Final = "kubernetes"
@@ -203,5 +204,5 @@ class Settings:
         return tls and TlsFiles(tls.certificate, tls.key, self.extender_client_ca_file or tls.client_ca)
 
 
-FILE_SETTINGS: Final = {file_key_of(name): name for name, each in options_of(Settings).items() if each.in_file}
+FILE_SETTINGS: Final = {camel_case(name): name for name, each in options_of(Settings).items() if each.in_file}
 """The field name for each key of the configuration file."""

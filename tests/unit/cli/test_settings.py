@@ -66,10 +66,8 @@ def test_the_file_of_the_home_directory(tmp_path: Path) -> None:
     ("content", "context", "want"),
     [
         pytest.param("a: [", None, "invalid YAML: ", id="broken"),
-        pytest.param("[]", None, "must be a mapping with contexts and current-context", id="a-list"),
-        pytest.param(
-            "server: x", None, "unknown setting server; known settings: contexts, current-context", id="unknown-key"
-        ),
+        pytest.param("[]", None, "the file: must be an object with names as keys", id="a-list"),
+        pytest.param("server: x", None, "server: is not known; known are contexts, current-context", id="unknown-key"),
         pytest.param("contexts: []", None, "", id="no-contexts"),
         pytest.param("contexts: [a]", None, "contexts must be a mapping of names to settings", id="contexts-a-list"),
         pytest.param(FILE, "nope", "there is no context nope; known contexts: lab, prod", id="unknown-context"),
@@ -77,14 +75,12 @@ def test_the_file_of_the_home_directory(tmp_path: Path) -> None:
         pytest.param(
             "contexts: {a: {sever: x}}",
             "a",
-            (
-                "contexts.a: unknown setting sever; known settings: "
-                "server, namespace, ca-file, cert-file, key-file, token-file"
-            ),
+            ("contexts.a.sever: is not known; known are server, namespace, ca-file, cert-file, key-file, token-file"),
             id="typo",
         ),
-        pytest.param("contexts: {a: {server: 1}}", "a", "contexts.a.server: must be a non-empty string", id="type"),
-        pytest.param("contexts: {a: x}", "a", "contexts.a: must be a mapping with server, namespace", id="no-mapping"),
+        pytest.param("contexts: {a: {server: 1}}", "a", "contexts.a.server: must be a string", id="type"),
+        pytest.param("contexts: {a: {server: ''}}", "a", "contexts.a.server: must be a non-empty string", id="empty"),
+        pytest.param("contexts: {a: x}", "a", "contexts.a: must be an object with names as keys", id="no-mapping"),
         pytest.param(
             "contexts: {a: {ca-file: x, cert-file: y}}",
             "a",

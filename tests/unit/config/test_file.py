@@ -113,11 +113,13 @@ def _plugin(text: str) -> str:
     ("text", "want"),
     [
         pytest.param(
-            _plugin("{weight: 0}"), "profiles[0].plugins.LeastLoaded.weight: must be 1 to 1000000", id="weight-zero"
+            _plugin("{weight: 0}"),
+            "profiles[0].plugins.LeastLoaded.weight: must be an integer, 1 to 1000000",
+            id="weight-zero",
         ),
         pytest.param(
             _plugin("{weight: 1000001}"),
-            "profiles[0].plugins.LeastLoaded.weight: must be 1 to 1000000",
+            "profiles[0].plugins.LeastLoaded.weight: must be an integer, 1 to 1000000",
             id="weight-large",
         ),
         *(
@@ -269,7 +271,7 @@ def test_tells_all_faults_at_once() -> None:
     assert str(caught.value).splitlines() == [
         f"extra: is not known; known are {KNOWN_KEYS}",
         "profiles[0].name: must be a string of 1 to 253 characters",
-        "profiles[0].plugins.A.weight: must be 1 to 1000000",
+        "profiles[0].plugins.A.weight: must be an integer, 1 to 1000000",
         "profiles[0].plugins.B.enabled: must be true or false",
     ]
 
@@ -288,7 +290,7 @@ def test_an_anchor_that_contains_itself_ends() -> None:
         pytest.param("kinds: {pod: {mode: read}}", PodsConfig(mode="read"), id="read"),
         pytest.param("kinds: {pod: {extendedSchedulers: [a]}}", PodsConfig(extended_schedulers=("a",)), id="extended"),
         pytest.param(
-            "kinds: {pod: {mode: schedule, schedulerNames: [a, b, a], runtimePods: true}}",
+            "kinds: {pod: {mode: schedule, schedulerNames: [a, b], runtimePods: true}}",
             PodsConfig("schedule", ("a", "b"), runtime_pods=True),
             id="schedule",
         ),

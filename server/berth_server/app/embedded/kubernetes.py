@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
 from importlib.metadata import version as version_of
-from typing import Final
+from typing import Any, Final
 
 from berth_server.api.ports import KubeError, RefusedError
 from berth_server.app.embedded.gaps import GapError, Gaps
@@ -95,7 +95,7 @@ async def serving(
 async def _served_groups(connection: Connection) -> GroupsConfig:
     """Return the newest served API versions of PodGroup and CompositePodGroup; None for one that is not served."""
 
-    async def newest(field: str) -> str | None:
+    async def newest(field: str) -> Any:
         for version in VERSIONS[field]:
             if version != OFF and await serves(connection, Api(field, API_GROUP, version, f"{field.lower()}s")):
                 return version

@@ -1,0 +1,115 @@
+"""Converts the YAML of a settings file to dataclasses, whose annotations are the file's schema.
+
+msgspec validates every value. It stops at the first error and words it for programmers, so this module walks the
+objects itself: it reports all errors, each with its path and with what is expected there.
+
+A field's key is its name in camel case, and null means unset. `Meta(description=...)` completes "must be ..." where
+the type alone cannot. `Meta(extra={"parse": f})` converts a value with `f`, which raises ValueError.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import MISSING, fields, is_dataclass
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, TypeVar, Union, cast, get_args, get_origin, get_type_hints
+
+import msgspec
+from msgspec import Meta
+
+T = TypeVar("T")
+Text = Annotated[str, Meta(min_length=1, description="a non-empty string")]
+
+
+class SchemaError(ValueError):
+    """`faults` has one line for each error; each line starts with the location."""
+
+    def __init__(self, faults: Sequence[str]) -> None:
+        super().__init__("\n".join(faults))
+        self.faults = tuple(faults)
+
+
+def camel_case(name: str) -> str:
+    """Return `maxRepeats` for `max_repeats`."""
+    first, *others = name.split("_")
+    return first + "".join(word.capitalize() for word in others)
+
+
+def convert(
+    data: object,
+    schema: type[T],
+    path: str = "",
+    *,
+    key_of: Callable[[str], str] = camel_case,
+    other_keys: Sequence[str] = (),
+) -> T:
+    """Return `data` as a `schema`. Raises SchemaError. The caller itself reads the top-level `other_keys`."""
+    reader = _SchemaReader(key_of)
+    value = reader.value(data, schema, path, other_keys)
+    if reader.faults:
+        raise SchemaError(reader.faults)
+    return cast("T", value)
+
+
+class _SchemaReader:
+    """Collects errors. What it returns is valid only while `faults` is empty."""
+
+    def __init__(self, key_of: Callable[[str], str]) -> None:
+        self._key_of = key_of
+        self.faults: list[str] = []
+
+    def value(self, data: Any, schema: Any, path: str, other_keys: Sequence[str] = ()) -> Any:
+        schema = _without_none(schema)
+        origin, arguments = get_origin(schema), get_args(schema)
+        if is_dataclass(schema) or origin is Mapping:
+            data = {} if data is None else data
+            if not isinstance(data, dict) or not all(isinstance(key, str) for key in data):
+                return self._fault(path, "must be an object with names as keys")
+            if origin is Mapping:
+                return {key: self.value(entry, arguments[1], _below(path, key)) for key, entry in data.items()}
+            return self._record(data, schema, path, other_keys)
+        if origin is tuple:
+            if not isinstance(data, list):
+                return self._fault(path, "must be a list")
+            return tuple(self.value(entry, arguments[0], f"{path}[{index}]") for index, entry in enumerate(data))
+        return self._leaf(data, schema, path)
+
+    def _record(self, data: dict[str, Any], schema: Any, path: str, other_keys: Sequence[str]) -> Any:
+        by_key = {self._key_of(field.name): field for field in fields(schema)}
+        known = [*by_key, *other_keys]
+        for key in data:
+            if key not in known:
+                self._fault(_below(path, key), f"is not known; known are {', '.join(known)}")
+        types = get_type_hints(schema, include_extras=True)
+        values = {}
+        for key, field in by_key.items():
+            is_required = field.default is MISSING and field.default_factory is MISSING
+            if is_required or data.get(key) is not None:
+                values[field.name] = self.value(data.get(key), types[field.name], _below(path, key))
+        return None if self.faults else schema(**values)
+
+    def _leaf(self, data: Any, schema: Any, path: str) -> Any:
+        meta = get_args(schema)[1] if get_origin(schema) is Annotated else Meta()
+        try:
+            return meta.extra["parse"](data) if meta.extra else msgspec.convert(data, schema)
+        except ValueError:  # msgspec.ValidationError is one
+            return self._fault(path, f"must be {meta.description or _expected(schema, meta)}")
+
+    def _fault(self, path: str, problem: str) -> Any:
+        self.faults.append(f"{path or 'the file'}: {problem}")
+
+
+def _expected(schema: Any, meta: Meta) -> str:
+    if get_origin(schema) is Literal:
+        return ", ".join(get_args(schema))
+    if meta.le is not None:
+        return f"an integer, {meta.ge} to {meta.le}"
+    return {bool: "true or false", str: "a string", int: "an integer"}[schema]
+
+
+def _without_none(schema: Any) -> Any:
+    if get_origin(schema) in (Union, UnionType):
+        (schema,) = (member for member in get_args(schema) if member is not NoneType)
+    return schema
+
+
+def _below(path: str, key: str) -> str:
+    return f"{path}.{key}" if path else key
