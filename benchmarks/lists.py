@@ -11,6 +11,7 @@ from benchmarks.driving import inspector_of, service_of
 from benchmarks.measure import Figure
 from benchmarks.worlds import SCHEME, pods, runs
 from berth_server.api import paging
+from berth_server.api.paging import ListQuery
 from berth_server.kube.memory.store import EmbeddedStore
 
 RUNS, PODS = 100_000, 10
@@ -28,11 +29,9 @@ async def _measure() -> list[Figure]:
     await service.start()
     inspector, last = inspector_of(service), paging.encode("pending/", str(RUNS - 10))
     calls = {
-        "ListRuns, first page": inspector.list_items(
-            kind="Run", namespace="", phases=(), page_size=1000, page_token=""
-        ),
-        "ListPending, first page": inspector.list_pending(namespace="", page_size=1000, page_token=""),
-        "ListPending, last page": inspector.list_pending(namespace="", page_size=1000, page_token=last),
+        "ListRuns, first page": inspector.list_items(ListQuery(kind="Run", page_size=1000)),
+        "ListPending, first page": inspector.list_pending(ListQuery(page_size=1000)),
+        "ListPending, last page": inspector.list_pending(ListQuery(page_size=1000, page_token=last)),
     }
     figures = []
     for name, call in calls.items():

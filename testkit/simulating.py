@@ -5,7 +5,9 @@ from copy import copy
 
 from berth import whatif
 from berth.v1 import simulation_pb2 as pb
-from berth_server.rpc.codec.simulation import simulate_question, simulate_response
+from berth.v1.simulation_pb2 import SimulateResponse
+from berth_server.rpc.codec.responses import encoded
+from berth_server.rpc.codec.simulation import simulate_question
 from testkit.harness import Harness
 from testkit.invariants import canonical
 
@@ -16,7 +18,7 @@ async def simulate(
     """Return the result of each step."""
     built = [each if isinstance(each, pb.SimulationStep) else whatif.step(each) for each in steps]
     question = simulate_question(pb.SimulateRequest(steps=built, changes=changes), deadline=deadline)
-    return list(simulate_response(await harness.inspector.simulate(question)).results)
+    return list(encoded(SimulateResponse, await harness.inspector.simulate(question)).results)
 
 
 def placements(result: pb.SimulationResult) -> dict[str, int]:

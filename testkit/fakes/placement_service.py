@@ -10,10 +10,10 @@ from msgspec import structs
 
 from berth_server.api import explanation, group_results, preemption, requests, results, simulation
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
+from berth_server.api.paging import ListQuery
 from berth_server.api.ports import LEASE_SECONDS
 from berth_server.api.server_info import PluginInfo, ProfileInfo, ServerInfo, ViewInfo
 from berth_server.objects.candidate import CandidateRef, PoolKey
-from berth_server.objects.selectors import EVERYTHING, Selector
 
 EVALUATED_AT = datetime(2026, 3, 1, 12, 0, 0, 250_000, tzinfo=UTC)
 
@@ -256,19 +256,9 @@ class FakeService:
         )
         return simulation.SimulateResult(make_snapshot(), [result])
 
-    async def list_items(
-        self,
-        *,
-        kind: str,
-        namespace: str,
-        phases: Sequence[str],
-        names: Sequence[str] = (),
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-    ) -> results.Page[results.ItemSummary]:
+    async def list_items(self, query: ListQuery) -> results.Page[results.ItemSummary]:
         """Return one assigned Run."""
-        await self._meet((kind, namespace, tuple(phases), tuple(names), page_size, page_token))
+        await self._meet(query)
         run = results.ItemSummary(
             kind="Run",
             namespace="default",
@@ -286,54 +276,26 @@ class FakeService:
         )
         return results.Page([run], "more")
 
-    async def list_groups(
-        self,
-        *,
-        namespace: str,
-        names: Sequence[str] = (),
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-    ) -> results.Page[group_results.GroupSummary]:
-        await self._meet((namespace, tuple(names), page_size, page_token))
+    async def list_groups(self, query: ListQuery) -> results.Page[group_results.GroupSummary]:
+        await self._meet(query)
         return results.Page([])
 
-    async def list_candidates(
-        self,
-        *,
-        kind: str,
-        namespace: str,
-        pool: str,
-        names: Sequence[str] = (),
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-    ) -> results.Page[results.CandidateSummary]:
+    async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
         """Return one available and one stale Runtime Pod."""
-        await self._meet((kind, namespace, pool, tuple(names), page_size, page_token))
+        await self._meet(query)
         amounts = {"runs": (2, 1), "gpu": (2**63, 2**63)}
         ready = results.CandidateSummary(make_pod(1), POOL, "", amounts, "node-1", overcommitted=False)
         stale = replace(ready, candidate=make_pod(2), reason="StaleHeartbeat", overcommitted=True)
         return results.Page([ready, stale])
 
-    async def list_reservations(
-        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
-    ) -> results.Page[results.ReservationInfo]:
+    async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:
         """Return one held reservation."""
-        await self._meet((namespace, page_size, page_token))
+        await self._meet(query)
         return results.Page([make_reservation()], "more")
 
-    async def list_pending(
-        self,
-        *,
-        namespace: str,
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-        unqueued: bool = False,
-    ) -> results.Page[results.PendingItem]:
+    async def list_pending(self, query: ListQuery) -> results.Page[results.PendingItem]:
         """Return one Run in backoff."""
-        await self._meet((namespace, page_size, page_token))
+        await self._meet(query)
         return results.Page([make_pending()], "more")
 
     async def server_info(self) -> ServerInfo:

@@ -9,8 +9,10 @@ import pytest
 
 from berth import whatif
 from berth.v1 import simulation_pb2 as pb
+from berth.v1.simulation_pb2 import SimulateResponse
 from berth_server.inspection.simulate.creator import Creator
-from berth_server.rpc.codec.simulation import simulate_question, simulate_response
+from berth_server.rpc.codec.responses import encoded
+from berth_server.rpc.codec.simulation import simulate_question
 from testkit.cluster.api import admin
 from testkit.cluster.controllers import WORKLOADS, controlling
 from testkit.cluster.gates import admission_flags
@@ -66,7 +68,7 @@ def _sorted(pods, *, is_daemon):
 async def _predicted(harness, manifest):
     """Return as many Pods as a simulation requests, from the Creator that a simulation uses."""
     request = simulate_question(pb.SimulateRequest(steps=[whatif.step(manifest)]), deadline=None)
-    (result,) = simulate_response(await harness.inspector.simulate(request)).results
+    (result,) = encoded(SimulateResponse, await harness.inspector.simulate(request)).results
     creator = Creator(harness.service.reader)
     made = [creator.item(request.steps[0].what, "step").admitted for _ in range(result.requested)]
     assert not any(each.refusal or each.caveats for each in made)

@@ -139,3 +139,4 @@ class ExplainPendingResult:
     pending: int
     selected: int
     verdict: Verdict = PLACED
+    notes: Sequence[str] = ()

@@ -169,6 +169,11 @@ class BindGroupResult:
 
     members: Sequence[MemberBound]
 
+    @property
+    def failed(self) -> int:
+        """The number of members whose bind failed."""
+        return sum(isinstance(member.result, Failure) for member in self.members)
+
 
 class GroupState(Enum):
     """The state of a group. See the enum of the same name in the proto files."""

@@ -1,21 +1,54 @@
-"""Stateless, opaque page tokens. Each token has a scope, which ties it to the list that it came from."""
+"""The query of a list call, and stateless, opaque page tokens. A token's scope ties it to its list."""
 
 import asyncio
 import base64
 import re
 from bisect import bisect_right
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
+from hashlib import sha256
 from heapq import nsmallest
 from itertools import islice
 from operator import itemgetter
 from typing import Final, TypeVar
 
 from berth_server.api.errors import FieldViolation, PlacementError, Reason
+from berth_server.objects.selectors import EVERYTHING, Selector
 
 _SEPARATOR = "\x1f"
 STEP: Final = 2000
 """The number of objects to scan in one step, which takes a few milliseconds."""
 T = TypeVar("T")
+DEFAULT_ROWS: Final = 100
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ListQuery:
+    """Asks for one page of a list. An empty field selects everything, and a list ignores the fields that it lacks."""
+
+    kind: str = ""
+    """The kind of item, for the lists of items and of candidates."""
+    namespace: str = ""
+    pool: str = ""
+    phases: frozenset[str] = frozenset()
+    names: frozenset[str] = frozenset()
+    selector: Selector = EVERYTHING
+    page_size: int = DEFAULT_ROWS
+    page_token: str = ""
+    include_labels: bool = False
+    include_unqueued: bool = False
+    """Whether the items that wait outside the queue follow those in it."""
+
+    def selects(self, namespace: str, name: str, labels: Mapping[str, str] | None) -> bool:
+        """Whether an object has the namespace, one of the names and the labels that are asked for."""
+        if self.namespace not in ("", namespace) or (self.names and name not in self.names):
+            return False
+        return self.selector.matches(labels or {})
+
+    def scope(self, listing: str) -> str:
+        """Return the scope of this query's page tokens in the named list."""
+        chosen = "/".join([*sorted(self.phases), "", *sorted(self.names)])
+        return f"{listing}/{self.kind}/{self.namespace}/{self.pool}/{sha256(chosen.encode()).hexdigest()[:16]}"
 
 
 def encode(scope: str, after: str) -> str:
@@ -62,13 +95,14 @@ def _no_token() -> PlacementError:
 
 
 async def smallest(
-    things: Collection[T], key: Callable[[T], str], wants: Callable[[T], bool], size: int, token: str, scope: str
+    things: Collection[T], key: Callable[[T], str], wants: Callable[[T], bool], query: ListQuery, listing: str
 ) -> tuple[list[T], str]:
     """Return one page of the `things` that match `wants`, sorted by their unique `key`, and the next page's token.
 
     The scan yields to the event loop, so the page may show outdated objects.
     """
-    after = decode(token, scope)
+    size, scope = query.page_size, query.scope(listing)
+    after = decode(query.page_token, scope)
     best: list[tuple[str, T]] = []
     every = iter(list(things))
     while chunk := list(islice(every, STEP)):

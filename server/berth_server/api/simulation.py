@@ -13,7 +13,7 @@ from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.preemption import PreviewResult
 from berth_server.api.requests import ExistingItem, GroupRef, HypotheticalItem, InlineGroup, ItemRef, ReadOptions
 from berth_server.api.results import Diagnosis, SnapshotInfo
-from berth_server.api.verdict import FITS, Verdict, worst
+from berth_server.api.verdict import FITS, Verdict, VerdictCode, worst
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
@@ -187,6 +187,11 @@ class StepResult:
     def verdict(self) -> Verdict:
         """The verdict on the step. A `fill` step always ends with a copy that does not fit."""
         return FITS if self.fits and self.last.is_negative else self.last
+
+    @property
+    def obstacle(self) -> Verdict:
+        """Why the last copy was not placed. A copy that is NotJudged is placed, and has a caveat instead."""
+        return FITS if self.last.code is VerdictCode.NOT_JUDGED else self.last
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from berth_server.api import explanation, group_results, preemption, requests, results, simulation
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
+from berth_server.api.paging import ListQuery
 from berth_server.api.ports import LEASE_SECONDS, Inspection, Service
 from berth_server.api.server_info import ServerInfo
 from berth_server.auth import rights
@@ -17,7 +18,6 @@ from berth_server.auth.access import Authorizer
 from berth_server.auth.redaction import cause, counts, decided, explained, namespaces_of, previewed, simulated
 from berth_server.objects.access import Right
 from berth_server.objects.candidate import PoolKey
-from berth_server.objects.selectors import EVERYTHING, Selector
 
 
 class AuthorizingService:
@@ -200,91 +200,32 @@ class AuthorizingInspection:
             return answer
         return previewed(answer, {each for each in named if await self._authorizer.allows(rights.ITEMS.within(each))})
 
-    async def list_items(
-        self,
-        *,
-        kind: str,
-        namespace: str,
-        phases: Sequence[str],
-        names: Sequence[str] = (),
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-    ) -> results.Page[results.ItemSummary]:
+    async def list_items(self, query: ListQuery) -> results.Page[results.ItemSummary]:
         """See ports.Inspection."""
-        await self._authorizer.check(rights.ITEMS.within(namespace))
-        return await self._inspection.list_items(
-            kind=kind,
-            namespace=namespace,
-            phases=phases,
-            names=names,
-            selector=selector,
-            page_size=page_size,
-            page_token=page_token,
-        )
+        await self._authorizer.check(rights.ITEMS.within(query.namespace))
+        return await self._inspection.list_items(query)
 
-    async def list_groups(
-        self,
-        *,
-        namespace: str,
-        names: Sequence[str] = (),
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-    ) -> results.Page[group_results.GroupSummary]:
+    async def list_groups(self, query: ListQuery) -> results.Page[group_results.GroupSummary]:
         """See ports.Inspection."""
-        await self._authorizer.check(rights.ITEMS.within(namespace))
-        return await self._inspection.list_groups(
-            namespace=namespace, names=names, selector=selector, page_size=page_size, page_token=page_token
-        )
+        await self._authorizer.check(rights.ITEMS.within(query.namespace))
+        return await self._inspection.list_groups(query)
 
-    async def list_candidates(
-        self,
-        *,
-        kind: str,
-        namespace: str,
-        pool: str,
-        names: Sequence[str] = (),
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-    ) -> results.Page[results.CandidateSummary]:
+    async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
         """See ports.Inspection."""
-        await self._authorizer.check(rights.CANDIDATES.within(namespace))
-        return await self._inspection.list_candidates(
-            kind=kind,
-            namespace=namespace,
-            pool=pool,
-            names=names,
-            selector=selector,
-            page_size=page_size,
-            page_token=page_token,
-        )
+        await self._authorizer.check(rights.CANDIDATES.within(query.namespace))
+        return await self._inspection.list_candidates(query)
 
-    async def list_reservations(
-        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
-    ) -> results.Page[results.ReservationInfo]:
+    async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:
         """See ports.Inspection."""
-        await self._authorizer.check(rights.RESERVATIONS.within(namespace))
-        return await self._inspection.list_reservations(
-            namespace=namespace, selector=selector, page_size=page_size, page_token=page_token
-        )
+        await self._authorizer.check(rights.RESERVATIONS.within(query.namespace))
+        return await self._inspection.list_reservations(query)
 
-    async def list_pending(
-        self,
-        *,
-        namespace: str,
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-        unqueued: bool = False,
-    ) -> results.Page[results.PendingItem]:
+    async def list_pending(self, query: ListQuery) -> results.Page[results.PendingItem]:
         """See ports.Inspection. A caller who may not list items gets only the queue."""
-        await self._authorizer.check(rights.PENDING.within(namespace))
-        unqueued = unqueued and await self._authorizer.allows(rights.ITEMS.within(namespace))
-        return await self._inspection.list_pending(
-            namespace=namespace, selector=selector, page_size=page_size, page_token=page_token, unqueued=unqueued
-        )
+        await self._authorizer.check(rights.PENDING.within(query.namespace))
+        if query.include_unqueued and not await self._authorizer.allows(rights.ITEMS.within(query.namespace)):
+            query = replace(query, include_unqueued=False)
+        return await self._inspection.list_pending(query)
 
     async def queue_stats(self) -> results.QueueStats:
         """See ports.Inspection. The statistics cover all namespaces, so the right is cluster-wide."""

@@ -2,15 +2,15 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime
-from hashlib import sha256
 from importlib.metadata import version as version_of
 
 from berth_server.api import group_results, paging, preemption, results, simulation
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, ExplainRequest, ExplainResult
+from berth_server.api.paging import ListQuery
 from berth_server.api.requests import ReadOptions
 from berth_server.api.server_info import PluginInfo, ProfileInfo, ServerInfo, ViewInfo
 from berth_server.config.file import Config
@@ -27,7 +27,6 @@ from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.followed import Absence
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.objects.timestamps import format_time, instant, micros
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.descriptions import reservation_info
@@ -75,161 +74,93 @@ class Inspector:
         """Return the scheduler's planner, with the cluster's time, which stands still if it was loaded from files."""
         return replace(self._service.preemption_planner, now=self._explainer.now())
 
-    async def list_items(
-        self,
-        *,
-        kind: str,
-        namespace: str,
-        phases: Iterable[str],
-        names: Sequence[str] = (),
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-    ) -> results.Page[results.ItemSummary]:
+    async def list_items(self, query: ListQuery) -> results.Page[results.ItemSummary]:
         """See ports.Inspection."""
-        self._service.reader.check_kind(kind, "kind")
-        wanted, named = {phase or "Pending" for phase in phases}, frozenset(names)
+        self._service.reader.check_kind(query.kind, "kind")
+        phases = {phase or "Pending" for phase in query.phases}
 
         def wants(item: Item) -> bool:
-            return (
-                item.kind == kind
-                and (not namespace or item.namespace == namespace)
-                and (not wanted or (item.phase or "Pending") in wanted)
-                and (not named or item.name in named)
-                and selector.matches(item.labels)
-            )
+            in_phase = not phases or (item.phase or "Pending") in phases
+            return item.kind == query.kind and in_phase and query.selects(item.namespace, item.name, item.labels)
 
-        scope = f"{kind}/{namespace}/{sorted(wanted)}{_short(named)}"
-        items, following = await paging.smallest(
-            self._service.state.items.values(), _by_name, wants, page_size, page_token, scope
-        )
+        items, following = await paging.smallest(self._service.state.items.values(), _by_name, wants, query, "items")
         return results.Page([self._item(item) for item in items], following)
 
-    async def list_groups(
-        self,
-        *,
-        namespace: str,
-        names: Sequence[str] = (),
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-    ) -> results.Page[group_results.GroupSummary]:
+    async def list_groups(self, query: ListQuery) -> results.Page[group_results.GroupSummary]:
         """See ports.Inspection."""
         Trees(self._service.reader).check_followed()
-        named = frozenset(names)
         groups, following = await paging.smallest(
             list(self._service.state.groups),
             # Sort by kind too, because a PodGroup and a CompositePodGroup may share a name. The separator is a space,
             # which sorts before every character of a name.
-            lambda each: f"{each.namespace}/{each.name} {each.kind}",
-            lambda each: (
-                namespace in ("", each.namespace)
-                and (not named or each.name in named)
-                and selector.matches(each.labels)
-            ),
-            page_size,
-            page_token,
-            f"groups/{namespace}{_short(named)}",
+            lambda group: f"{group.namespace}/{group.name} {group.kind}",
+            lambda group: query.selects(group.namespace, group.name, group.labels),
+            query,
+            "groups",
         )
         return results.Page(await summaries(self._service.reader, groups), following)
 
-    async def list_candidates(
-        self,
-        *,
-        kind: str,
-        namespace: str,
-        pool: str,
-        names: Sequence[str] = (),
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-    ) -> results.Page[results.CandidateSummary]:
+    async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
         """See ports.Inspection."""
-        self._service.reader.check_kind(kind, "kind")
-        state, named = self._service.state, frozenset(names)
+        self._service.reader.check_kind(query.kind, "kind")
+        candidates = self._service.state.candidates
 
         def wants(candidate: Candidate) -> bool:
-            return (
-                candidate.pool.kind == kind
-                and (not namespace or candidate.namespace == namespace)
-                and (not pool or candidate.pool.name == pool)
-                and (not named or candidate.name in named)
-                and selector.matches(candidate.labels or {})
-            )
+            in_pool = candidate.pool.kind == query.kind and query.pool in ("", candidate.pool.name)
+            return in_pool and query.selects(candidate.namespace, candidate.name, candidate.labels)
 
-        scope = f"candidates/{kind}/{namespace}/{pool}{_short(named)}"
-        found, following = await paging.smallest(
-            state.candidates.values(), _by_name, wants, page_size, page_token, scope
-        )
+        scanned, following = await paging.smallest(candidates.values(), _by_name, wants, query, "candidates")
         # A candidate may have been deleted during the scan.
-        there = [state.candidates[each.uid] for each in found if each.uid in state.candidates]
-        return results.Page([self._candidate(candidate) for candidate in there], following)
+        current = [candidates[candidate.uid] for candidate in scanned if candidate.uid in candidates]
+        return results.Page([self._candidate(candidate, query) for candidate in current], following)
 
-    async def list_reservations(
-        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
-    ) -> results.Page[results.ReservationInfo]:
+    async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:
         """See ports.Inspection."""
-        self._service.reader.require_leader()
         service = self._service
-        every: list[Reservation | results.ReservationInfo] = [*service.reservations]
-        found, following = await paging.smallest(
-            [*every, *standing_rows(service.state, namespace, selector)],
-            lambda each: (
-                f"standing/{each.uid}/{each.candidate.name}"
-                if isinstance(each, results.ReservationInfo)
-                else f"{each.created_at:020d}/{each.id}"
-            ),
-            lambda each: (
-                isinstance(each, results.ReservationInfo)
-                or (namespace in ("", each.item.namespace) and selector.matches(each.item.labels))
-            ),
-            page_size,
-            page_token,
-            f"reservations/{namespace}",
-        )
-        rows = [
-            each if isinstance(each, results.ReservationInfo) else reservation_info(service.clock, each)
-            for each in found
-        ]
+        service.reader.require_leader()
+
+        def order(row: Reservation | results.ReservationInfo) -> str:
+            if isinstance(row, Reservation):
+                return f"{row.created_at:020d}/{row.id}"
+            return f"standing/{row.uid}/{row.candidate.name}"
+
+        def wants(row: Reservation | results.ReservationInfo) -> bool:
+            return not isinstance(row, Reservation) or query.selects(row.item.namespace, row.item.name, row.item.labels)
+
+        standing = standing_rows(service.state, query.namespace, query.selector)
+        every: list[Reservation | results.ReservationInfo] = [*service.reservations, *standing]
+        page, following = await paging.smallest(every, order, wants, query, "reservations")
+        rows = [reservation_info(service.clock, row) if isinstance(row, Reservation) else row for row in page]
         return results.Page(rows, following)
 
-    async def list_pending(
-        self,
-        *,
-        namespace: str,
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-        unqueued: bool = False,
-    ) -> results.Page[results.PendingItem]:
+    async def list_pending(self, query: ListQuery) -> results.Page[results.PendingItem]:
         """See ports.Inspection."""
         self._service.reader.require_leader()
-        scope, state = f"pending/{namespace}", self._service.state
-        start = paging.offset(page_token, scope)
+        state, queue = self._service.state, self._service.queue
+        scope, size = query.scope("pending"), query.page_size
+        start = paging.offset(query.page_token, scope)
         shown: list[results.PendingItem] = []
-        number = 0
-        for found in self._service.queue.listed():
-            if found is None:
+        selected = 0
+        for listed in queue.listed():
+            if listed is None:
                 await asyncio.sleep(0)
                 continue
-            entry, position, pool_position = found
+            entry, position, pool_position = listed
             uid = entry.key.uid
-            item = state.groups.get(uid) if entry.key.is_group else state.items.get(uid)
-            if item is None or (namespace and item.namespace != namespace):
+            subject = state.groups.get(uid) if entry.key.is_group else state.items.get(uid)
+            if subject is None or not query.selects(subject.namespace, subject.name, subject.labels):
                 continue
-            if not selector.matches(item.labels):
-                continue
-            number += 1
-            if number > start + page_size:
-                return results.Page(shown, paging.encode(scope, str(number - 1)))
-            if number > start:
-                shown.append(shown_row(self._service.reader, self._service.queue.row(entry, position, pool_position)))
-        if unqueued:
-            shown += await self._pending.unqueued(
-                namespace, selector, max(start - number, 0), page_size - len(shown) + 1
-            )
-        following = paging.encode(scope, str(start + page_size)) if len(shown) > page_size else ""
-        return results.Page(shown[:page_size], following)
+            selected += 1
+            if selected > start + size:
+                return results.Page(shown, paging.encode(scope, str(selected - 1)))
+            if selected > start:
+                shown.append(shown_row(self._service.reader, queue.row(entry, position, pool_position)))
+        if query.include_unqueued:
+            skipped = max(start - selected, 0)
+            # One row more than fits tells whether another page follows.
+            shown += await self._pending.unqueued(query.namespace, query.selector, skipped, size - len(shown) + 1)
+        following = paging.encode(scope, str(start + size)) if len(shown) > size else ""
+        return results.Page(shown[:size], following)
 
     async def queue_stats(self) -> results.QueueStats:
         """See ports.Inspection."""
@@ -320,7 +251,7 @@ class Inspector:
             priority=item.priority,
         )
 
-    def _candidate(self, candidate: Candidate) -> results.CandidateSummary:
+    def _candidate(self, candidate: Candidate, query: ListQuery) -> results.CandidateSummary:
         state, kind = self._service.state, self._service.kinds[candidate.pool.kind]
         use = state.occupancy.ledger.use(candidate.uid)
         capacity = candidate.capacity or {}
@@ -331,14 +262,9 @@ class Inspector:
             restriction=kind.eligibility.restriction(candidate),
             resources={name: (amount, min(use.get(name, 0), MAX_UNITS)) for name, amount in sorted(capacity.items())},
             node=candidate.node,
-            labels=candidate.labels,
+            labels=candidate.labels if query.include_labels else None,
             overcommitted=any(use.get(name, 0) > amount for name, amount in capacity.items()),
         )
-
-
-def _short(names: frozenset[str]) -> str:
-    """Return a hash of the names for the scope of a page token, or "" if there are none."""
-    return f"/{sha256('/'.join(sorted(names)).encode()).hexdigest()}" if names else ""
 
 
 def _by_name(thing: Item | Candidate) -> str:

@@ -6,16 +6,17 @@ import grpc.aio
 
 from berth_server.auth.callers import CERTIFICATE, LOCAL_IDENTITY, UNIX_IDENTITY, calling
 
+Context = grpc.aio.ServicerContext[Any, Any]
 _SCHEME: Final = "bearer "
 
 
-def caller_of(context: grpc.aio.ServicerContext[Any, Any]) -> str:
+def caller_of(context: Context) -> str:
     """Return the identity of the authenticated caller, or that of the connection if authentication is off."""
     caller = calling.get()
     return identity_of(context) if caller is None else caller.identity
 
 
-def identity_of(context: grpc.aio.ServicerContext[Any, Any]) -> str:
+def identity_of(context: Context) -> str:
     """Return the identity of the connection.
 
     This is `cert:` plus the name in the client certificate. Without a certificate, it is a fixed name for the type of
@@ -30,7 +31,7 @@ def identity_of(context: grpc.aio.ServicerContext[Any, Any]) -> str:
     return LOCAL_IDENTITY
 
 
-def token_of(context: grpc.aio.ServicerContext[Any, Any]) -> str:
+def token_of(context: Context) -> str:
     """Return the call's bearer token. Return the empty string if the call has no token or more than one."""
     given = [value for key, value in context.invocation_metadata() or () if key == "authorization"]
     if len(given) != 1 or not isinstance(given[0], str) or not given[0].lower().startswith(_SCHEME):

@@ -1,10 +1,10 @@
 """Implements berth.v1.InspectionService: decodes each request, calls `Inspection` and encodes the result."""
 
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import AsyncIterator
 from contextlib import aclosing
-from typing import Any, Final
+from typing import Final
 
-import grpc.aio
+from typing_extensions import override
 
 from berth.v1 import history_pb2 as history_pb
 from berth.v1 import inspection_service_pb2 as pb
@@ -17,15 +17,10 @@ from berth_server.auth.audit import audited_caller
 from berth_server.inspection.watch import watch
 from berth_server.observability.logging import Log
 from berth_server.rpc.admission import CallLimiter
-from berth_server.rpc.codec import (
-    decode_inspection,
-    encode_advice,
-    encode_groups,
-    encode_inspection,
-    history,
-    preemption,
-    simulation,
-)
+from berth_server.rpc.callers import Context
+from berth_server.rpc.codec import decode_inspection, history, preemption, simulation
+from berth_server.rpc.codec.manifest import POD, RUN
+from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.deadlines import CallDeadlines
 
 MAX_WATCHES: Final = 256
@@ -43,127 +38,78 @@ class InspectionServicer(InspectionServiceServicer):
         self._watches = CallLimiter(MAX_WATCHES, "watches")
         self._dumps = CallLimiter(MAX_DUMPS, "dumps")
 
-    async def Explain(  # noqa: N802 - named in the proto
-        self,
-        request: pb.ExplainRequest,
-        context: grpc.aio.ServicerContext[pb.ExplainRequest, Awaitable[pb.ExplainResponse]],
-    ) -> pb.ExplainResponse:
-        """Explain an item's scheduling state."""
-        question = decode_inspection.explain_question(request, deadline=self._deadlines.until(context))
-        return encode_advice.explain_response(await self._inspection.explain(question))
+    @override
+    async def Explain(self, request: pb.ExplainRequest, context: Context) -> pb.ExplainResponse:
+        decoded = decode_inspection.explain_question(request, deadline=self._deadlines.until(context))
+        return encoded(pb.ExplainResponse, await self._inspection.explain(decoded))
 
-    async def ExplainPending(  # noqa: N802 - named in the proto
-        self,
-        request: pb.ExplainPendingRequest,
-        context: grpc.aio.ServicerContext[pb.ExplainPendingRequest, Awaitable[pb.ExplainPendingResponse]],
-    ) -> pb.ExplainPendingResponse:
-        """Group the pending items by cause."""
-        question = decode_inspection.explain_pending_request(request, deadline=self._deadlines.until(context))
-        return encode_advice.explain_pending_response(await self._inspection.explain_pending(question))
+    @override
+    async def ExplainPending(self, request: pb.ExplainPendingRequest, context: Context) -> pb.ExplainPendingResponse:
+        decoded = decode_inspection.explain_pending_request(request, deadline=self._deadlines.until(context))
+        return encoded(pb.ExplainPendingResponse, await self._inspection.explain_pending(decoded))
 
-    async def Simulate(  # noqa: N802 - named in the proto
-        self,
-        request: SimulateRequest,
-        context: grpc.aio.ServicerContext[SimulateRequest, Awaitable[SimulateResponse]],
-    ) -> SimulateResponse:
-        """Simulate placements on a copy of the cluster."""
-        question = simulation.simulate_question(request, deadline=self._deadlines.until(context))
-        return simulation.simulate_response(await self._inspection.simulate(question))
+    @override
+    async def Simulate(self, request: SimulateRequest, context: Context) -> SimulateResponse:
+        decoded = simulation.simulate_question(request, deadline=self._deadlines.until(context))
+        return encoded(SimulateResponse, await self._inspection.simulate(decoded))
 
-    async def PreviewPreemption(  # noqa: N802 - named in the proto
-        self,
-        request: PreviewPreemptionRequest,
-        context: grpc.aio.ServicerContext[PreviewPreemptionRequest, Awaitable[PreviewPreemptionResponse]],
-    ) -> PreviewPreemptionResponse:
-        """Show who would be evicted for an item or a group."""
-        question = preemption.preview_request(request, deadline=self._deadlines.until(context))
-        return preemption.preview_response(await self._inspection.preview_preemption(question))
+    @override
+    async def PreviewPreemption(self, request: PreviewPreemptionRequest, context: Context) -> PreviewPreemptionResponse:
+        decoded = preemption.preview_request(request, deadline=self._deadlines.until(context))
+        return encoded(PreviewPreemptionResponse, await self._inspection.preview_preemption(decoded))
 
-    async def ListRuns(  # noqa: N802 - named in the proto
-        self,
-        request: pb.ListRunsRequest,
-        context: grpc.aio.ServicerContext[pb.ListRunsRequest, Awaitable[pb.ListRunsResponse]],  # noqa: ARG002
-    ) -> pb.ListRunsResponse:
-        """List the known Runs."""
-        page = decode_inspection.runs_page(request)
-        return encode_inspection.runs_response(await self._inspection.list_items(**page._asdict()))
+    @override
+    async def ListRuns(self, request: pb.ListRunsRequest, context: Context) -> pb.ListRunsResponse:
+        query = decode_inspection.list_query(request, RUN)
+        return encoded(pb.ListRunsResponse, await self._inspection.list_items(query))
 
-    async def ListPods(  # noqa: N802 - named in the proto
-        self,
-        request: pb.ListPodsRequest,
-        context: grpc.aio.ServicerContext[pb.ListPodsRequest, Awaitable[pb.ListPodsResponse]],  # noqa: ARG002
-    ) -> pb.ListPodsResponse:
-        """List the known Pods."""
-        page = decode_inspection.pods_page(request)
-        return encode_inspection.pods_response(await self._inspection.list_items(**page._asdict()))
+    @override
+    async def ListPods(self, request: pb.ListPodsRequest, context: Context) -> pb.ListPodsResponse:
+        query = decode_inspection.list_query(request, POD)
+        return encoded(pb.ListPodsResponse, await self._inspection.list_items(query))
 
-    async def ListGroups(  # noqa: N802 - named in the proto
-        self,
-        request: pb.ListGroupsRequest,
-        context: grpc.aio.ServicerContext[pb.ListGroupsRequest, Awaitable[pb.ListGroupsResponse]],  # noqa: ARG002
-    ) -> pb.ListGroupsResponse:
-        """List the known groups."""
-        page = decode_inspection.groups_page(request)
-        return encode_groups.groups_response(await self._inspection.list_groups(**page._asdict()))
+    @override
+    async def ListGroups(self, request: pb.ListGroupsRequest, context: Context) -> pb.ListGroupsResponse:
+        query = decode_inspection.list_query(request)
+        return encoded(pb.ListGroupsResponse, await self._inspection.list_groups(query))
 
-    async def ListCandidates(  # noqa: N802 - named in the proto
-        self,
-        request: pb.ListCandidatesRequest,
-        context: grpc.aio.ServicerContext[pb.ListCandidatesRequest, Awaitable[pb.ListCandidatesResponse]],  # noqa: ARG002
-    ) -> pb.ListCandidatesResponse:
-        """List the known Runtime Pods or Nodes."""
-        page = decode_inspection.candidates_page(request)
-        listed = await self._inspection.list_candidates(**page._asdict())
-        return encode_inspection.candidates_response(listed, with_labels=request.include_labels)
+    @override
+    async def ListCandidates(self, request: pb.ListCandidatesRequest, context: Context) -> pb.ListCandidatesResponse:
+        query = decode_inspection.list_query(request, RUN)
+        return encoded(pb.ListCandidatesResponse, await self._inspection.list_candidates(query))
 
-    async def ListReservations(  # noqa: N802 - named in the proto
-        self,
-        request: pb.ListReservationsRequest,
-        context: grpc.aio.ServicerContext[pb.ListReservationsRequest, Awaitable[pb.ListReservationsResponse]],  # noqa: ARG002
+    @override
+    async def ListReservations(
+        self, request: pb.ListReservationsRequest, context: Context
     ) -> pb.ListReservationsResponse:
-        """List the reservations."""
-        page = decode_inspection.namespace_page(request)
-        return encode_inspection.reservations_response(await self._inspection.list_reservations(**page._asdict()))
+        query = decode_inspection.list_query(request)
+        return encoded(pb.ListReservationsResponse, await self._inspection.list_reservations(query))
 
-    async def ListPending(  # noqa: N802 - named in the proto
-        self,
-        request: pb.ListPendingRequest,
-        context: grpc.aio.ServicerContext[pb.ListPendingRequest, Awaitable[pb.ListPendingResponse]],  # noqa: ARG002
-    ) -> pb.ListPendingResponse:
-        """List the items in the queue."""
-        page = decode_inspection.namespace_page(request)
-        rows = await self._inspection.list_pending(**page._asdict(), unqueued=request.include_unqueued)
-        return encode_inspection.pending_response(rows)
+    @override
+    async def ListPending(self, request: pb.ListPendingRequest, context: Context) -> pb.ListPendingResponse:
+        query = decode_inspection.list_query(request)
+        return encoded(pb.ListPendingResponse, await self._inspection.list_pending(query))
 
-    async def GetServerInfo(  # noqa: N802 - named in the proto
-        self,
-        request: pb.GetServerInfoRequest,  # noqa: ARG002 - it has no fields
-        context: grpc.aio.ServicerContext[pb.GetServerInfoRequest, Awaitable[pb.GetServerInfoResponse]],  # noqa: ARG002
-    ) -> pb.GetServerInfoResponse:
-        """Return the server's identity and status."""
-        return encode_inspection.server_info_response(await self._inspection.server_info())
+    @override
+    async def GetServerInfo(self, request: pb.GetServerInfoRequest, context: Context) -> pb.GetServerInfoResponse:
+        return encoded(pb.GetServerInfoResponse, await self._inspection.server_info())
 
-    async def WatchDecisions(  # noqa: N802 - named in the proto
-        self,
-        request: history_pb.WatchDecisionsRequest,
-        context: grpc.aio.ServicerContext[Any, Any],  # noqa: ARG002
+    @override
+    async def WatchDecisions(
+        self, request: history_pb.WatchDecisionsRequest, context: Context
     ) -> AsyncIterator[history_pb.WatchDecisionsResponse]:
-        """Stream the recent decisions, then each new one."""
-        question = history.decisions_question(request)
+        decoded = history.decisions_question(request)
         with self._watches:
-            async with aclosing(watch(self._inspection, question, self._deadlines.clock)) as answers:
+            async with aclosing(watch(self._inspection, decoded, self._deadlines.clock)) as answers:
                 async for answer in answers:
                     for response in history.decisions_responses(answer):
                         yield response
                     if request.once:
                         return
 
-    async def Dump(  # noqa: N802 - named in the proto
-        self,
-        request: history_pb.DumpRequest,
-        context: grpc.aio.ServicerContext[Any, Any],  # noqa: ARG002
-    ) -> AsyncIterator[history_pb.DumpResponse]:
-        """Stream the whole state. This is the only read that is audited."""
+    @override
+    async def Dump(self, request: history_pb.DumpRequest, context: Context) -> AsyncIterator[history_pb.DumpResponse]:
+        # This is the only read that is audited.
         line = {"verb": "dump", "caller": audited_caller(), "redacted": not request.unredacted}
         try:
             with self._dumps:

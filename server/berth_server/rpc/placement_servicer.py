@@ -1,13 +1,11 @@
 """Implements berth.v1.PlacementService: decodes each request, calls the service and encodes the result."""
 
-from collections.abc import Awaitable
-
-import grpc.aio
+from typing_extensions import override
 
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1.placement_service_pb2_grpc import PlacementServiceServicer
 from berth_server.api.ports import Service
-from berth_server.rpc.callers import caller_of
+from berth_server.rpc.callers import Context, caller_of
 from berth_server.rpc.codec import decode, encode
 from berth_server.rpc.deadlines import CallDeadlines
 
@@ -19,68 +17,38 @@ class PlacementServicer(PlacementServiceServicer):
         self._service = service
         self._deadlines = deadlines
 
-    async def Filter(  # noqa: N802 - named in the proto
-        self,
-        request: pb.FilterRequest,
-        context: grpc.aio.ServicerContext[pb.FilterRequest, Awaitable[pb.FilterResponse]],
-    ) -> pb.FilterResponse:
-        """Run the filters on every candidate."""
-        question = decode.filter_question(request, deadline=self._deadlines.until(context))
-        return encode.filter_response(await self._service.filter(question))
+    @override
+    async def Filter(self, request: pb.FilterRequest, context: Context) -> pb.FilterResponse:
+        decoded = decode.filter_question(request, deadline=self._deadlines.until(context))
+        return encode.filter_response(await self._service.filter(decoded))
 
-    async def Score(  # noqa: N802 - named in the proto
-        self,
-        request: pb.ScoreRequest,
-        context: grpc.aio.ServicerContext[pb.ScoreRequest, Awaitable[pb.ScoreResponse]],
-    ) -> pb.ScoreResponse:
-        """Rank the feasible candidates."""
-        question = decode.score_question(request, deadline=self._deadlines.until(context))
-        return encode.score_response(await self._service.score(question))
+    @override
+    async def Score(self, request: pb.ScoreRequest, context: Context) -> pb.ScoreResponse:
+        decoded = decode.score_question(request, deadline=self._deadlines.until(context))
+        return encode.score_response(await self._service.score(decoded))
 
-    async def Plan(  # noqa: N802 - named in the proto
-        self,
-        request: pb.PlanRequest,
-        context: grpc.aio.ServicerContext[pb.PlanRequest, Awaitable[pb.PlanResponse]],
-    ) -> pb.PlanResponse:
-        """Choose a candidate, and reserve it unless this is a dry run."""
-        question = decode.plan_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
-        return encode.plan_response(await self._service.plan(question))
+    @override
+    async def Plan(self, request: pb.PlanRequest, context: Context) -> pb.PlanResponse:
+        decoded = decode.plan_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
+        return encode.plan_response(await self._service.plan(decoded))
 
-    async def PlanBatch(  # noqa: N802 - named in the proto
-        self,
-        request: pb.PlanBatchRequest,
-        context: grpc.aio.ServicerContext[pb.PlanBatchRequest, Awaitable[pb.PlanBatchResponse]],
-    ) -> pb.PlanBatchResponse:
-        """Plan several items in order. A failed plan does not stop the others."""
+    @override
+    async def PlanBatch(self, request: pb.PlanBatchRequest, context: Context) -> pb.PlanBatchResponse:
         batch = decode.plan_batch(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         results = await self._service.plan_batch(batch, independent=request.independent)
         return encode.plan_batch_response(results)
 
-    async def Reserve(  # noqa: N802 - named in the proto
-        self,
-        request: pb.ReserveRequest,
-        context: grpc.aio.ServicerContext[pb.ReserveRequest, Awaitable[pb.ReserveResponse]],
-    ) -> pb.ReserveResponse:
-        """Reserve capacity on the given candidate."""
-        question = decode.reserve_question(
-            request, identity=caller_of(context), deadline=self._deadlines.until(context)
-        )
-        return encode.reserve_response(await self._service.reserve(question))
+    @override
+    async def Reserve(self, request: pb.ReserveRequest, context: Context) -> pb.ReserveResponse:
+        decoded = decode.reserve_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
+        return encode.reserve_response(await self._service.reserve(decoded))
 
-    async def Release(  # noqa: N802 - named in the proto
-        self,
-        request: pb.ReleaseRequest,
-        context: grpc.aio.ServicerContext[pb.ReleaseRequest, Awaitable[pb.ReleaseResponse]],
-    ) -> pb.ReleaseResponse:
-        """Release a reservation."""
-        question = decode.release_question(request, identity=caller_of(context))
-        return pb.ReleaseResponse(released=await self._service.release(question))
+    @override
+    async def Release(self, request: pb.ReleaseRequest, context: Context) -> pb.ReleaseResponse:
+        decoded = decode.release_question(request, identity=caller_of(context))
+        return pb.ReleaseResponse(released=await self._service.release(decoded))
 
-    async def Bind(  # noqa: N802 - named in the proto
-        self,
-        request: pb.BindRequest,
-        context: grpc.aio.ServicerContext[pb.BindRequest, Awaitable[pb.BindResponse]],
-    ) -> pb.BindResponse:
-        """Bind an item, and respond once the outcome of the write is known."""
-        question = decode.bind_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
-        return encode.bind_response(await self._service.bind(question))
+    @override
+    async def Bind(self, request: pb.BindRequest, context: Context) -> pb.BindResponse:
+        decoded = decode.bind_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
+        return encode.bind_response(await self._service.bind(decoded))

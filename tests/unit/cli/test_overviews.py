@@ -57,7 +57,7 @@ async def test_a_refused_list(
 ) -> None:
     """The rest of the output is still shown when the server rejects one list call."""
 
-    async def refuse(**_: object) -> None:
+    async def refuse(*_: object) -> None:
         raise PlacementError(reason, "No.")
 
     async with serving() as rig:

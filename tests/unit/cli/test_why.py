@@ -12,7 +12,7 @@ from berth.cli.item_text import paragraph
 from berth.embedded import serving
 from berth.v1.inspection_service_pb2 import PENDING_STATE_UNSCHEDULABLE, ExplainResponse
 from berth_server.api.explanation import ExplainRequest
-from berth_server.rpc.codec.encode_advice import explain_response
+from berth_server.rpc.codec.responses import encoded
 from testkit.builders import ago, pod, run
 from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
@@ -362,7 +362,7 @@ async def test_of_a_run_in_backoff() -> None:
     await harness.drive()
     harness.put(FREE)
     harness.pump()
-    told = explain_response(await harness.inspector.explain(ExplainRequest(harness.run("train"))))
+    told = encoded(ExplainResponse, await harness.inspector.explain(ExplainRequest(harness.run("train"))))
     assert list(paragraph(told)) == [
         "BackingOff: Run ns/train fits on p2, but is in backoff for another 1 s after 1 attempt.",
         "Status: Pending, created 1m ago, attempt 1, in backoff for another 1s",

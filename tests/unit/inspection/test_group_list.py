@@ -4,6 +4,7 @@ import pytest
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import GroupState, GroupSummary
+from berth_server.api.paging import ListQuery
 from testkit.builders import Json
 from testkit.group_objects import composite, member_run, pod_group, stage
 from testkit.harness import Harness
@@ -16,7 +17,9 @@ async def row(harness: Harness) -> GroupSummary:
     harness.pump()
     await harness.advance(1)
     harness.pump()
-    (found,) = (await harness.inspector.list_groups(namespace="ns", names=["g"], page_size=9, page_token="")).rows
+    (found,) = (
+        await harness.inspector.list_groups(ListQuery(namespace="ns", names=frozenset({"g"}), page_size=9))
+    ).rows
     return found
 
 
@@ -78,7 +81,7 @@ async def test_pages() -> None:
     harness = await stage(pod_group("a-1"), pod_group("a"), composite("a"), pod_group("a", namespace="other"))
     titles, token = [], ""
     for _ in range(3):
-        page = await harness.inspector.list_groups(namespace="ns", page_size=1, page_token=token)
+        page = await harness.inspector.list_groups(ListQuery(namespace="ns", page_size=1, page_token=token))
         titles += [each.group.title for each in page.rows]
         token = page.next_page_token
     assert (titles, token) == (["CompositePodGroup ns/a", "PodGroup ns/a", "PodGroup ns/a-1"], "")

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from berth_server.api.errors import PlacementError
+from berth_server.api.paging import ListQuery
 from berth_server.api.results import Page
 from testkit.builders import pod, run
 from testkit.harness import Harness
@@ -17,15 +18,15 @@ Listing = Callable[[Harness, str], Coroutine[Any, Any, Page[Any]]]
 
 
 def _runs(harness: Harness, token: str) -> Coroutine[Any, Any, Page[Any]]:
-    return harness.inspector.list_items(kind="Run", namespace="", phases=(), page_size=1000, page_token=token)
+    return harness.inspector.list_items(ListQuery(kind="Run", page_size=1000, page_token=token))
 
 
 def _pending(harness: Harness, token: str) -> Coroutine[Any, Any, Page[Any]]:
-    return harness.inspector.list_pending(namespace="", page_size=1000, page_token=token)
+    return harness.inspector.list_pending(ListQuery(page_size=1000, page_token=token))
 
 
 def _candidates(harness: Harness, token: str) -> Coroutine[Any, Any, Page[Any]]:
-    return harness.inspector.list_candidates(kind="Run", namespace="", pool="", page_size=1000, page_token=token)
+    return harness.inspector.list_candidates(ListQuery(kind="Run", page_size=1000, page_token=token))
 
 
 async def _all(harness: Harness, listing: Listing) -> list[str]:
@@ -53,13 +54,13 @@ async def test_only_what_is_named() -> None:
     runs = [run(name, namespace=namespace) for namespace in ("a", "b") for name in ("x", "y", "z")]
     harness = await Harness(*runs, pod("x"), pod("y")).start()
     inspector = harness.inspector
-    named: dict[str, Any] = {"kind": "Run", "namespace": "", "phases": (), "page_size": 3}
-    first = await inspector.list_items(**named, names=["z", "x"], page_token="")
-    rest = await inspector.list_items(**named, names=["x", "z"], page_token=first.next_page_token)
+    named: dict[str, Any] = {"kind": "Run", "page_size": 3}
+    first = await inspector.list_items(ListQuery(**named, names=frozenset({"z", "x"})))
+    rest = await inspector.list_items(ListQuery(**named, names=frozenset({"x", "z"}), page_token=first.next_page_token))
     assert [f"{row.namespace}/{row.name}" for row in [*first.rows, *rest.rows]] == ["a/x", "a/z", "b/x", "b/z"]
     with pytest.raises(PlacementError, match="start again"):
-        await inspector.list_items(**named, names=["x"], page_token=first.next_page_token)
-    pods = await inspector.list_candidates(kind="Run", namespace="", pool="", names=["y"], page_size=9, page_token="")
+        await inspector.list_items(ListQuery(**named, names=frozenset({"x"}), page_token=first.next_page_token))
+    pods = await inspector.list_candidates(ListQuery(kind="Run", names=frozenset({"y"}), page_size=9))
     assert [row.candidate.name for row in pods.rows] == ["y"]
 
 
@@ -81,8 +82,8 @@ async def test_the_waiting_are_listed_by_state_across_steps() -> None:
     harness = await Harness(*(run(f"r{number:04}") for number in range(1200))).start()
     await harness.driver.step(wait=0)
     await harness.driver.settle()
-    page = await harness.inspector.list_pending(namespace="", page_size=1000, page_token="")
-    rest = await harness.inspector.list_pending(namespace="", page_size=1000, page_token=page.next_page_token)
+    page = await harness.inspector.list_pending(ListQuery(page_size=1000))
+    rest = await harness.inspector.list_pending(ListQuery(page_size=1000, page_token=page.next_page_token))
     rows = [*page.rows, *rest.rows]
     by_state: dict[str, list[int]] = {}
     for row in rows:
@@ -110,5 +111,5 @@ async def test_the_waiting_are_listed_by_state_across_steps() -> None:
 )
 async def test_the_status_of_a_node(spec, want) -> None:
     harness = await stage(node_json() | {"spec": spec})
-    page = await harness.inspector.list_candidates(kind="Pod", namespace="", pool="", page_size=9, page_token="")
+    page = await harness.inspector.list_candidates(ListQuery(kind="Pod", page_size=9))
     assert [(each.reason, each.restriction) for each in page.rows] == [("", want)]

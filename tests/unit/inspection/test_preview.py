@@ -8,12 +8,14 @@ import pytest
 import berth
 from berth import whatif
 from berth.v1 import preemption_pb2 as pb
-from berth.v1.simulation_pb2 import SimulateRequest
+from berth.v1.preemption_pb2 import PreviewPreemptionResponse
+from berth.v1.simulation_pb2 import SimulateRequest, SimulateResponse
 from berth_server.auth.authorizing import AuthorizingInspection
 from berth_server.objects.access import Right
 from berth_server.placement.context import steps
-from berth_server.rpc.codec.preemption import preview_request, preview_response
-from berth_server.rpc.codec.simulation import simulate_question, simulate_response
+from berth_server.rpc.codec.preemption import preview_request
+from berth_server.rpc.codec.responses import encoded
+from berth_server.rpc.codec.simulation import simulate_question
 from testkit.builders import metadata, run
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.group_objects import member_pod, pod_group, stage
@@ -50,12 +52,14 @@ def gang(minimum, size, **spec):
 async def preview(inspection, what):
     step = whatif.step(what)
     request = pb.PreviewPreemptionRequest(**{(field := step.WhichOneof("what")): getattr(step, field)})
-    return preview_response(await inspection.preview_preemption(preview_request(request, deadline=None)))
+    return encoded(
+        PreviewPreemptionResponse, await inspection.preview_preemption(preview_request(request, deadline=None))
+    )
 
 
 async def simulate(inspection, *what, **more):
     request = SimulateRequest(steps=what, preempt=True, **more)
-    return simulate_response(await inspection.simulate(simulate_question(request, deadline=None)))
+    return encoded(SimulateResponse, await inspection.simulate(simulate_question(request, deadline=None)))
 
 
 def told(answer):

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.paging import ListQuery
 from berth_server.api.ports import OutcomeUnknownError
 from berth_server.api.requests import (
     BindRequest,
@@ -95,9 +96,9 @@ async def test_it_is_asked_like_any_other() -> None:
     manifest = json.dumps({"metadata": {"name": "new", "namespace": "ns"}}).encode()
     dry = await service.plan(PlanRequest(HypotheticalItem(ACTOR, manifest), "me", dry_run=True))
     assert isinstance(dry.result, Fits)
-    items = await harness.inspector.list_items(kind=ACTOR, namespace="", phases=(), page_size=9, page_token="")
+    items = await harness.inspector.list_items(ListQuery(kind=ACTOR, page_size=9))
     assert [row.name for row in items.rows] == ["a", "b"]
-    candidates = await harness.inspector.list_candidates(kind=ACTOR, namespace="", pool="", page_size=9, page_token="")
+    candidates = await harness.inspector.list_candidates(ListQuery(kind=ACTOR, page_size=9))
     assert [(row.candidate.name, row.resources) for row in candidates.rows] == [
         ("w1", {"seats": (1, 1)}),
         ("w2", {"seats": (3, 0)}),

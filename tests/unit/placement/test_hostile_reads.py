@@ -11,6 +11,7 @@ from berth import whatif
 from berth_server.api import paging
 from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import ExplainRequest
+from berth_server.api.paging import ListQuery
 from berth_server.api.requests import HypotheticalItem, PlanRequest
 from berth_server.inspection.simulate import tree_placer
 from berth_server.placement.context import steps
@@ -46,7 +47,9 @@ async def test_a_forged_page_token(after: str) -> None:
     """It is the caller's mistake, not a bug of the server."""
     inspector = (await stage()).inspector
     with pytest.raises(PlacementError, match="page_token must be"):
-        await inspector.list_pending(namespace="", page_size=1, page_token=paging.encode("pending/", after))
+        await inspector.list_pending(
+            ListQuery(page_size=1, page_token=paging.encode(ListQuery().scope("pending"), after))
+        )
 
 
 @pytest.mark.parametrize("rpc", ["PlanBatch", "GetServerInfo"])

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.paging import ListQuery
 from berth_server.api.ports import FencedError
 from berth_server.api.requests import (
     BindRequest,
@@ -32,9 +33,9 @@ Ask = Callable[[Harness], Awaitable[object]]
         pytest.param(lambda h: h.service.pop(max_items=1, wait=0), id="pop"),
         pytest.param(lambda h: h.service.done("attempt"), id="done"),
         pytest.param(lambda h: h.service.score(ScoreRequest(h.run("a"))), id="score-of-the-leader"),
-        pytest.param(lambda h: h.inspector.list_pending(namespace="", page_size=1, page_token=""), id="list-pending"),
+        pytest.param(lambda h: h.inspector.list_pending(ListQuery(page_size=1)), id="list-pending"),
         pytest.param(
-            lambda h: h.inspector.list_reservations(namespace="", page_size=1, page_token=""),
+            lambda h: h.inspector.list_reservations(ListQuery(page_size=1)),
             id="list-reservations",
         ),
     ],

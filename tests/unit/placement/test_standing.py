@@ -3,6 +3,7 @@
 import pytest
 
 from berth_server.api.explanation import ExplainRequest
+from berth_server.api.paging import ListQuery
 from berth_server.api.requests import ExistingItem
 from berth_server.app.dump_records import RECORDS
 from berth_server.config.faults import ConfigError
@@ -76,9 +77,9 @@ async def test_both_sides_are_told(members):
     assert reason.reason == "ReservedForWaiting"
     assert "reserved for PodGroup ns/g, which has waited long" in reason.nearest_miss
     assert "PodGroup ns/g has a standing reservation" in (await why("g0")).notes[0]
-    (row,) = (await harness.inspector.list_reservations(namespace="ns", page_size=10, page_token="")).rows
+    (row,) = (await harness.inspector.list_reservations(ListQuery(namespace="ns", page_size=10))).rows
     assert (row.state.value, row.kind, row.name, row.candidate.name) == ("STANDING", "PodGroup", "g", "n")
-    assert not (await harness.inspector.list_reservations(namespace="other", page_size=10, page_token="")).rows
+    assert not (await harness.inspector.list_reservations(ListQuery(namespace="other", page_size=10))).rows
     assert harness.metric("berth_standing_reservation_changes_total", change="created") == 1
 
 

@@ -3,10 +3,10 @@
 An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the set of an item's candidates.
 """
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator
 from typing import TYPE_CHECKING, Protocol
 
-from berth_server.objects.selectors import EVERYTHING, Selector
+from berth_server.api.paging import ListQuery
 
 if TYPE_CHECKING:
     from berth_server.api import explanation, group_results, preemption, results, simulation
@@ -33,62 +33,24 @@ class Inspection(Protocol):
         """Return the victims and the placement of the preemption that Berth would make for an item or a group."""
         ...
 
-    async def list_items(
-        self,
-        *,
-        kind: str,
-        namespace: str,
-        phases: Sequence[str],
-        names: Sequence[str] = (),
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-    ) -> "results.Page[results.ItemSummary]":
-        """List the items of a kind, sorted by namespace and name. Empty `phases` or `names` match all."""
+    async def list_items(self, query: ListQuery) -> "results.Page[results.ItemSummary]":
+        """List the items of a kind, sorted by namespace and name."""
         ...
 
-    async def list_groups(
-        self,
-        *,
-        namespace: str,
-        names: Sequence[str] = (),
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-    ) -> "results.Page[group_results.GroupSummary]":
-        """List PodGroups and CompositePodGroups, sorted by namespace and name. Empty `names` matches all."""
+    async def list_groups(self, query: ListQuery) -> "results.Page[group_results.GroupSummary]":
+        """List PodGroups and CompositePodGroups, sorted by namespace and name."""
         ...
 
-    async def list_candidates(
-        self,
-        *,
-        kind: str,
-        namespace: str,
-        pool: str,
-        names: Sequence[str] = (),
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-    ) -> "results.Page[results.CandidateSummary]":
-        """List the candidates for a kind of item, sorted by namespace and name. Empty `pool` or `names` match all."""
+    async def list_candidates(self, query: ListQuery) -> "results.Page[results.CandidateSummary]":
+        """List the candidates for a kind of item, sorted by namespace and name."""
         ...
 
-    async def list_reservations(
-        self, *, namespace: str, selector: Selector = EVERYTHING, page_size: int, page_token: str
-    ) -> "results.Page[results.ReservationInfo]":
+    async def list_reservations(self, query: ListQuery) -> "results.Page[results.ReservationInfo]":
         """List the reservations, oldest first. A reservation exists until the watch shows its item as assigned."""
         ...
 
-    async def list_pending(
-        self,
-        *,
-        namespace: str,
-        selector: Selector = EVERYTHING,
-        page_size: int,
-        page_token: str,
-        unqueued: bool = False,
-    ) -> "results.Page[results.PendingItem]":
-        """List the items and group trees in the queue, next first. `unqueued` appends the other waiting items."""
+    async def list_pending(self, query: ListQuery) -> "results.Page[results.PendingItem]":
+        """List the items and group trees in the queue, next first."""
         ...
 
     async def queue_stats(self) -> "results.QueueStats":

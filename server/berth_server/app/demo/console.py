@@ -22,6 +22,7 @@ from berth.cli.table import GAP, Table, cut, some
 from berth_server.api import results
 from berth_server.api.decisions import Decision, DecisionsRequest
 from berth_server.api.group_results import GroupSummary
+from berth_server.api.paging import ListQuery
 from berth_server.api.ports import Inspection
 from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.app.demo.console_groups import roots, started, waiting_row
@@ -116,9 +117,7 @@ class Console:
         for kind in self._service.kinds:
             token, more = "", True
             while more:
-                page = await self._inspector.list_items(
-                    kind=kind.name, namespace="", phases=(), page_size=PAGE, page_token=token
-                )
+                page = await self._inspector.list_items(ListQuery(kind=kind.name, page_size=PAGE, page_token=token))
                 found.extend(page.rows)
                 token = page.next_page_token
                 more = bool(token)
@@ -153,7 +152,7 @@ class Console:
 
     async def _placements(self, kind: str, items: Items) -> tuple[list[tuple[str, str, list[str]]], int]:
         """Return rows for the first ROWS candidates, and the total number of candidates."""
-        page = await self._inspector.list_candidates(kind=kind, namespace="", pool="", page_size=ROWS, page_token="")
+        page = await self._inspector.list_candidates(ListQuery(kind=kind, page_size=ROWS))
         there: dict[tuple[str, str], list[str]] = {}
         for item in items:
             if item.assigned is not None:

@@ -9,6 +9,7 @@ from typing import Final
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import GroupOutcome, GroupState, GroupSummary
+from berth_server.api.paging import ListQuery
 from berth_server.api.ports import Inspection
 from berth_server.api.requests import GroupRef, PlanGroupRequest
 from berth_server.framework.kinds import Kinds
@@ -23,7 +24,7 @@ async def roots(kinds: Kinds, inspector: Inspection) -> list[GroupSummary]:
     found: list[GroupSummary] = []
     token, more = "", POD_GROUP in kinds.followed
     while more:
-        page = await inspector.list_groups(namespace="", page_size=_PAGE, page_token=token)
+        page = await inspector.list_groups(ListQuery(page_size=_PAGE, page_token=token))
         found += [row for row in page.rows if not row.group.parent]
         token, more = page.next_page_token, bool(page.next_page_token)
     return found

@@ -10,39 +10,20 @@ from typing import Any, Final
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 from berth_server.api import results
-from berth_server.api.verdict import Verdict, VerdictCode
-from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
+from berth_server.api.verdict import Verdict
+from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
 from berth_server.objects.candidate import CandidateRef
+from berth_server.rpc.codec.by_name import enum_numbers
 from berth_server.rpc.codec.times import put_instant, put_span
 from berth_server.rpc.errors import TABLE
 
 _MAX_INT64: Final = 2**63 - 1
 _MIN_INT32: Final = -(2**31)
 _MAX_INT32: Final = 2**31 - 1
-_STATE: Final = {
-    results.ReservationState.HELD: pb.RESERVATION_STATE_HELD,
-    results.ReservationState.PRE_BINDING: pb.RESERVATION_STATE_PRE_BINDING,
-    results.ReservationState.BINDING: pb.RESERVATION_STATE_BINDING,
-    results.ReservationState.UNCONFIRMED: pb.RESERVATION_STATE_UNCONFIRMED,
-    results.ReservationState.BOUND: pb.RESERVATION_STATE_BOUND,
-    results.ReservationState.STANDING: pb.RESERVATION_STATE_STANDING,
-}
-_OUTCOME: Final = {
-    results.BindOutcome.BOUND: placement_pb.BIND_OUTCOME_BOUND,
-    results.BindOutcome.ALREADY_BOUND: placement_pb.BIND_OUTCOME_ALREADY_BOUND,
-}
-_VERDICT: Final = {code: pb.VerdictCode.Value(f"VERDICT_CODE_{code.name}") for code in VerdictCode}
-_WHY: Final = {
-    IneligibleReason.TERMINAL: placement_pb.INELIGIBLE_REASON_TERMINAL,
-    IneligibleReason.TERMINATING: placement_pb.INELIGIBLE_REASON_TERMINATING,
-    IneligibleReason.CANCELLED: placement_pb.INELIGIBLE_REASON_CANCELLED,
-    IneligibleReason.NO_RUNTIME: placement_pb.INELIGIBLE_REASON_NO_RUNTIME,
-    IneligibleReason.UNSUPPORTED_FIELD: placement_pb.INELIGIBLE_REASON_UNSUPPORTED_FIELD,
-    IneligibleReason.RETRY_DELAY: placement_pb.INELIGIBLE_REASON_RETRY_DELAY,
-    IneligibleReason.OTHER_SCHEDULER: placement_pb.INELIGIBLE_REASON_OTHER_SCHEDULER,
-    IneligibleReason.SCHEDULING_GATED: placement_pb.INELIGIBLE_REASON_SCHEDULING_GATED,
-    IneligibleReason.NOT_JUDGED: placement_pb.INELIGIBLE_REASON_NOT_JUDGED,
-}
+_STATE: Final = enum_numbers(pb.ReservationState.DESCRIPTOR)
+_OUTCOME: Final = enum_numbers(placement_pb.BindOutcome.DESCRIPTOR)
+_VERDICT: Final = enum_numbers(pb.VerdictCode.DESCRIPTOR)
+_WHY: Final = enum_numbers(placement_pb.IneligibleReason.DESCRIPTOR)
 
 
 def int32(value: int) -> int:
@@ -101,9 +82,15 @@ def reserve_response(answer: results.ReserveResult) -> placement_pb.ReserveRespo
 
 def bind_response(answer: results.BindResult) -> placement_pb.BindResponse:
     """Encode an assignment."""
-    response = placement_pb.BindResponse(outcome=_OUTCOME[answer.outcome], resource_version=str(answer.version))
-    put_candidate(response.candidate, answer.candidate)
+    response = placement_pb.BindResponse()
+    put_bind(response, answer)
     return response
+
+
+def put_bind(response: placement_pb.BindResponse, answer: results.BindResult) -> None:
+    """Fill a BindResponse."""
+    response.outcome, response.resource_version = _OUTCOME[answer.outcome.name], str(answer.version)
+    put_candidate(response.candidate, answer.candidate)
 
 
 def put_plan(response: placement_pb.PlanResponse, answer: results.PlanResult) -> None:
@@ -140,7 +127,7 @@ def put_reservation(into: pb.Reservation, reservation: results.ReservationInfo) 
     requests = into.requests
     for resource, amount in reservation.requests.items():
         requests[resource] = amount
-    into.state = _STATE[reservation.state]
+    into.state = _STATE[reservation.state.name]
     if reservation.held_until is not None:
         put_instant(into.held_until, reservation.held_until)
     into.owner = reservation.owner
@@ -165,7 +152,7 @@ def _put_head(
 
 def put_verdict(into: pb.Verdict, verdict: Verdict) -> None:
     """Fill a verdict."""
-    into.code = _VERDICT[verdict.code]
+    into.code = _VERDICT[verdict.code.name]
     if verdict.reason:
         into.reason, into.message = verdict.reason, verdict.message
     for invalid in verdict.invalid_fields:
@@ -191,8 +178,13 @@ def put_diagnosis(into: pb.Diagnosis, diagnosis: results.Diagnosis) -> None:
     into.feasible = diagnosis.feasible
     into.message = diagnosis.message
     for caveat in diagnosis.caveats:
-        into.caveats.append(f"not_judged: {caveat}")
+        into.caveats.append(caveat_text(caveat))
     add_reasons(into.reasons.add, diagnosis.reasons)
+
+
+def caveat_text(caveat: str) -> str:
+    """Return a caveat as responses have it."""
+    return f"not_judged: {caveat}"
 
 
 def add_reasons(add: Callable[..., pb.ReasonCount], reasons: Iterable[results.ReasonCount]) -> None:
@@ -247,7 +239,7 @@ def _put_result(response: placement_pb.PlanResponse, result: results.PlanOutcome
             response.unschedulable.SetInParent()
             _put_aside(response.unschedulable, result)
         case Ineligible():
-            response.ineligible.why = _WHY[result.why]
+            response.ineligible.why = _WHY[result.why.name]
             response.ineligible.detail = result.detail
             if result.until is not None:
                 put_instant(response.ineligible.until, result.until)

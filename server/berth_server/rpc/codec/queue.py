@@ -68,11 +68,6 @@ def pop_response(popped: Iterable[results.PoppedItem], clock: Clock) -> pb.PopRe
     return response
 
 
-def stats_response(stats: results.QueueStats) -> pb.WatchQueueStatsResponse:
-    """Encode the queue's current statistics."""
-    return pb.WatchQueueStatsResponse(items=stats.items, popped=stats.popped, done=stats.done, brake=stats.brake)
-
-
 def _put_item(into: pb.PoppedItem, item: ExistingItem, *, is_group: bool) -> None:
     if is_group:
         key = into.pod_group if item.kind == POD_GROUP else into.composite_pod_group

@@ -1,4 +1,4 @@
-"""Decodes the request and encodes the response of Simulate. Raises PlacementError INVALID_FIELD with all violations."""
+"""Decodes the request of Simulate. Raises PlacementError INVALID_FIELD with all violations."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -16,19 +16,13 @@ from berth_server.api.simulation import (
     Drain,
     Resize,
     SimulateRequest,
-    SimulateResult,
     Step,
-    StepResult,
     Without,
 )
-from berth_server.api.verdict import VerdictCode
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.rpc.codec import fields, parts
-from berth_server.rpc.codec.encode import int32, put_diagnosis, put_snapshot, put_verdict
-from berth_server.rpc.codec.encode_groups import plan_group_response
 from berth_server.rpc.codec.inline_group import checked_tree, inline_group, of_template
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json, as_object
-from berth_server.rpc.codec.preemption import preview_response
 from berth_server.rpc.codec.template import TEMPLATES
 from berth_server.rpc.codec.violations import Violations
 
@@ -68,47 +62,6 @@ def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) ->
     return check.passed(
         SimulateRequest(steps, valid, read, objects, request.copies, request.fill_copies, request.preempt)
     )
-
-
-def simulate_response(answer: SimulateResult) -> pb.SimulateResponse:
-    """Encode the result of a simulation."""
-    response = pb.SimulateResponse(fits=answer.fits, copies=answer.copies)
-    put_snapshot(response.snapshot, answer.snapshot)
-    put_verdict(response.verdict, answer.verdict)
-    response.results.extend(map(_result, answer.results))
-    response.evicted.extend(map(_result, answer.evicted))
-    for each in answer.added:
-        response.added.add(like=each.like, count=each.count, daemon_pods=each.daemons)
-    return response
-
-
-def _result(each: StepResult) -> pb.SimulationResult:
-    result = pb.SimulationResult(
-        title=each.name.title,
-        kind=each.name.kind,
-        namespace=each.name.namespace,
-        name=each.name.name,
-        fits=each.fits,
-        requested=int32(each.step.requested),
-        placed=each.placed,
-        items_requested=int32(each.items),
-        items_placed=each.items_placed,
-        would_fit_if=each.would_fit_if,
-        caveats=each.caveats,
-        per_node=each.step.per_candidate,
-    )
-    put_verdict(result.verdict, each.verdict)
-    if each.last.code is not VerdictCode.NOT_JUDGED:  # such a copy is placed, and has a caveat
-        result.reason, result.message = each.last.reason, each.last.message
-    for name, count in sorted(each.placements.items()):
-        result.placements.add(candidate=name, count=count)
-    if each.diagnosis is not None:
-        put_diagnosis(result.diagnosis, each.diagnosis)
-    if each.group is not None:
-        result.group.CopyFrom(plan_group_response(each.group))
-    if each.preemption is not None:
-        result.preemption.CopyFrom(preview_response(each.preemption))
-    return result
 
 
 def _step(step: pb.SimulationStep, field: str, check: Violations) -> Step:

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from berth_server.api.explanation import ExplainRequest, ExplainResult
+from berth_server.api.paging import ListQuery
 from berth_server.api.requests import Consistency, ExistingItem, HypotheticalItem, ReadOptions
 from berth_server.api.results import Fits, Unschedulable
 from testkit.builders import ago, pod, run
@@ -106,7 +107,7 @@ async def test_its_place_in_the_queue() -> None:
     """Explain counts the items in the same queue state, both overall and in the item's pool."""
     runs = [run(f"r{number}", runtime="js" if number % 2 else "py") for number in range(6)]
     harness = await Harness(*runs, FREE).start()
-    for row in (await harness.inspector.list_pending(namespace="", page_size=9, page_token="")).rows:
+    for row in (await harness.inspector.list_pending(ListQuery(page_size=9))).rows:
         place = (await explain(harness, row.name)).queue
         assert place is not None
         assert (place.item, place.of, place.pool_of) == (row, 6, 3)

@@ -4,7 +4,9 @@ import pytest
 
 from berth import whatif
 from berth.v1 import simulation_pb2 as pb
-from berth_server.rpc.codec.simulation import simulate_question, simulate_response
+from berth.v1.simulation_pb2 import SimulateResponse
+from berth_server.rpc.codec.responses import encoded
+from berth_server.rpc.codec.simulation import simulate_question
 from testkit.pods import node_json, pod_json
 from tests.unit.inspection.simulate.test_simulator import stage
 
@@ -30,7 +32,7 @@ async def ask(*manifests, objects=(), cluster=(), **fields):
     request = pb.SimulateRequest(steps=map(whatif.step, manifests), **fields)
     for each in objects:
         request.objects.add().update(each)
-    return simulate_response(await harness.inspector.simulate(simulate_question(request, deadline=None)))
+    return encoded(SimulateResponse, await harness.inspector.simulate(simulate_question(request, deadline=None)))
 
 
 CASES = {

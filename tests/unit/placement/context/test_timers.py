@@ -7,6 +7,7 @@ from math import inf
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.paging import ListQuery
 from berth_server.api.requests import BindRequest, FilterRequest, PlanRequest, ReserveRequest, ScoreRequest
 from berth_server.api.results import AlreadyReserved, Reserved, Unschedulable
 from berth_server.placement.context.timers import Timers
@@ -51,11 +52,11 @@ async def _score(harness: Harness) -> bool:
 
 
 async def _reservations(harness: Harness) -> bool:
-    return not (await harness.inspector.list_reservations(namespace="", page_size=9, page_token="")).rows
+    return not (await harness.inspector.list_reservations(ListQuery(page_size=9))).rows
 
 
 async def _candidates(harness: Harness) -> bool:
-    page = await harness.inspector.list_candidates(kind="Run", namespace="", pool="", page_size=9, page_token="")
+    page = await harness.inspector.list_candidates(ListQuery(kind="Run", page_size=9))
     return page.rows[0].resources["runs"] == (1, 0)
 
 

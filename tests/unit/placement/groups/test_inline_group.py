@@ -5,10 +5,11 @@ from typing import Any
 import pytest
 
 import berth
+from berth.v1.group_service_pb2 import PlanGroupResponse
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.group_results import GroupOutcome, PlanGroupResult
 from berth_server.rpc.codec.decode_groups import plan_group_question
-from berth_server.rpc.codec.encode_groups import plan_group_response
+from berth_server.rpc.codec.responses import encoded
 from testkit.builders import Json
 from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.harness import Harness
@@ -141,7 +142,7 @@ async def test_mangled_manifests_get_an_answer_or_a_violation() -> None:
     for number in range(1500):
         try:
             answer = await asked(harness, *(fuzzer.manifest() for _ in range(1 + number % 2)))
-            seen.add(plan_group_response(answer).reason)
+            seen.add(encoded(PlanGroupResponse, answer).reason)
         except PlacementError as error:
             seen.add(error.reason)
     assert seen >= {Reason.INVALID_FIELD, "Unschedulable", "PodGroupError"}

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from berth_server.api.paging import ListQuery
 from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
 from berth_server.queue.key import KeyState
 from testkit.builders import Json, pod, run
@@ -32,7 +33,7 @@ def state(harness: Harness, uid: str = G) -> KeyState | None:
 
 async def reasons(harness: Harness, uid: str = G) -> list[str]:
     """Return the reasons that ListPending gives for a key."""
-    page = await harness.inspector.list_pending(namespace="", page_size=100, page_token="")
+    page = await harness.inspector.list_pending(ListQuery(page_size=100))
     return [word for row in page.rows if row.uid == uid for word in row.reasons]
 
 

@@ -8,6 +8,7 @@ from google.protobuf.duration_pb2 import Duration
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import placement_service_pb2 as pb
 from berth_server.api.errors import Reason
+from berth_server.api.paging import ListQuery
 from berth_server.api.requests import (
     BindRequest,
     Consistency,
@@ -22,7 +23,6 @@ from berth_server.api.requests import (
 )
 from berth_server.api.results import Failure
 from berth_server.objects.candidate import CandidateRef
-from berth_server.objects.selectors import EVERYTHING
 from berth_server.rpc.codec import decode, decode_inspection
 
 RUN: Any = {"run": {"name": "train"}}
@@ -179,12 +179,10 @@ def test_a_wrong_plan_of_a_batch_fails_in_its_place() -> None:
 
 def test_decodes_lists() -> None:
     """The page size defaults to 100. An empty namespace stays empty and means all namespaces."""
-    runs = decode_inspection.runs_page(inspection_pb.ListRunsRequest(phases=["Running", "Pending"], names=["b"]))
-    assert runs == ("Run", "", ("Running", "Pending"), ("b",), 100, "", EVERYTHING)
-    candidates = decode_inspection.candidates_page(
-        inspection_pb.ListCandidatesRequest(namespace="a", runtime="py", page_size=5, page_token=NEXT)
-    )
-    assert candidates == ("Run", "a", "py", (), 5, NEXT, EVERYTHING)
-    assert decode_inspection.namespace_page(inspection_pb.ListPendingRequest()) == ("", 100, "", EVERYTHING)
+    runs = decode_inspection.list_query(inspection_pb.ListRunsRequest(phases=["Running"], names=["b"]), "Run")
+    assert runs == ListQuery(kind="Run", phases=frozenset({"Running"}), names=frozenset({"b"}), page_size=100)
+    candidates = inspection_pb.ListCandidatesRequest(kind="Pod", runtime="py", include_labels=True)
+    assert decode_inspection.list_query(candidates, "Run") == ListQuery(kind="Pod", pool="py", include_labels=True)
+    assert decode_inspection.list_query(inspection_pb.ListPendingRequest()) == ListQuery(namespace="", page_size=100)
     reservations = inspection_pb.ListReservationsRequest(namespace="a", page_size=5, page_token=NEXT)
-    assert decode_inspection.namespace_page(reservations) == ("a", 5, NEXT, EVERYTHING)
+    assert decode_inspection.list_query(reservations) == ListQuery(namespace="a", page_size=5, page_token=NEXT)

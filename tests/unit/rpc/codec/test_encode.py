@@ -6,11 +6,21 @@ from typing import Any
 import pytest
 from google.protobuf.json_format import MessageToDict
 
+from berth.v1.inspection_service_pb2 import (
+    GetServerInfoResponse,
+    ListCandidatesResponse,
+    ListPendingResponse,
+    ListPodsResponse,
+    ListReservationsResponse,
+    ListRunsResponse,
+)
 from berth_server.api import results
 from berth_server.api.errors import Reason
+from berth_server.api.paging import ListQuery
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid, Violation
 from berth_server.objects.candidate import PoolKey
-from berth_server.rpc.codec import encode, encode_inspection
+from berth_server.rpc.codec import encode
+from berth_server.rpc.codec.responses import encoded
 from testkit.fakes.placement_service import (
     EVALUATED_AT,
     POOL,
@@ -214,16 +224,16 @@ def test_encodes_an_assignment(outcome: results.BindOutcome) -> None:
 
 async def test_encodes_reservations() -> None:
     """ListReservations encodes a reservation in the same way as Reserve."""
-    page = await FakeService().list_reservations(namespace="", page_size=1, page_token="")
+    page = await FakeService().list_reservations(ListQuery())
     want = {"reservations": [RESERVATION], "nextPageToken": "more"}
-    assert MessageToDict(encode_inspection.reservations_response(page)) == want
+    assert MessageToDict(encoded(ListReservationsResponse, page)) == want
 
 
 @pytest.mark.parametrize("state", results.PendingState)
 async def test_encodes_what_waits(state: results.PendingState) -> None:
     """A queue entry has its state, position and reasons. Every state has a protobuf enum value."""
-    page = await FakeService().list_pending(namespace="", page_size=1, page_token="")
-    response = encode_inspection.pending_response(results.Page([replace(page.rows[0], state=state)], "more"))
+    page = await FakeService().list_pending(ListQuery())
+    response = encoded(ListPendingResponse, results.Page([replace(page.rows[0], state=state)], "more"))
     want = {
         "item": {"namespace": "default", "name": "train", "uid": "run-uid"},
         "kind": "Run",
@@ -242,7 +252,7 @@ async def test_encodes_what_waits(state: results.PendingState) -> None:
 
 async def test_encodes_runs() -> None:
     """Each key has `minResourceVersion` set, so a client can use it to read at least the listed version."""
-    page = await FakeService().list_items(kind="Run", namespace="", phases=(), page_size=1, page_token="")
+    page = await FakeService().list_items(ListQuery())
     want = {
         "runs": [
             {
@@ -257,16 +267,16 @@ async def test_encodes_runs() -> None:
         ],
         "nextPageToken": "more",
     }
-    assert MessageToDict(encode_inspection.runs_response(page)) == want
+    assert MessageToDict(encoded(ListRunsResponse, page)) == want
     waiting = replace(page.rows[0], assigned=None, created_at=None)
-    row = encode_inspection.runs_response(results.Page([waiting])).runs[0]
+    row = encoded(ListRunsResponse, results.Page([waiting])).runs[0]
     assert not row.HasField("assigned")
     assert not row.HasField("created_at")
 
 
 async def test_encodes_candidates() -> None:
     """A candidate is available if it has no reason set. Amounts are clamped to 2^62."""
-    page = await FakeService().list_candidates(kind="Run", namespace="", pool="", page_size=1, page_token="")
+    page = await FakeService().list_candidates(ListQuery())
     common = {
         "namespace": "default",
         "runtime": "py",
@@ -283,7 +293,7 @@ async def test_encodes_candidates() -> None:
             common | {"candidate": POD_2, "reason": "StaleHeartbeat", "overcommitted": True},
         ]
     }
-    assert MessageToDict(encode_inspection.candidates_response(page)) == want
+    assert MessageToDict(encoded(ListCandidatesResponse, page)) == want
 
 
 async def test_encodes_who_answers() -> None:
@@ -304,21 +314,21 @@ async def test_encodes_who_answers() -> None:
         "counts": {"runs": "3"},
         "asOf": "2026-03-01T12:00:00.250Z",
     }
-    assert MessageToDict(encode_inspection.server_info_response(await FakeService().server_info())) == want
+    assert MessageToDict(encoded(GetServerInfoResponse, await FakeService().server_info())) == want
 
 
 @pytest.mark.parametrize("number", [-(2**31) - 1, 2**31, 3_000_000_000, 2**63, 10**30, -(10**30)])
 async def test_a_number_beyond_its_type_costs_nobody_the_answer(number: int) -> None:
     """An attempt count outside int32 is clamped, and the other Runs in the list are unaffected."""
-    page = await FakeService().list_items(kind="Run", namespace="", phases=(), page_size=1, page_token="")
+    page = await FakeService().list_items(ListQuery())
     row = page.rows[0]
-    response = encode_inspection.runs_response(results.Page([row, replace(row, attempt=number)]))
+    response = encoded(ListRunsResponse, results.Page([row, replace(row, attempt=number)]))
     assert [each.attempt for each in response.runs] == [1, 2**31 - 1 if number > 0 else -(2**31)]
 
 
 async def test_encodes_pods() -> None:
     """A Pod has a priority and no runtime."""
-    page = await FakeService().list_items(kind="Run", namespace="", phases=(), page_size=1, page_token="")
+    page = await FakeService().list_items(ListQuery())
     pod = replace(page.rows[0], kind="Pod", pool=PoolKey("Pod", "", ""), priority=7, requests={"cpu": 500})
     want = {
         "key": {"namespace": "default", "name": "train", "uid": "run-uid", "minResourceVersion": "42"},
@@ -328,7 +338,7 @@ async def test_encodes_pods() -> None:
         "priority": 7,
         "createdAt": "2026-03-01T12:00:00.250Z",
     }
-    assert MessageToDict(encode_inspection.pods_response(results.Page([pod], "more"))) == {
+    assert MessageToDict(encoded(ListPodsResponse, results.Page([pod], "more"))) == {
         "pods": [want],
         "nextPageToken": "more",
     }

@@ -4,6 +4,7 @@ import pytest
 from google.protobuf.json_format import MessageToDict, ParseDict
 
 from berth.v1 import group_service_pb2 as pb
+from berth.v1.group_service_pb2 import PlanGroupResponse
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.group_results import (
     Counts,
@@ -17,7 +18,7 @@ from berth_server.api.group_results import (
 from berth_server.api.requests import Consistency, ExistingItem, GroupRef, PlanGroupRequest, ReadOptions
 from berth_server.api.verdict import InvalidField, Verdict, VerdictCode
 from berth_server.rpc.codec.decode_groups import plan_group_question
-from berth_server.rpc.codec.encode_groups import plan_group_response
+from berth_server.rpc.codec.responses import encoded
 from testkit.fakes.placement_service import make_diagnosis, make_pod, make_snapshot
 
 KEY = {"name": "g", "namespace": "ml", "uid": "u", "min_resource_version": "7"}
@@ -87,7 +88,7 @@ def test_a_tree_that_fits_in_part() -> None:
     )
     verdict = Verdict(VerdictCode.INVALID, "Unresolvable", "too few", [InvalidField("m", "spec.a", "is wrong")])
     answer = PlanGroupResult(make_snapshot(), GroupOutcome.UNRESOLVABLE, "Unresolvable", "too few", root, (), verdict)
-    found = MessageToDict(plan_group_response(answer), preserving_proto_field_name=True)
+    found = MessageToDict(encoded(PlanGroupResponse, answer), preserving_proto_field_name=True)
     diagnosis = found["root"]["children"][0]["domains"][1].pop("diagnosis")
     assert diagnosis["message"] == "0/3 runtime pods: 3 InsufficientCapacity"
     assert found["root"]["children"][0]["members"][1].pop("diagnosis") == diagnosis
@@ -149,5 +150,5 @@ def test_every_outcome_has_its_number() -> None:
     names = {name.removeprefix("GROUP_OUTCOME_") for name in pb.GroupOutcome.keys()}  # noqa: SIM118 - not a mapping
     assert names - {"UNSPECIFIED"} == {each.name for each in GroupOutcome}
     for each in GroupOutcome:
-        response = plan_group_response(PlanGroupResult(make_snapshot(), each))
+        response = encoded(PlanGroupResponse, PlanGroupResult(make_snapshot(), each))
         assert pb.GroupOutcome.Name(response.outcome) == f"GROUP_OUTCOME_{each.name}"

@@ -6,9 +6,11 @@ import pytest
 
 from berth import whatif
 from berth.v1 import simulation_pb2 as pb
+from berth.v1.simulation_pb2 import SimulateResponse
 from berth_server.inspection import gauges
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.rpc.codec.simulation import simulate_question, simulate_response
+from berth_server.rpc.codec.responses import encoded
+from berth_server.rpc.codec.simulation import simulate_question
 from testkit.devices import allocated, claim_template, device_claim, device_class, device_slice, from_template, uses
 from testkit.group_objects import member_pod, pod_group, stage
 from testkit.pods import class_json, node_json, pod_json
@@ -50,7 +52,7 @@ async def test_each_simulated_copy_gets_devices_of_its_own(pod, changes, want):
 
 async def test_a_drained_pod_takes_its_claim_to_another_node():
     question = simulate_question(pb.SimulateRequest(changes=[whatif.drain(whatif.node("n1"))]), deadline=None)
-    (result,) = simulate_response(await (await stage(*CLUSTER, HELD)).inspector.simulate(question)).evicted
+    (result,) = encoded(SimulateResponse, await (await stage(*CLUSTER, HELD)).inspector.simulate(question)).evicted
     assert placements(result) == {"n2": 1}
 
 

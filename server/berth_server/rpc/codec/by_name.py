@@ -1,0 +1,99 @@
+"""Fills protobuf messages from plain values, field by field, by name.
+
+A field takes the value's attribute of the same name, unless the encoder is told another source. None leaves it unset.
+"""
+
+from collections.abc import Callable, Mapping
+from operator import attrgetter
+from typing import Any, Final, TypeVar
+
+from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor
+from google.protobuf.message import Message
+
+from berth_server.rpc.codec.times import put_instant, put_span
+
+MessageT = TypeVar("MessageT", bound=Message)
+Source = str | Callable[[Any], Any]
+"""Where a field's value comes from: a dotted path of attributes, or a function of the whole value."""
+Filler = Callable[[Any, Any], None]
+"""Writes a value, the second argument, into a message."""
+
+_BITS: Final = {FieldDescriptor.CPPTYPE_INT32: 31, FieldDescriptor.CPPTYPE_INT64: 63}
+_TIMES: Final[Mapping[str, Filler]] = {"Timestamp": put_instant, "Duration": put_span}
+
+
+class MessageEncoder:
+    """`sources` has the fields whose name differs, and `by_hand` the messages with a codec of their own, by name."""
+
+    def __init__(self, sources: Mapping[str, Mapping[str, Source]], by_hand: Mapping[str, Filler]) -> None:
+        self.sources = sources
+        self.by_hand = {**_TIMES, **by_hand}
+        self._steps: dict[str, list[tuple[Callable[[Any], Any], Filler]]] = {}
+
+    def __call__(self, message_type: type[MessageT], value: object) -> MessageT:
+        """Return a new message for the value."""
+        message = message_type()
+        self._fill(message, value)
+        return message
+
+    def source(self, field: FieldDescriptor) -> Source:
+        """Return where a field's value comes from."""
+        assert field.containing_type is not None
+        return self.sources.get(field.containing_type.name, {}).get(field.name, field.name)
+
+    def _fill(self, message: Any, value: object) -> None:
+        message.SetInParent()  # a message whose fields are all zero is still present
+        descriptor: Descriptor = message.DESCRIPTOR
+        if fill := self.by_hand.get(descriptor.name):
+            fill(message, value)
+            return
+        if descriptor.name not in self._steps:
+            self._steps[descriptor.name] = [(self._reader(field), self._writer(field)) for field in descriptor.fields]
+        for read, write in self._steps[descriptor.name]:
+            part = read(value)
+            if part is not None:
+                write(message, part)
+
+    def _reader(self, field: FieldDescriptor) -> Callable[[Any], Any]:
+        source = self.source(field)
+        return attrgetter(source) if isinstance(source, str) else source
+
+    def _writer(self, field: FieldDescriptor) -> Filler:
+        name, inner = field.name, field.message_type
+        if inner is None:
+            convert = _converter(field)
+            if field.is_repeated:
+                return lambda message, values: getattr(message, name).extend(map(convert, values))
+            return lambda message, value: setattr(message, name, convert(value))
+        if not field.is_repeated:
+            return lambda message, value: self._fill(getattr(message, name), value)
+        if not inner.GetOptions().map_entry:
+            return lambda message, values: self._fill_list(getattr(message, name), values)
+        if inner.fields_by_name["value"].message_type is not None:
+            return lambda message, values: self._fill_map(getattr(message, name), values)
+        return lambda message, values: getattr(message, name).update(values)
+
+    def _fill_list(self, messages: Any, values: Any) -> None:
+        for value in values:
+            self._fill(messages.add(), value)
+
+    def _fill_map(self, messages: Any, values: Mapping[str, object]) -> None:
+        for key, value in values.items():
+            self._fill(messages[key], value)
+
+
+def _converter(field: FieldDescriptor) -> Callable[[Any], Any]:
+    if field.enum_type is not None:
+        numbers = enum_numbers(field.enum_type)
+        return lambda member: numbers[member.name]
+    if field.cpp_type in _BITS:
+        # A huge number in a user's object must not fail a response.
+        limit = 2 ** _BITS[field.cpp_type]
+        return lambda number: max(-limit, min(number, limit - 1))
+    return lambda value: value
+
+
+def enum_numbers(enum: EnumDescriptor) -> dict[str, Any]:
+    """Return the numbers of a protobuf enum by their names, without the prefix that all its names share."""
+    prefix = enum.values[0].name.removesuffix("UNSPECIFIED")
+    return {value.name.removeprefix(prefix): value.number for value in enum.values}

@@ -1,0 +1,101 @@
+"""Encodes the responses of the calls that are not hot. Those of the scheduling cycle have their codecs in `encode`.
+
+A new field of a response needs nothing here if the result in `api` has an attribute of the same name.
+"""
+
+from typing import Any, Final
+
+from berth_server.api.preemption import MAX_LISTED
+from berth_server.api.results import Failure
+from berth_server.rpc.codec import encode
+from berth_server.rpc.codec.by_name import MessageEncoder, Source
+
+_MAX_AMOUNT: Final = 2**62  # capacity and use saturate here
+
+
+def _within(attribute: str, *fields: str) -> dict[str, Source]:
+    return {field: f"{attribute}.{field}" for field in fields}
+
+
+def _itself(value: Any) -> Any:
+    return value
+
+
+_LISTS: Final[dict[str, dict[str, Source]]] = {
+    # A listed key has the observed resourceVersion, for use in a follow-up request.
+    "ObjectKey": {"min_resource_version": lambda named: str(getattr(named, "version", ""))},
+    "ListRunsResponse": {"runs": "rows"},
+    "RunSummary": {"key": _itself, "runtime": "pool.name"},
+    "ListPodsResponse": {"pods": "rows"},
+    "PodSummary": {"key": _itself},
+    "ListGroupsResponse": {"groups": "rows"},
+    "GroupSummary": {
+        "key": "group",
+        "topology_key": "group.key",
+        **_within("group", "kind", "gang", "minimum", "parent", "priority"),
+    },
+    "ListCandidatesResponse": {"candidates": "rows"},
+    "CandidateSummary": {
+        "runtime": "pool.name",
+        "available": lambda candidate: not candidate.reason,
+        **_within("pool", "namespace", "kind"),
+    },
+    "ResourceUse": {
+        "capacity": lambda amounts: min(amounts[0], _MAX_AMOUNT),
+        "used": lambda amounts: min(amounts[1], _MAX_AMOUNT),
+    },
+    "ListReservationsResponse": {"reservations": "rows"},
+    "ListPendingResponse": {"items": "rows"},
+    "PendingItem": {"item": _itself, "backoff_left": lambda row: row.not_before and row.backoff_left},
+    "ViewInfo": {
+        "resource_version": lambda view: str(view.version),
+        "absent": lambda view: view.absent and view.absent.value,
+    },
+}
+_GROUPS: Final[dict[str, dict[str, Source]]] = {
+    "PlanGroupResponse": {"verdict": lambda plan: plan.left_out or plan.verdict},
+    "GroupResult": {
+        **_within("group", "kind", "namespace", "name", "uid"),
+        **_within("counts", "minimum", "scheduled", "pending", "placed"),
+    },
+    "DomainResult": {"blocking_group": "blocker"},
+    "MemberResult": {"item": _itself, "caveats": lambda member: map(encode.caveat_text, member.caveats)},
+    "MemberBinding": {
+        "kind": "item.kind",
+        "bound": lambda member: None if isinstance(member.result, Failure) else member.result,
+        "failure": lambda member: member.result if isinstance(member.result, Failure) else None,
+    },
+}
+_ANSWERS: Final[dict[str, dict[str, Source]]] = {
+    "ExplainResponse": {"verdict": "plan.verdict"},
+    "MatrixRow": _within("scored", "candidate", "scores", "total"),
+    "PreviewPreemptionResponse": {
+        "victims": lambda preview: preview.evictions.victims[:MAX_LISTED],
+        "awaited": lambda preview: preview.evictions.awaited[:MAX_LISTED],
+        "broken_budgets": lambda preview: preview.evictions.budgets[:MAX_LISTED],
+        "broken_budget_count": "evictions.budget_count",
+        "budget_violations": "evictions.violations",
+        **_within("evictions", "victim_count", "awaited_count"),
+    },
+    "SimulationResult": {
+        "requested": "step.requested",
+        "per_node": "step.per_candidate",
+        "items_requested": "items",
+        "placements": lambda step: sorted(step.placements.items()),
+        **_within("name", "title", "kind", "namespace", "name"),
+        **_within("obstacle", "reason", "message"),
+    },
+    "CandidateCount": {"candidate": lambda pair: pair[0], "count": lambda pair: pair[1]},
+    "AddedCandidates": {"daemon_pods": "daemons"},
+}
+
+encoded: Final = MessageEncoder(
+    sources=_LISTS | _GROUPS | _ANSWERS,
+    by_hand={
+        "PlanResponse": encode.put_plan,
+        "BindResponse": encode.put_bind,
+        "Diagnosis": encode.put_diagnosis,
+        "Failure": encode.put_failure,
+        "Reservation": encode.put_reservation,
+    },
+)
