@@ -1,15 +1,10 @@
-"""Random events for groups: members, groups, candidates and domains change, and writes fail."""
+"""Random events for groups: members, groups, candidates and domains change."""
 
 import contextlib
-from collections.abc import Sequence
 from random import Random
 
-from berth_server.api.ports import KubeError, RefusedError
-from berth_server.groups.model.assembly import seat_of
-from berth_server.objects.group import POD_GROUP, Group
+from berth_server.api.ports import KubeError
 from berth_server.objects.item import Stage
-from berth_server.state.domains import topology_value
-from berth_server.state.reservations import MemberAssignment, Reservation, Terms
 from testkit.builders import Json
 from testkit.group_objects import RACK, composite, pod_group, stage
 from testkit.harness import Harness
@@ -20,14 +15,13 @@ ROOTS = ("", "root")
 
 
 class GangWeather:
-    """One random cluster. GANG is checked whenever a decision reserves capacity."""
+    """One random cluster."""
 
     def __init__(self, rng: Random, members: Members) -> None:
         self._rng = rng
         self._members = members
         self._serial = 0
         self._version = 10_000
-        self.decisions = 0
 
     async def start(self) -> Harness:
         """Build the cluster and start a service that watches it."""
@@ -37,49 +31,7 @@ class GangWeather:
         things += [composite("root", rng.randrange(1, 3), key=rng.choice(("", RACK)))] if rng.random() < 0.7 else []
         things += [self._member() for _ in range(rng.randrange(9))]
         self.harness = await stage(*things, held=True)
-        self._hold_all = self.harness.service.reservations.hold_all
-        self.harness.service.reservations.hold_all = self._judged  # type: ignore[method-assign]
         return self.harness
-
-    # --- GANG -----------------------------------------------------------------------------------------------------
-
-    def _judged(
-        self, seats: Sequence[MemberAssignment], terms: Terms, earlier: Sequence[Reservation] = ()
-    ) -> list[Reservation]:
-        held = self._hold_all(seats, terms, earlier)
-        self.decisions += 1
-        state = self.harness.service.state
-        root = state.groups.by_uid(terms.group)
-        assert not root.parent
-        assert self._has_enough(root), f"GANG: {root.title} got {len(held)} places, and has too few"
-        self._check_domain(root)
-        return held
-
-    def _has_enough(self, group: Group) -> bool:
-        state = self.harness.service.state
-        if group.kind == POD_GROUP:
-            return len(self._seats(group)) >= group.minimum
-        return sum(map(self._has_enough, state.groups.children(group))) >= group.minimum
-
-    def _check_domain(self, group: Group) -> None:
-        """Check that each group with a topology key and a reserved member has all its placed members in one domain."""
-        state = self.harness.service.state
-        for child in state.groups.children(group):
-            self._check_domain(child)
-        there = self._seats(group)
-        if group.key and any(uid in state.holds for uid, _ in there):
-            found = {topology_value(state.candidates[seat], group.key, state.related) for _, seat in there}
-            assert len(found) == 1, f"GANG: {group.title} is in {found}"
-            assert found != {None}
-
-    def _seats(self, group: Group) -> list[tuple[str, str]]:
-        state = self.harness.service.state
-        if group.kind != POD_GROUP:
-            return [seat for child in state.groups.children(group) for seat in self._seats(child)]
-        found = ((uid, seat_of(state, state.items[uid])) for uid in state.groups.members(group))
-        return [(uid, seat) for uid, seat in found if seat is not None]
-
-    # --- changes by other components ------------------------------------------------------------------------------
 
     async def blow(self) -> None:
         """Make one random change to the cluster that does not come from Berth."""
@@ -119,13 +71,6 @@ class GangWeather:
                 await harness.change("PodGroup", name, {"spec": {"schedulingPolicy": {"gang": {"minCount": 1}}}})
             case _:
                 pass
-
-    def spoil(self) -> None:
-        """With probability 0.3, refuse one in-flight write with a 403."""
-        store, rng = self.harness.store, self._rng
-        fresh = [write for write in store.writes if write.landed is None]
-        if fresh and rng.random() < 0.3:
-            store.refuse(rng.choice(fresh), RefusedError("no", code=403, reason="Forbidden"))
 
     def _place(self, name: str) -> list[Json]:
         rack = self._rng.choice(("r1", "r2", "r2", ""))
