@@ -1160,7 +1160,9 @@ type CandidateSummary struct {
 	// Set if an available Node takes only Pods that tolerate its state, such as Cordoned or NotReady.
 	Restriction string `protobuf:"bytes,10,opt,name=restriction,proto3" json:"restriction,omitempty"`
 	// Set only with `include_labels`.
-	Labels        map[string]string `protobuf:"bytes,11,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Labels map[string]string `protobuf:"bytes,11,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The taints of a Node, as kubectl writes them: `key=value:Effect` or `key:Effect`.
+	Taints        []string `protobuf:"bytes,12,rep,name=taints,proto3" json:"taints,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1268,6 +1270,13 @@ func (x *CandidateSummary) GetRestriction() string {
 func (x *CandidateSummary) GetLabels() map[string]string {
 	if x != nil {
 		return x.Labels
+	}
+	return nil
+}
+
+func (x *CandidateSummary) GetTaints() []string {
+	if x != nil {
+		return x.Taints
 	}
 	return nil
 }
@@ -3074,7 +3083,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x0einclude_labels\x18\b \x01(\bR\rincludeLabels\"=\n" +
 	"\vResourceUse\x12\x1a\n" +
 	"\bcapacity\x18\x01 \x01(\x03R\bcapacity\x12\x12\n" +
-	"\x04used\x18\x02 \x01(\x03R\x04used\"\xbf\x04\n" +
+	"\x04used\x18\x02 \x01(\x03R\x04used\"\xd7\x04\n" +
 	"\x10CandidateSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x124\n" +
 	"\tcandidate\x18\x02 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x18\n" +
@@ -3087,7 +3096,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x04kind\x18\t \x01(\tR\x04kind\x12 \n" +
 	"\vrestriction\x18\n" +
 	" \x01(\tR\vrestriction\x12>\n" +
-	"\x06labels\x18\v \x03(\v2&.berth.v1.CandidateSummary.LabelsEntryR\x06labels\x1aS\n" +
+	"\x06labels\x18\v \x03(\v2&.berth.v1.CandidateSummary.LabelsEntryR\x06labels\x12\x16\n" +
+	"\x06taints\x18\f \x03(\tR\x06taints\x1aS\n" +
 	"\x0eResourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
 	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.ResourceUseR\x05value:\x028\x01\x1a9\n" +

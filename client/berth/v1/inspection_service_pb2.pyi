@@ -684,6 +684,7 @@ class CandidateSummary(_message.Message):
     KIND_FIELD_NUMBER: _builtins.int
     RESTRICTION_FIELD_NUMBER: _builtins.int
     LABELS_FIELD_NUMBER: _builtins.int
+    TAINTS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     runtime: _builtins.str
     available: _builtins.bool
@@ -705,6 +706,10 @@ class CandidateSummary(_message.Message):
     def labels(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """Set only with `include_labels`."""
 
+    @_builtins.property
+    def taints(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The taints of a Node, as kubectl writes them: `key=value:Effect` or `key:Effect`."""
+
     def __init__(
         self,
         *,
@@ -719,10 +724,11 @@ class CandidateSummary(_message.Message):
         kind: _builtins.str = ...,
         restriction: _builtins.str = ...,
         labels: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        taints: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "candidate", b"candidate", "kind", b"kind", "labels", b"labels", "namespace", b"namespace", "node", b"node", "overcommitted", b"overcommitted", "reason", b"reason", "resources", b"resources", "restriction", b"restriction", "runtime", b"runtime"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "candidate", b"candidate", "kind", b"kind", "labels", b"labels", "namespace", b"namespace", "node", b"node", "overcommitted", b"overcommitted", "reason", b"reason", "resources", b"resources", "restriction", b"restriction", "runtime", b"runtime", "taints", b"taints"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

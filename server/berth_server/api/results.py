@@ -343,6 +343,7 @@ class CandidateSummary:
     overcommitted: bool
     restriction: str = ""
     labels: Mapping[str, str] | None = None
+    taints: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -161,6 +161,10 @@ class KindEligibility(Protocol):
         """Return a state in which the candidate takes only items that tolerate it, such as Cordoned, or ""."""
         return ""
 
+    def taints(self, candidate: Candidate) -> Sequence[str]:
+        """Return the candidate's taints, as kubectl writes them."""
+        return ()
+
     def shares(self, item: Item) -> Sequence[Share]:
         """Return the item's usage of each resource that counts in a topology domain's score. All weigh the same."""
         return [Share(resource, resource, amount) for resource, amount in item.requests]

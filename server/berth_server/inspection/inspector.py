@@ -260,6 +260,7 @@ class Inspector:
             pool=candidate.pool,
             reason=kind.messages.unavailable[state.availability(candidate)],
             restriction=kind.eligibility.restriction(candidate),
+            taints=kind.eligibility.taints(candidate),
             resources={name: (amount, min(use.get(name, 0), MAX_UNITS)) for name, amount in sorted(capacity.items())},
             node=candidate.node,
             labels=candidate.labels if query.include_labels else None,

@@ -147,6 +147,10 @@ class PodEligibility(KindEligibility):
         return facts_of(candidate).restriction
 
     @override
+    def taints(self, candidate: Candidate) -> Sequence[str]:
+        return [str(taint) for taint in facts_of(candidate).taints]
+
+    @override
     def shares(self, item: Item) -> Sequence[Share]:
         """Uses cpu and memory as NodeResourcesFit does, with defaults for containers without requests."""
         cpu, memory = needs_of(item).asked.assumed

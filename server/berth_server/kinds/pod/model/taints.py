@@ -34,7 +34,7 @@ class Taint:
         return self.effect in (NO_SCHEDULE, NO_EXECUTE)
 
     def __str__(self) -> str:
-        return f"{self.key}: {self.value}"
+        return f"{self.key}={self.value}:{self.effect}" if self.value else f"{self.key}:{self.effect}"
 
 
 @dataclass(frozen=True, slots=True)

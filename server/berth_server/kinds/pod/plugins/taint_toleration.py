@@ -62,7 +62,8 @@ class TaintToleration(Flat):
         """Name the first taint that is not tolerated."""
         del code
         taint = first_untolerated(view.pool.candidates()[row].status.taints, prepared.tolerations)
-        return f"node(s) had untolerated taint {{{taint}}}"
+        assert taint is not None
+        return f"node(s) had untolerated taint {{{taint.key}: {taint.value}}}"
 
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
         """Return the number of untolerated PreferNoSchedule taints."""
