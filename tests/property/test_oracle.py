@@ -2,6 +2,7 @@
 
 import os
 
+import numpy as np
 import pytest
 
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
@@ -9,7 +10,7 @@ from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.diagnosis import diagnose, summarize
+from berth_server.placement.cycle.diagnosis import diagnose_rows, summarize
 from testkit.builders import KINDS
 from testkit.oracle.rules import Verdict, judge
 from testkit.oracle.scores import PodScore
@@ -64,7 +65,7 @@ def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdic
             )
         }
         scores[names[row]] = PodScore(by_plugin, int(ranked.total[position]))
-    diagnosis = diagnose(cycle, codes, run_kind())
+    diagnosis = diagnose_rows(cycle, np.arange(len(codes)), codes, run_kind())
     summary = summarize(cycle, engine.decide(cycle).counts, run_kind())
     assert (summary.feasible, summary.message) == (diagnosis.feasible, diagnosis.message)
     return Verdict(

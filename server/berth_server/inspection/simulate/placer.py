@@ -25,7 +25,7 @@ from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, diagnose, diagnose_rows
+from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, diagnose_rows
 from berth_server.placement.cycle.evaluation import ASSIGNED, Evaluation, unschedulable
 from berth_server.state.fork import Fork
 from berth_server.state.occupancy import presence_of
@@ -142,7 +142,7 @@ class Placer:
         """Say why an item fits nowhere."""
         evaluation = self._evaluation(item)
         kind, cycle = evaluation.kind, evaluation.cycle
-        diagnosis = diagnose(cycle, evaluation.codes, kind)
+        diagnosis = evaluation.diagnosis()
         if self._preemptor is not None:
             diagnosis = replace(
                 diagnosis, caveats=tuple(kind.eligibility.caveats(item, cycle.view))

@@ -22,27 +22,24 @@ from berth_server.state.view import Rows
 EMPTY_DIAGNOSIS = Diagnosis(0, 0, (), "")
 
 
-def diagnose(cycle: Cycle, codes: Codes, kind: Kind, now: int | None = None) -> Diagnosis:
-    """Count the rejections of the whole pool, with their nearest misses and the item's unevaluated constraints.
+def diagnose(cycle: Cycle, codes: Codes, summary: Diagnosis, kind: Kind, now: int | None = None) -> Diagnosis:
+    """Add the nearest misses and the item's unevaluated constraints to the `summary` of the whole pool's `codes`.
 
     If `now` (wall microseconds) is given, a nearest miss also says how many candidates come equally close, or how old a
     stale heartbeat is.
     """
-    diagnosis = diagnose_rows(cycle, np.arange(len(codes)), codes, kind, now)
     caveats = tuple(kind.eligibility.caveats(cycle.item, cycle.view))
-    if not diagnosis.feasible:
-        caveats += tuple(
-            kind.eligibility.failure_caveats(cycle.item, cycle.view, [each.reason for each in diagnosis.reasons])
-        )
-    return replace(diagnosis, caveats=caveats)
+    if not summary.feasible:
+        reasons = [counted.reason for counted in summary.reasons]
+        caveats += tuple(kind.eligibility.failure_caveats(cycle.item, cycle.view, reasons))
+    misses = _nearest_misses(cycle, np.arange(len(codes)), codes, summary, kind, now)
+    return replace(summary, reasons=misses, caveats=caveats)
 
 
-def diagnose_rows(cycle: Cycle, rows: Rows, codes: Codes, kind: Kind, now: int | None = None) -> Diagnosis:
+def diagnose_rows(cycle: Cycle, rows: Rows, codes: Codes, kind: Kind) -> Diagnosis:
     """Count the rejections of `rows`, with their nearest misses. `codes` has one entry for each row."""
-    ranked = _ranked(np.bincount(codes).tolist())
-    return _diagnosis(
-        len(rows), [with_nearest_miss(kind, cycle, rows[codes == code], code, now) for code in ranked], kind
-    )
+    summary = summarize(cycle, np.bincount(codes).tolist(), kind)
+    return replace(summary, reasons=_nearest_misses(cycle, rows, codes, summary, kind, None))
 
 
 def summarize(cycle: Cycle, counts: Sequence[int], kind: Kind) -> Diagnosis:
@@ -54,6 +51,13 @@ def summarize(cycle: Cycle, counts: Sequence[int], kind: Kind) -> Diagnosis:
 def invalid_spec_diagnosis(reason: str, detail: str) -> Diagnosis:
     """Return the diagnosis of an item whose spec cannot be evaluated."""
     return Diagnosis(0, 0, (ReasonCount("", reason, 0, nearest_miss=detail),), reason)
+
+
+def _nearest_misses(
+    cycle: Cycle, rows: Rows, codes: Codes, summary: Diagnosis, kind: Kind, now: int | None
+) -> tuple[ReasonCount, ...]:
+    ranked = (cycle.profile.reasons.index((counted.plugin, counted.reason)) + 1 for counted in summary.reasons)
+    return tuple(with_nearest_miss(kind, cycle, rows[codes == code], code, now) for code in ranked)
 
 
 def _ranked(counts: Sequence[int]) -> list[int]:

@@ -12,7 +12,7 @@ from berth_server.api.verdict import Verdict
 from berth_server.framework.cycle import Cycle
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import reservation_info
-from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, diagnose
+from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.cycle.rows import best_rows, candidate_at
 from berth_server.state.reservations import Reservations
@@ -38,7 +38,7 @@ def dry_run(
         if row < 0
         else results.Fits(candidate_at(cycle, row), reservation, group)
     )
-    diagnosis = diagnose(cycle, evaluation.codes, kind, now if row < 0 else None)
+    diagnosis = evaluation.diagnosis(now if row < 0 else None)
     return answered(reader, cycle, diagnosis, result, verdict, best_rows(cycle, evaluation.ranked, BEST_ROWS))
 
 

@@ -20,7 +20,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import not_eligible
-from berth_server.placement.cycle.diagnosis import summarize
+from berth_server.placement.cycle.diagnosis import diagnose, summarize
 from berth_server.placement.cycle.rows import chosen
 
 ASSIGNED: Final = "Assigned"
@@ -31,7 +31,18 @@ MEMBER_OF_GROUP: Final = "MemberOfGroup"
 class Evaluation:
     """One item on one view. Each result is computed on first use. Like the view, it is valid until the next await."""
 
-    __slots__ = ("_admission", "_choice", "_codes", "_engine", "_ranked", "_reader", "cycle", "item", "kind")
+    __slots__ = (
+        "_admission",
+        "_choice",
+        "_codes",
+        "_engine",
+        "_ranked",
+        "_reader",
+        "_summary",
+        "cycle",
+        "item",
+        "kind",
+    )
 
     def __init__(
         self, reader: Reader, cycle: Cycle, *, engine: Engine | None = None, admission: Admission | None = None
@@ -53,6 +64,7 @@ class Evaluation:
         self._codes: Codes | None = None
         self._ranked: Ranked | None = None
         self._choice: Choice | None = None
+        self._summary: Diagnosis | None = None
 
     def verdict(self) -> Verdict:
         """Return whether the item would be placed. Raises PluginError."""
@@ -110,9 +122,15 @@ class Evaluation:
         return -1 if best < 0 else chosen(self.kind, self.cycle, best)
 
     def summary(self) -> Diagnosis:
-        """Count the rejections, without the nearest misses that `diagnose` adds."""
-        counts = np.bincount(self.codes).tolist() if self._engine is None else self._decided(self._engine).counts
-        return summarize(self.cycle, counts, self.kind)
+        """Count the rejections, without the nearest misses that `diagnosis` adds."""
+        if self._summary is None:
+            counts = np.bincount(self.codes).tolist() if self._engine is None else self._decided(self._engine).counts
+            self._summary = summarize(self.cycle, counts, self.kind)
+        return self._summary
+
+    def diagnosis(self, now: int | None = None) -> Diagnosis:
+        """Return the summary with its nearest misses and caveats. See `diagnose` for `now`."""
+        return diagnose(self.cycle, self.codes, self.summary(), self.kind, now)
 
     def _decided(self, engine: Engine) -> Choice:
         if self._choice is None:

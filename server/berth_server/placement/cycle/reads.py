@@ -6,7 +6,7 @@ from berth_server.api.requests import (
     ScoreRequest,
 )
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.diagnosis import diagnose, invalid_spec_diagnosis
+from berth_server.placement.cycle.diagnosis import invalid_spec_diagnosis
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.cycle.rows import best_rows, candidate_at, filter_row, named_rows
 
@@ -22,7 +22,7 @@ async def filter_candidates(reader: Reader, request: FilterRequest) -> results.F
     codes, columns = evaluation.codes, cycle.view.columns
     page, token = paging.page(columns.names, request.page_size, request.page_token, str(columns.epoch))
     rows = [filter_row(cycle, codes, row, all_plugins=request.all_plugins) for row in page]
-    return results.FilterResult(snapshot, item.pool, diagnose(cycle, codes, evaluation.kind), rows, token, verdict)
+    return results.FilterResult(snapshot, item.pool, evaluation.diagnosis(), rows, token, verdict)
 
 
 async def score_candidates(reader: Reader, request: ScoreRequest) -> results.ScoreResult:
@@ -42,7 +42,7 @@ async def score_candidates(reader: Reader, request: ScoreRequest) -> results.Sco
     return results.ScoreResult(
         snapshot,
         item.pool,
-        diagnose(cycle, codes, evaluation.kind),
+        evaluation.diagnosis(),
         None if best < 0 else candidate_at(cycle, best),
         rows,
         [name for name in names if name not in known],

@@ -2,13 +2,14 @@
 
 from typing import Any
 
+import numpy as np
 import pytest
 
 from berth_server.framework.engine import Engine
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.item import Item
-from berth_server.placement.cycle.diagnosis import diagnose, invalid_spec_diagnosis, summarize
+from berth_server.placement.cycle.diagnosis import diagnose_rows, invalid_spec_diagnosis, summarize
 from testkit.builders import DEFAULT_PROFILE, candidate, cycle_of, item, joins, state_of, term
 
 STALE = [candidate(f"stale{number}", age=99.0) for number in range(3)]
@@ -42,7 +43,7 @@ def test_the_text_of_a_run_that_waits(things: list[Candidate], judged: Item, wan
     """The full diagnosis and the summary of a decision agree."""
     state = state_of(*things)
     cycle = cycle_of(state, judged)
-    found = diagnose(cycle, cycle.filter(), run_kind())
+    found = diagnosed(cycle)
     assert found.message == want
     decision = Engine(DEFAULT_PROFILE).decide(cycle_of(state, judged))
     summary = summarize(cycle, decision.counts, run_kind())
@@ -50,10 +51,15 @@ def test_the_text_of_a_run_that_waits(things: list[Candidate], judged: Item, wan
     assert [(one.reason, one.count) for one in summary.reasons] == [(one.reason, one.count) for one in found.reasons]
 
 
+def diagnosed(cycle):
+    codes = cycle.filter()
+    return diagnose_rows(cycle, np.arange(len(codes)), codes, run_kind())
+
+
 def test_counts_add_up() -> None:
     """Every candidate is feasible or has exactly one reason, even when some candidate is feasible."""
     cycle = cycle_of(state_of(candidate(), *STALE, *FULL), JUDGED)
-    found = diagnose(cycle, cycle.filter(), run_kind())
+    found = diagnosed(cycle)
     assert (found.considered, found.feasible) == (8, 1)
     assert [(one.plugin, one.reason, one.count) for one in found.reasons] == [
         ("RuntimePodAvailability", "InsufficientCapacity", 4),
@@ -65,7 +71,7 @@ def test_names_and_numbers_stand_beside_the_text() -> None:
     """The nearest miss is reported with its reason, but never in the status message."""
     near = candidate("near", capacity={"gpu": 3})
     cycle = cycle_of(state_of(near, candidate("far", capacity={"gpu": 1})), item("judged", requests={"gpu": 4}))
-    found = diagnose(cycle, cycle.filter(), run_kind())
+    found = diagnosed(cycle)
     (reason,) = found.reasons
     assert (reason.nearest_miss, reason.nearest) == ("gpu: needs 4, free 3", CandidateRef("near", "ns/near"))
     assert found.message == "0/2 runtime pods: 2 InsufficientCapacity"
@@ -84,7 +90,7 @@ def test_the_text_is_bounded() -> None:
     assert longest < 1024
     names: Any = [candidate(f"{'n' * 200}{number}", age=99.0) for number in range(5)]
     cycle = cycle_of(state_of(*names), item("judged", requests={"r" * 60: 1}))
-    assert diagnose(cycle, cycle.filter(), run_kind()).message == "0/5 runtime pods: 5 StaleHeartbeat"
+    assert diagnosed(cycle).message == "0/5 runtime pods: 5 StaleHeartbeat"
 
 
 def test_a_fault_of_the_item_itself() -> None:
