@@ -118,5 +118,5 @@ async def test_the_status_of_a_node(spec, want) -> None:
 async def test_the_taints_of_a_node_are_written_as_kubectl_writes_them() -> None:
     taints = [{"key": "gpu", "value": "a100", "effect": "NoSchedule"}, {"key": "spot", "effect": "PreferNoSchedule"}]
     harness = await stage(node_json(taints=taints))
-    page = await harness.inspector.list_candidates(kind="Pod", namespace="", pool="", page_size=9, page_token="")
+    page = await harness.inspector.list_candidates(ListQuery(kind="Pod", page_size=9))
     assert list(page.rows[0].taints) == ["gpu=a100:NoSchedule", "spot:PreferNoSchedule"]
