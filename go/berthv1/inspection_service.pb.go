@@ -190,6 +190,8 @@ type ListRunsRequest struct {
 	Names []string `protobuf:"bytes,5,rep,name=names,proto3" json:"names,omitempty"`
 	// An optional label selector, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,6,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
+	// If set, list only the Runs that use capacity on the Runtime Pod with this name.
+	Candidate     string `protobuf:"bytes,7,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -262,6 +264,13 @@ func (x *ListRunsRequest) GetNames() []string {
 func (x *ListRunsRequest) GetLabelSelector() string {
 	if x != nil {
 		return x.LabelSelector
+	}
+	return ""
+}
+
+func (x *ListRunsRequest) GetCandidate() string {
+	if x != nil {
+		return x.Candidate
 	}
 	return ""
 }
@@ -447,6 +456,8 @@ type ListPodsRequest struct {
 	Names []string `protobuf:"bytes,5,rep,name=names,proto3" json:"names,omitempty"`
 	// An optional label selector, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,6,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
+	// If set, list only the Pods that use capacity on the Node with this name.
+	Candidate     string `protobuf:"bytes,7,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -519,6 +530,13 @@ func (x *ListPodsRequest) GetNames() []string {
 func (x *ListPodsRequest) GetLabelSelector() string {
 	if x != nil {
 		return x.LabelSelector
+	}
+	return ""
+}
+
+func (x *ListPodsRequest) GetCandidate() string {
+	if x != nil {
+		return x.Candidate
 	}
 	return ""
 }
@@ -2992,7 +3010,7 @@ var File_berth_v1_inspection_service_proto protoreflect.FileDescriptor
 
 const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\n" +
-	"!berth/v1/inspection_service.proto\x12\bberth.v1\x1a\x16berth/v1/history.proto\x1a berth/v1/placement_service.proto\x1a\x19berth/v1/preemption.proto\x1a\x18berth/v1/resources.proto\x1a\x19berth/v1/simulation.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc0\x01\n" +
+	"!berth/v1/inspection_service.proto\x12\bberth.v1\x1a\x16berth/v1/history.proto\x1a berth/v1/placement_service.proto\x1a\x19berth/v1/preemption.proto\x1a\x18berth/v1/resources.proto\x1a\x19berth/v1/simulation.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xde\x01\n" +
 	"\x0fListRunsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06phases\x18\x02 \x03(\tR\x06phases\x12\x1b\n" +
@@ -3000,7 +3018,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
 	"\x05names\x18\x05 \x03(\tR\x05names\x12%\n" +
-	"\x0elabel_selector\x18\x06 \x01(\tR\rlabelSelector\"\x99\x03\n" +
+	"\x0elabel_selector\x18\x06 \x01(\tR\rlabelSelector\x12\x1c\n" +
+	"\tcandidate\x18\a \x01(\tR\tcandidate\"\x99\x03\n" +
 	"\n" +
 	"RunSummary\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyR\x03key\x12\x18\n" +
@@ -3018,7 +3037,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"d\n" +
 	"\x10ListRunsResponse\x12(\n" +
 	"\x04runs\x18\x01 \x03(\v2\x14.berth.v1.RunSummaryR\x04runs\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xc0\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xde\x01\n" +
 	"\x0fListPodsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06phases\x18\x02 \x03(\tR\x06phases\x12\x1b\n" +
@@ -3026,7 +3045,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
 	"\x05names\x18\x05 \x03(\tR\x05names\x12%\n" +
-	"\x0elabel_selector\x18\x06 \x01(\tR\rlabelSelector\"\x81\x03\n" +
+	"\x0elabel_selector\x18\x06 \x01(\tR\rlabelSelector\x12\x1c\n" +
+	"\tcandidate\x18\a \x01(\tR\tcandidate\"\x81\x03\n" +
 	"\n" +
 	"PodSummary\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyR\x03key\x12\x14\n" +

@@ -11,8 +11,8 @@ from testkit.ui.browser import chromium, ui
 
 WIDTH, SCALE = 1280, 1.5
 SHOTS = {
-    "cluster": ("/", "light", 760),
-    "cluster-dark": ("/", "dark", 760),
+    "cluster": ("/?kind=Pod", "light", 760),
+    "cluster-dark": ("/?kind=Pod", "dark", 760),
     "waiting": ("/waiting", "light", 640),
     "item": ("/pods/research/evaluate-0", "light", 760),
     "group": ("/podgroups/research/pretrain", "light", 900),

@@ -12,7 +12,7 @@ from tests.unit.cli.asking import berth as run_berth
 
 pytestmark = pytest.mark.programs
 PAGES = {
-    "/": "rack-a1",
+    "/?kind=Pod": "rack-a1",
     "/?kind=Run": "StaleHeartbeat",
     "/waiting": "insufficient cpu",
     "/pods/shop/forecast": "another Node with cpu=32",

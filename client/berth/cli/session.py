@@ -142,19 +142,21 @@ class Session:
             raise CliError(printable(str(error))) from None
 
     async def _call(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress) -> T:
+        async with AsyncExitStack() as stack:
+            return await ask(await self.open(stack, progress))
+
+    async def open(self, stack: AsyncExitStack, progress: Progress) -> "Client":
+        """Return a client that `stack` closes. Files or a real cluster are read now."""
         from berth.client import Client  # noqa: PLC0415 - imports gRPC
 
-        async with AsyncExitStack() as stack:
-            target, credentials = self.settings.server, _credentials(self.settings)
-            if self.kubernetes is not None:
-                with _without_collections():
-                    target = await self._snapshot(self.kubernetes, stack, progress)
-            elif self.cluster:
-                with _without_collections():
-                    offline = await stack.enter_async_context(self._offline(progress))
-                return await ask(offline)
-            client = Client(target, deadline=self.timeout, credentials=credentials)
-            return await ask(await stack.enter_async_context(client))
+        target, credentials = self.settings.server, _credentials(self.settings)
+        if self.kubernetes is not None:
+            with _without_collections():
+                target = await self._snapshot(self.kubernetes, stack, progress)
+        elif self.cluster:
+            with _without_collections():
+                return await stack.enter_async_context(self._offline(progress))
+        return await stack.enter_async_context(Client(target, deadline=self.timeout, credentials=credentials))
 
     def _offline(self, progress: Progress) -> "Client":
         from berth.offline import OfflineClient  # noqa: PLC0415 - imports gRPC

@@ -129,15 +129,17 @@ class InspectionCalls(Transport):
         phases: Sequence[str] = (),
         names: Sequence[str] = (),
         label_selector: str = "",
+        candidate: str = "",
         page_size: int = 0,
         page_token: str = "",
     ) -> inspection_pb.ListRunsResponse:
-        """List one page of Runs. An empty `namespace`, `phases` or `names` selects all."""
+        """List one page of Runs. An empty `namespace`, `phases`, `names` or `candidate` selects all."""
         request = inspection_pb.ListRunsRequest(
             namespace=namespace,
             phases=phases,
             names=names,
             label_selector=label_selector,
+            candidate=candidate,
             page_size=page_size,
             page_token=page_token,
         )
@@ -150,15 +152,17 @@ class InspectionCalls(Transport):
         phases: Sequence[str] = (),
         names: Sequence[str] = (),
         label_selector: str = "",
+        candidate: str = "",
         page_size: int = 0,
         page_token: str = "",
     ) -> inspection_pb.ListPodsResponse:
-        """List one page of Pods. An empty `namespace`, `phases` or `names` selects all."""
+        """List one page of Pods. An empty `namespace`, `phases`, `names` or `candidate` selects all."""
         request = inspection_pb.ListPodsRequest(
             namespace=namespace,
             phases=phases,
             names=names,
             label_selector=label_selector,
+            candidate=candidate,
             page_size=page_size,
             page_token=page_token,
         )

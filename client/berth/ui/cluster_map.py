@@ -94,9 +94,17 @@ class Inventory:
     notes: Sequence[str] = ()
 
     def resources(self) -> list[str]:
-        """Return the resources that some candidate has, the most telling first."""
-        names = {name for each in self.candidates for name, use in each.resources.items() if use.capacity}
-        return sorted(names, key=lambda name: (name != "runs", not name.endswith("gpu"), name != "cpu", name))
+        """Return the resources that some candidate has, the most telling first.
+
+        Those that most candidates lack come last, because their map would be nearly empty.
+        """
+        owners = Counter(name for row in self.candidates for name, use in row.resources.items() if use.capacity)
+
+        def rank(name: str) -> tuple[bool, bool, bool, bool, str]:
+            is_rare = 2 * owners[name] <= len(self.candidates)
+            return is_rare, name != "runs", not name.endswith("gpu"), name != "cpu", name
+
+        return sorted(owners, key=rank)
 
     def groupings(self) -> list[str]:
         """Return the label keys and the other groupings, the most telling first."""

@@ -16,6 +16,8 @@ HEADERS: Final = {
     "Referrer-Policy": "same-origin",
     "Cache-Control": "no-store",
 }
+START: Final = "/start"
+"""Where the printed URL leads. It chooses the first page."""
 _LOG_IN: Final = "Open the URL that `berth ui` printed in the terminal. Links then work in this browser.\n"
 
 
@@ -44,8 +46,9 @@ class Guard:
         if request.headers.get("Origin", f"http://{host}") != f"http://{host}" or (is_foreign and is_embedded):
             raise web.HTTPForbidden(text="Requests from other sites are refused.\n")
         if request.method == "GET" and self._is_token(request.query.get("token", "")):
+            path = request.rel_url.without_query_params("token").raw_path_qs
             # The target is absolute, so that a path such as //example.com cannot lead to another site.
-            answer = web.HTTPSeeOther(f"http://{host}{request.rel_url.without_query_params('token').raw_path_qs}")
+            answer = web.HTTPSeeOther(f"http://{host}{START if path == '/' else path}")
             answer.set_cookie(self._cookie, self.token, httponly=True, samesite="Lax")
             raise answer
         if not self._is_token(request.cookies.get(self._cookie, "")):

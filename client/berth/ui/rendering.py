@@ -14,6 +14,7 @@ from berth.cli import matrices
 from berth.cli.item_text import caveat
 from berth.cli.pending_text import counted
 from berth.cli.table import cut
+from berth.durations import span
 from berth.ui import cluster_map
 
 STATIC: Final = Path(__file__).with_name("static")
@@ -66,6 +67,6 @@ def _environment() -> Environment:
         auto_reload=False,
     )
     environment.globals |= {"url": url, "object_url": object_url, "percent": percent, "counted": counted}
-    environment.globals |= {"amounts": amounts, "matrices": matrices, "layout": cluster_map}
+    environment.globals |= {"span": span, "amounts": amounts, "matrices": matrices, "layout": cluster_map}
     environment.filters |= {"breakable": _breakable, "cut": cut, "caveat": caveat}
     return environment

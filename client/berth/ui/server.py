@@ -17,20 +17,41 @@ from aiohttp import web
 from berth.cli.failures import CliError, ServerError, failure_of
 from berth.cli.session import Session
 from berth.client import Client
+from berth.embedded import EmbeddedError
 from berth.errors import BerthError
-from berth.ui.guard import Guard, add_headers
+from berth.ui.guard import START, Guard, add_headers
 from berth.ui.pages import cluster, decisions, groups, item, waiting, what_if
 from berth.ui.pages.page import Page, Query
 from berth.ui.rendering import STATIC, render, stylesheet
 from berth.ui.source import MIN_SECONDS, Source
+from berth.v1.inspection_service_pb2 import GetServerInfoResponse
 
 DEFAULT_PORT: Final = 8642
 REFRESH: Final = "X-Berth-Refresh"
 """The header of the script's requests. They get an error page with status 200, which keeps the console clean."""
 _LOOPBACK: Final = "127.0.0.1"
 _NAMED: Final = "/{namespace:[^/]+}/{name:[^/]+}"
-_STATUSES: Final = {"NOT_FOUND": 404, "UNKNOWN_ITEM": 404, "INVALID_ARGUMENT": 400, "PERMISSION_DENIED": 403}
-_TITLES: Final = {404: "Not found", 400: "Invalid request", 403: "Permission denied", 503: "No answer from Berth"}
+_STATUSES: Final = {
+    "NOT_FOUND": 404,
+    "UNKNOWN_ITEM": 404,
+    "INVALID_ARGUMENT": 400,
+    "PERMISSION_DENIED": 403,
+    "NOT_RELOADED": 502,
+}
+_TITLES: Final = {
+    404: "Not found",
+    400: "Invalid request",
+    403: "Permission denied",
+    502: "Cannot reload",
+    503: "No answer from Berth",
+}
+_SECTIONS: Final = {
+    "cluster": "Cluster",
+    "waiting": "Waiting",
+    "groups": "Groups",
+    "what-if": "What if",
+    "decisions": "Decisions",
+}
 _Show = Callable[[Source, Query], Awaitable[Page]]
 
 
@@ -89,6 +110,9 @@ async def start(source: Source, listener: socket.socket) -> tuple[web.AppRunner,
         ("/decisions", "decisions", decisions.Decisions().show),
         ("/{path:.*}", "", _not_found),
     ]
+    app.on_cleanup.append(lambda _: source.close())
+    app.router.add_get(START, partial(_open_first_page, source))
+    app.router.add_post("/reload", partial(_reload, source))
     app.router.add_post("/what-if", partial(_submit, source))
     for path, section, show in routes:
         app.router.add_get(path, partial(_respond, source, section, show))
@@ -109,6 +133,30 @@ async def _not_found(_source: Source, _query: Query) -> Page:
     raise ServerError("NOT_FOUND", "There is no page at this address.")
 
 
+async def _open_first_page(source: Source, _request: web.Request) -> web.Response:
+    """Redirect to what waits, if anything does. The map reports errors."""
+    with suppress(BerthError):
+        if (await waiting.read(source, source.namespace)).value.answer.pending:
+            raise web.HTTPSeeOther("/waiting")
+    raise web.HTTPSeeOther("/")
+
+
+async def _reload(source: Source, request: web.Request) -> web.Response:
+    """Read a snapshot again, and return to the page that had the button."""
+    try:
+        if source.can_reload:
+            await source.reload()
+    except (EmbeddedError, BerthError, ValueError) as error:
+        return await _respond(source, "", partial(_not_reloaded, error), request)
+    origin = str(request.url.origin())
+    referrer = request.headers.get("Referer", "")
+    raise web.HTTPSeeOther(referrer if referrer.startswith(f"{origin}/") and referrer != str(request.url) else "/")
+
+
+async def _not_reloaded(error: Exception, _source: Source, _query: Query) -> Page:
+    raise ServerError("NOT_RELOADED", f"{error}\nThe other pages still show the earlier snapshot.")
+
+
 async def _submit(source: Source, request: web.Request) -> web.Response:
     """Redirect the form to a link that can be shared. A manifest that is too long for a link is answered directly."""
     try:
@@ -123,9 +171,9 @@ async def _submit(source: Source, request: web.Request) -> web.Response:
 
 async def _respond(source: Source, section: str, show: _Show, request: web.Request) -> web.Response:
     query = {"namespace": source.namespace, **request.query, **request.match_info}
-    status, wait = 200, MIN_SECONDS
+    status, wait, info = 200, MIN_SECONDS, None
     try:
-        await source.info()
+        info = await source.info()
         page = await show(source, query)
     except (BerthError, ServerError) as error:
         code = error.code.name if isinstance(error, BerthError) else error.reason
@@ -140,10 +188,26 @@ async def _respond(source: Source, section: str, show: _Show, request: web.Reque
     age = 0.0
     if page.reading is not None:
         age, wait = source.clock() - page.reading.at, max(page.reading.until - source.clock(), 0.1)
+    if not source.is_live:
+        age = source.clock() - source.read_at
     refreshes = source.is_live and (page.reading is not None or status != 200)
     frame = {"title": page.title, "section": section, "source": source, "query": query, "path": request.path}
-    html = render(page.template, **frame, wait=wait if refreshes else None, age=age, **page.values)
+    html = render(
+        page.template,
+        **frame,
+        tabs=_tabs(source, info, section),
+        wait=wait if refreshes else None,
+        age=age,
+        **page.values,
+    )
     body = html.encode(errors="replace")
     return web.Response(
         body=body, content_type="text/html", charset="utf-8", status=200 if REFRESH in request.headers else status
     )
+
+
+def _tabs(source: Source, info: GetServerInfoResponse | None, section: str) -> dict[str, str]:
+    """Return the title of each section that is open, or that has something to show."""
+    has_groups = info is not None and any(view.objects for view in info.views if view.kind.endswith("PodGroup"))
+    is_empty = {"groups": not has_groups, "decisions": not source.is_live}
+    return {key: title for key, title in _SECTIONS.items() if key == section or not is_empty.get(key)}

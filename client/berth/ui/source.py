@@ -3,12 +3,14 @@
 import asyncio
 import time
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Hashable, Sequence
+from collections.abc import Awaitable, Callable, Hashable
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any, Final, Generic, TypeVar
 
 from berth.cli.session import Session
+from berth.cli.terminal import Progress
 from berth.client import Client
 from berth.v1.inspection_service_pb2 import GetServerInfoResponse
 
@@ -46,21 +48,47 @@ class Source:
         client: Client,
         *,
         namespace: str = "",
-        warnings: Sequence[str] = (),
+        warnings: list[str] | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self.session = session
         self.client = client
         self.namespace = namespace
-        self.warnings = warnings
+        self.warnings = [] if warnings is None else warnings
         self.clock = clock
+        self.read_at = clock()
+        """When a snapshot was read."""
+        self._reloaded = AsyncExitStack()
+        """Closes the client of the latest reload."""
+        self._reloading = asyncio.Lock()
         self._objects = 0
         self._reads: OrderedDict[Hashable, asyncio.Task[Reading[Any]]] = OrderedDict()
 
     @property
     def is_live(self) -> bool:
-        """Whether the cluster can change. Files and `--cluster kubernetes` are read once."""
+        """Whether the cluster can change. Files and `--cluster kubernetes` are snapshots."""
         return not self.session.cluster
+
+    @property
+    def can_reload(self) -> bool:
+        """Whether this is a snapshot that can be read again."""
+        return not self.is_live and "-" not in (self.session.cluster, *self.session.more)
+
+    async def reload(self) -> None:
+        """Read the snapshot again. If that raises EmbeddedError or BerthError, the earlier one stays."""
+        async with self._reloading, AsyncExitStack() as stack:
+            earlier = len(self.warnings)
+            with Progress(f"reading {self.session.cluster}") as progress:
+                self.client = await self.session.open(stack, progress)
+            del self.warnings[:earlier]
+            self._reads.clear()
+            self.read_at = self.clock()
+            await self.close()
+            self._reloaded = stack.pop_all()
+
+    async def close(self) -> None:
+        """Close what `reload` has opened."""
+        await self._reloaded.aclose()
 
     def session_in(self, namespace: str) -> Session:
         """Return the session with another namespace."""

@@ -127,6 +127,7 @@ class ListRunsRequest(_message.Message):
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     NAMES_FIELD_NUMBER: _builtins.int
     LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
+    CANDIDATE_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """The namespace to list, or empty for all namespaces."""
     page_size: _builtins.int
@@ -135,6 +136,8 @@ class ListRunsRequest(_message.Message):
     """The `next_page_token` of the previous page, or empty for the first page."""
     label_selector: _builtins.str
     """An optional label selector, in the syntax of `kubectl -l`."""
+    candidate: _builtins.str
+    """If set, list only the Runs that use capacity on the Runtime Pod with this name."""
     @_builtins.property
     def phases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """If set, list only objects with one of these values of status.phase."""
@@ -152,10 +155,11 @@ class ListRunsRequest(_message.Message):
         page_token: _builtins.str = ...,
         names: _abc.Iterable[_builtins.str] | None = ...,
         label_selector: _builtins.str = ...,
+        candidate: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["label_selector", b"label_selector", "names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token", "phases", b"phases"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "label_selector", b"label_selector", "names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token", "phases", b"phases"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -273,6 +277,7 @@ class ListPodsRequest(_message.Message):
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     NAMES_FIELD_NUMBER: _builtins.int
     LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
+    CANDIDATE_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """The namespace to list, or empty for all namespaces."""
     page_size: _builtins.int
@@ -281,6 +286,8 @@ class ListPodsRequest(_message.Message):
     """The `next_page_token` of the previous page, or empty for the first page."""
     label_selector: _builtins.str
     """An optional label selector, in the syntax of `kubectl -l`."""
+    candidate: _builtins.str
+    """If set, list only the Pods that use capacity on the Node with this name."""
     @_builtins.property
     def phases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """If set, list only objects with one of these values of status.phase."""
@@ -298,10 +305,11 @@ class ListPodsRequest(_message.Message):
         page_token: _builtins.str = ...,
         names: _abc.Iterable[_builtins.str] | None = ...,
         label_selector: _builtins.str = ...,
+        candidate: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["label_selector", b"label_selector", "names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token", "phases", b"phases"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "label_selector", b"label_selector", "names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token", "phases", b"phases"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

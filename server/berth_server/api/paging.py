@@ -30,6 +30,8 @@ class ListQuery:
     """The kind of item, for the lists of items and of candidates."""
     namespace: str = ""
     pool: str = ""
+    candidate: str = ""
+    """The name of the candidate on which the items use capacity."""
     phases: frozenset[str] = frozenset()
     names: frozenset[str] = frozenset()
     selector: Selector = EVERYTHING
@@ -47,7 +49,7 @@ class ListQuery:
 
     def scope(self, listing: str) -> str:
         """Return the scope of this query's page tokens in the named list."""
-        chosen = "/".join([*sorted(self.phases), "", *sorted(self.names)])
+        chosen = "/".join([*sorted(self.phases), "", self.candidate, *sorted(self.names)])
         return f"{listing}/{self.kind}/{self.namespace}/{self.pool}/{sha256(chosen.encode()).hexdigest()[:16]}"
 
 

@@ -80,6 +80,8 @@ class Inspector:
         phases = {phase or "Pending" for phase in query.phases}
 
         def wants(item: Item) -> bool:
+            if query.candidate and not (item.holds_capacity and item.assigned_name == query.candidate):
+                return False
             in_phase = not phases or (item.phase or "Pending") in phases
             return item.kind == query.kind and in_phase and query.selects(item.namespace, item.name, item.labels)
 

@@ -1,5 +1,6 @@
 """The cluster page: Nodes or Runtime Pods as a map."""
 
+from dataclasses import dataclass, field
 from typing import Final
 
 from berth import listing
@@ -9,9 +10,11 @@ from berth.ui.cluster_map import Inventory, map_of
 from berth.ui.labels import node_labels
 from berth.ui.pages.page import Page, Query, first
 from berth.ui.source import Reading, Source
+from berth.v1.inspection_service_pb2 import CandidateSummary, ListPodsResponse, ListRunsResponse, PodSummary, RunSummary
 from berth.v1.resources_pb2 import Reservation, ReservationState
 
 _MAX_RESERVATIONS: Final = 5000
+_MAX_ITEMS: Final = 500
 
 
 async def show(source: Source, query: Query) -> Page:
@@ -35,7 +38,37 @@ async def show(source: Source, query: Query) -> Page:
         if chosen is not None and each.candidate.uid == chosen.candidate.uid
     ]
     values = {"inventory": inventory, "map": layout, "kinds": kinds, "pages": pages, "number": number}
-    return Page("cluster.html", "Cluster", values | {"chosen": chosen, "reservations": reservations}, reading)
+    values |= {"chosen": chosen, "reservations": reservations}
+    if chosen is not None:
+        values["placed"] = (
+            await source.read(("placed", kind, *named), lambda: _read_placed(source, kind, chosen))
+        ).value
+    return Page("cluster.html", "Cluster", values, reading)
+
+
+@dataclass(slots=True)
+class PlacedItems:
+    """The Pods or Runs that use capacity on a candidate, and why some may be missing."""
+
+    items: list[PodSummary | RunSummary] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+async def _read_placed(source: Source, kind: str, candidate: CandidateSummary) -> PlacedItems:
+    placed, name = PlacedItems(), candidate.candidate.name
+    with optional(placed.notes, f"its {kind}s"):
+        page: ListPodsResponse | ListRunsResponse
+        if kind == "Pod":
+            page = await source.client.list_pods(candidate=name, page_size=_MAX_ITEMS)
+            placed.items += page.pods
+        else:
+            page = await source.client.list_runs(namespace=candidate.namespace, candidate=name, page_size=_MAX_ITEMS)
+            placed.items += page.runs
+        # An older server ignores `candidate`.
+        placed.items = [item for item in placed.items if item.assigned.name == name]
+        if page.next_page_token:
+            placed.notes.append(f"It may have more {kind}s than these.")
+    return placed
 
 
 async def inventory_of(source: Source, kind: str, namespace: str) -> Reading[Inventory]:

@@ -1,6 +1,5 @@
 """The decisions page: the latest placement decisions, newest first."""
 
-from collections import deque
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -13,11 +12,37 @@ _SHOWN: Final = 200
 _MAX_NAMESPACES: Final = 16
 
 
+_CELLS: Final = {column.head: column.cell for column in watch.COLUMNS}
+
+
+@dataclass(slots=True)
+class _Row:
+    """The latest of `count` decisions in a row that an item got with the same result."""
+
+    decision: pb.Decision
+    count: int = 1
+
+
 @dataclass(slots=True)
 class _Feed:
     since: str = ""
     has_gap: bool = False
-    decisions: deque[pb.Decision] = field(default_factory=lambda: deque(maxlen=_SHOWN))
+    rows: list[_Row] = field(default_factory=list)
+    """Newest first."""
+
+    def add(self, decision: pb.Decision) -> None:
+        """Add a decision. One that repeats the item's last replaces it, so that retries do not bury the others."""
+        row = _Row(decision)
+        last = next((row for row in self.rows if row.decision.key == decision.key), None)
+        if last is not None and _result(last.decision) == _result(decision):
+            self.rows.remove(last)
+            row.count += last.count
+        self.rows = [row, *self.rows[: _SHOWN - 1]]
+
+
+def _result(decision: pb.Decision) -> tuple[str, ...]:
+    now = decision.decided_at.ToDatetime()
+    return decision.kind, _CELLS["OUTCOME"](decision, now), _CELLS["DETAIL"](decision, now)
 
 
 class Decisions:
@@ -30,8 +55,7 @@ class Decisions:
         """Show the decisions of a `namespace`."""
         namespace = query["namespace"]
         reading = await source.read(("decisions", namespace), lambda: self._read(source, namespace))
-        cells = {each.head: each.cell for each in watch.COLUMNS}
-        return Page("decisions.html", "Decisions", {"feed": reading.value, "cells": cells}, reading)
+        return Page("decisions.html", "Decisions", {"feed": reading.value, "cells": _CELLS}, reading)
 
     async def _read(self, source: Source, namespace: str) -> _Feed:
         feed = self._feeds[namespace] = self._feeds.pop(namespace, _Feed())
@@ -40,9 +64,10 @@ class Decisions:
         events = source.client.watch_decisions(since_id=feed.since, namespace=namespace, once=True)
         async for event in source.session.in_time(events):
             if event.type == pb.WATCH_EVENT_TYPE_GAP:
-                feed.decisions.clear()
+                feed.rows.clear()
                 feed.has_gap = True
             feed.since = event.resume_id
-            feed.decisions.extendleft(event.decisions)
-        feed.has_gap &= len(feed.decisions) < _SHOWN
+            for decision in event.decisions:
+                feed.add(decision)
+        feed.has_gap &= len(feed.rows) < _SHOWN
         return feed

@@ -1,7 +1,7 @@
 """The waiting page: everything Pending, grouped by cause."""
 
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 from zlib import crc32
 
 from berth import listing
@@ -9,7 +9,7 @@ from berth.cli import columns, pending_text
 from berth.cli.failures import optional
 from berth.ui.outline import Block, outline
 from berth.ui.pages.page import Page, Query, first
-from berth.ui.source import Source
+from berth.ui.source import Reading, Source
 from berth.v1 import inspection_service_pb2 as pb
 
 _FEW, _MANY = 5, 1000
@@ -42,18 +42,27 @@ class Cause:
     rows: list[Row]
 
 
+class Waiting(NamedTuple):
+    """The server's answer, its causes as the page shows them, and what could not be read."""
+
+    answer: pb.ExplainPendingResponse
+    causes: list[Cause]
+    notes: list[str]
+
+
 async def show(source: Source, query: Query) -> Page:
     """Show all causes, or one (`cause`), for a `namespace` and a label `selector`."""
-    selected = query["namespace"], query.get("selector", ""), query.get("cause", "")
-    reading = await source.read(("waiting", *selected), lambda: _read(source, *selected))
-    answer, causes, notes = reading.value
-    values = {"answer": answer, "causes": causes, "notes": notes, "total": pending_text.total(answer)}
+    reading = await read(source, query["namespace"], query.get("selector", ""), query.get("cause", ""))
+    values = reading.value._asdict() | {"total": pending_text.total(reading.value.answer)}
     return Page("waiting.html", "Waiting", values, reading)
 
 
-async def _read(
-    source: Source, namespace: str, selector: str, only: str
-) -> tuple[pb.ExplainPendingResponse, list[Cause], list[str]]:
+async def read(source: Source, namespace: str, selector: str = "", cause: str = "") -> Reading[Waiting]:
+    """Return what waits, through the source's cache."""
+    return await source.read(("waiting", namespace, selector, cause), lambda: _read(source, namespace, selector, cause))
+
+
+async def _read(source: Source, namespace: str, selector: str, only: str) -> Waiting:
     client = source.client
     answer = await client.explain_pending(
         namespace=namespace, label_selector=selector, max_names=_MANY if only else _FEW
@@ -81,7 +90,7 @@ async def _read(
         shared = cause.example.queue.item if is_shared else None
         items = [Row(key.namespace, key.name, ages.get(key.uid, ""), queue.get(key.uid, shared)) for key in cause.items]
         shown.append(Cause(_key(cause), cause, outline(pending_text.advice(cause, ())), items))
-    return answer, shown, notes
+    return Waiting(answer, shown, notes)
 
 
 def _key(cause: pb.PendingCause) -> str:

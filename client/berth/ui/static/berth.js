@@ -106,8 +106,17 @@ function follow(live, pulse, offline) {
   setTimeout(tick, live.dataset.wait * 1000);
 }
 
+// A snapshot's page does not refresh, so its age is counted here.
+function countAge(label) {
+  const readAt = Date.now() - label.dataset.age * 1000;
+  setInterval(() => {
+    const minutes = Math.floor((Date.now() - readAt) / 60_000);
+    if (minutes) label.textContent = `Read ${minutes < 120 ? `${minutes}m` : `${Math.floor(minutes / 60)}h`} ago`;
+  }, 10_000);
+}
+
 addEventListener("DOMContentLoaded", () => {
-  const [live, pulse, offline] = ["live", "pulse", "offline"].map((id) => document.getElementById(id));
+  const [live, pulse, offline, age] = ["live", "pulse", "offline", "age"].map((id) => document.getElementById(id));
   document.getElementById("theme").addEventListener("click", switchTheme);
   // A choice with the mouse applies at once. With the keyboard, arrow keys pass through the options, so it does not.
   let usesPointer = false;
@@ -115,5 +124,6 @@ addEventListener("DOMContentLoaded", () => {
   addEventListener("keydown", () => (usesPointer = false));
   addEventListener("change", ({ target }) => usesPointer && target.matches("select") && target.form.requestSubmit());
   showLoading();
-  if (pulse?.matches("button")) follow(live, pulse, offline);
+  if (age) countAge(age);
+  if (pulse) follow(live, pulse, offline);
 });

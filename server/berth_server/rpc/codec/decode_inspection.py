@@ -57,6 +57,7 @@ def list_query(request: ListRequest, kind: str = "") -> ListQuery:
         kind=kind,
         namespace=parts.namespace_of(request.namespace, "namespace", check),
         pool=fields.bounded(getattr(request, "runtime", ""), "runtime", check),
+        candidate=fields.bounded(getattr(request, "candidate", ""), "candidate", check),
         phases=frozenset(parts.names(getattr(request, "phases", ()), "phases", check)),
         names=frozenset(parts.names(getattr(request, "names", ()), "names", check)),
         page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),

@@ -1,0 +1,91 @@
+"""The page shows a person on call what matters, and leaves out what is empty."""
+
+import json
+import re
+
+import pytest
+
+from berth.ui.pages import decisions
+from berth.ui.pages.what_if import link
+from berth.v1 import history_pb2
+from testkit.pods import node_json, pod_json
+
+GPU = "nvidia.com/gpu"
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    def write(*objects):
+        path = tmp_path / "cluster.json"
+        path.write_text(json.dumps({"kind": "List", "items": objects}))
+        return path
+
+    return write
+
+
+def gpu_node(name):
+    node = node_json(name)
+    node["status"]["allocatable"][GPU] = "8"
+    return node
+
+
+@pytest.mark.parametrize(
+    ("pods", "path"), [([], "/"), ([pod_json("big", cpu="999")], "/waiting")], ids=["nothing waits", "a Pod waits"]
+)
+async def test_it_opens_on_what_waits(serve, cluster, pods, path):
+    site = await serve(cluster(node_json(), *pods))
+    async with site.http.get(site.url) as response:
+        assert (response.status, response.url.path) == (200, path)
+
+
+@pytest.mark.parametrize(("with_gpus", "resource"), [(1, "cpu"), (2, "cpu"), (3, GPU)], ids=["one", "half", "most"])
+async def test_the_map_shows_a_resource_that_most_nodes_have(serve, cluster, with_gpus, resource):
+    nodes = [(gpu_node if number < with_gpus else node_json)(f"n{number}") for number in range(4)]
+    assert f"Free {resource} " in await (await serve(cluster(*nodes))).text("/")
+
+
+async def test_a_node_shows_its_pods_and_taints(serve, cluster):
+    tainted = node_json("n1", taints=[{"key": "team", "value": "a", "effect": "NoSchedule"}])
+    pods = [pod_json("here", on="n1"), pod_json("there", on="n2"), pod_json("done", on="n1", phase="Succeeded")]
+    site = await serve(cluster(tainted, node_json("n2"), *pods))
+    text = await site.text("/?name=n1")
+    assert "Taints team=a:NoSchedule" in text
+    assert re.findall(r"ns/ (\w+)", text) == ["here"]
+    assert [pod.key.name for pod in (await site.source.client.list_pods(candidate="n2")).pods] == ["there"]
+
+
+async def test_waiting_shows_workloads(serve, cluster):
+    pods = [pod_json(f"db-{number}", cpu="999") for number in range(2)]
+    for pod in pods:
+        pod["metadata"]["ownerReferences"] = [{"kind": "StatefulSet", "name": "db", "uid": "db", "controller": True}]
+    assert "StatefulSet ns/ db: 2" in await (await serve(cluster(node_json(), *pods))).text("/waiting")
+
+
+async def test_empty_tabs_are_hidden(serve, cluster):
+    assert "Berth Cluster Waiting What if cluster.json" in await (await serve(cluster(node_json()))).text("/")
+    assert "Cluster Waiting Groups What if" in await (await serve()).text("/")
+
+
+async def test_reload_reads_the_snapshot_again(serve, cluster):
+    site = await serve(path := cluster(node_json("old")))
+    site.source.read_at -= 600
+    assert "Read 10m ago Reload" in await site.text("/")
+    cluster(node_json("new"))
+    text = await site.text("/reload", form={"": ""})
+    assert re.search(r"Read \d+s ago .* new 0/", text)
+    path.write_text("{")
+    assert "cluster.json" in await site.text("/reload", 502, form={"": ""})
+    assert " new 0/" in await site.text("/")
+
+
+async def test_what_needs_new_nodes_is_not_green(serve, cluster):
+    site = await serve(cluster(node_json(cpu="1"), pod_json("full", cpu="1", on="n1")))
+    html = await site.html(link({"manifest": json.dumps(pod_json("new", cpu="1")), "add": "auto"}))
+    assert '<span class="badge warn">Fits with 1 new Node</span>' in html
+
+
+def test_repeated_decisions_are_folded():
+    feed = decisions._Feed()
+    for name, message in [("a", "full"), ("b", "full"), ("a", "full"), ("a", "full"), ("b", "tainted")]:
+        feed.add(history_pb2.Decision(key={"name": name}, diagnosis={"message": message}))
+    assert [(row.decision.key.name, row.count) for row in feed.rows] == [("b", 1), ("a", 3), ("b", 1)]
