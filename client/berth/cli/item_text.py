@@ -16,6 +16,8 @@ OTHER_SCHEDULER: Final = "OtherScheduler"
 _WITHOUT_CANDIDATE: Final = (OTHER_SCHEDULER, "SchedulingGated")
 """The reasons of an item that fits whose message does not say where."""
 _CANDIDATE: Final = {"Pod": "node"}
+_STALE_SECONDS: Final = 60
+"""An idle watch is renewed about every 30 s, so a younger view is healthy."""
 
 
 def paragraph(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str] = ()) -> Iterator[str]:
@@ -95,7 +97,8 @@ def status(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
         if answer.HasField("queue"):
             parts += _queued(answer.queue, answer.plan.pool)
         yield Line(f"Status: {', '.join(parts)}", "status")
-    if age := answer.plan.snapshot.view_age.seconds:
+    age = answer.plan.snapshot.view_age.seconds
+    if age > _STALE_SECONDS:
         yield f"The server's view of the cluster is {span(age)} old."
 
 

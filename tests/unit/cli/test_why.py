@@ -356,6 +356,11 @@ def test_an_old_view_is_mentioned() -> None:
     assert lines[-1] == "The server's view of the cluster is 1m30s old."
 
 
+def test_the_age_of_an_idle_watch_is_not_mentioned() -> None:
+    lines = list(paragraph(explained(plan={"snapshot": {"viewAge": "35s"}})))
+    assert lines == list(paragraph(explained(plan={})))
+
+
 async def test_of_a_run_in_backoff() -> None:
     """Capacity appears right after a failed attempt. The clock is virtual, so the backoff does not expire."""
     harness = await Harness(TRAIN, FULL, BUSY).start()
