@@ -37,7 +37,7 @@ from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.groups.verdict import if_unjudged
+from berth_server.placement.groups.verdict import if_any_unjudged, if_unjudged
 from berth_server.state.reservations import Reservation, Reservations
 
 _Result = CycleResult[ReserveGroupResult]
@@ -120,6 +120,10 @@ class GroupPlacer:
         outcome = await evaluate(context, ready.tree, rejections, skip=not request.explained)
         if unjudged := await if_unjudged(reader, outcome.placed, pause):
             return self._not_judged(ready, unjudged.message)
+        is_rejected = attempt is not None and outcome.verdict is OutcomeCode.UNSCHEDULABLE
+        if is_rejected and (unjudged := await if_any_unjudged(reader, members, pause)):
+            # More capacity would only get the tree as far as the check above, so no autoscaler must add a Node for it.
+            return self._not_judged(ready, unjudged.message, rejections.reasons(ready, outcome))
         self._attempts.of(request.attempt_id)
         plan = self._planner.evaluated(ready, outcome) if request.explained else self._planner.briefly(ready, outcome)
         decision = GroupDecision(request, ready, outcome, generation, began)
@@ -180,11 +184,12 @@ class GroupPlacer:
                 return not_eligible(item, why)
         return None
 
-    def _not_judged(self, ready: ReadyTree, message: str) -> _Result:
+    def _not_judged(self, ready: ReadyTree, message: str, rejected_for: Sequence[str] = ()) -> _Result:
+        """Events that may lift one of `rejected_for` wake the tree too: it may then fit without that member."""
         self._decided(ready, Outcome(ready.tree, OutcomeCode.UNSCHEDULABLE, message=message))
         why = IneligibleReason.NOT_JUDGED.value
         error = PlacementError(Reason.NOT_ELIGIBLE, f"{message}. Its group is not placed.", metadata={"why": why})
-        return CycleResult(CycleStatus.NOT_JUDGED, error, (why,), message, size=_size(ready))
+        return CycleResult(CycleStatus.NOT_JUDGED, error, (why, *rejected_for), message, size=_size(ready))
 
     async def _failed(
         self, decision: GroupDecision, plan: PlanGroupResult, rejections: Rejections, attempt: Attempt | None

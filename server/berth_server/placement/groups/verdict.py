@@ -10,6 +10,7 @@ from berth_server.framework.eligibility import IneligibleReason
 from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
+from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import MEMBER_OF_GROUP, invalid_fields
 
@@ -42,10 +43,15 @@ def verdict_of_tree(
 
 async def if_unjudged(reader: Reader, members: Sequence[Placed], pause: Pause) -> Verdict | None:
     """Return NOT_JUDGED if a placed member has a constraint that Berth cannot evaluate. It holds up the whole tree."""
+    return await if_any_unjudged(reader, [placed.item for placed in members], pause)
+
+
+async def if_any_unjudged(reader: Reader, members: Sequence[Item], pause: Pause) -> Verdict | None:
+    """Return NOT_JUDGED if one of the items has a constraint that Berth cannot evaluate."""
     for some in chunks(members):
         await pause()
         views: dict[PoolKey, View] = {}
-        for item in (placed.item for placed in some):
+        for item in some:
             if item.pool not in views:
                 views[item.pool] = reader.state.view(item)
             if blockers := reader.kind(item).eligibility.blockers(item, views[item.pool]):

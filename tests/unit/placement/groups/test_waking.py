@@ -7,7 +7,7 @@ from berth_server.queue.pending import PendingQueue
 from testkit.builders import ago, node, pod, run
 from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.harness import Harness
-from testkit.pods import node_json
+from testkit.pods import condition_of, node_json, node_of, unsubmitted_claim
 from tests.unit.placement.groups.test_queue import gang, reasons, room
 from tests.unit.placement.status.test_group_reporter import LEAF, conditions
 
@@ -40,6 +40,27 @@ async def test_alike_gangs_share_one_backoff() -> None:
     harness.put(room(1, "p2"))
     assert await after(harness, 15) == 2
     assert set(harness.placements()) == {"ns/g0-0", "ns/g0-1"}
+
+
+@pytest.mark.parametrize("cpu", ["1", "8"], ids=["without capacity", "with capacity"])
+async def test_no_autoscaler_is_called_for_a_gang_that_is_not_judged(cpu: str) -> None:
+    members = (
+        member_pod("plain"),
+        member_pod("unjudged", volumes=[{"name": "d", "persistentVolumeClaim": {"claimName": "d"}}]),
+    )
+    harness = await stage(pod_group(minimum=2), node_json(cpu=cpu), unsubmitted_claim("d"), *members)
+    await harness.drive()
+    await after(harness, 30)
+    assert [condition_of(harness, name)["reason"] for name in ("plain", "unjudged")] == ["NotJudged"] * 2
+
+
+async def test_capacity_wakes_a_gang_that_can_do_without_its_unjudged_member() -> None:
+    huge = member_pod("huge", cpu="99", volumes=[{"name": "d", "persistentVolumeClaim": {"claimName": "d"}}])
+    harness = await stage(pod_group(minimum=1), node_json(cpu="0"), unsubmitted_claim("d"), member_pod("plain"), huge)
+    await harness.drive()
+    harness.put(node_json("n2"))
+    await after(harness, 15)
+    assert node_of(harness, "plain") == "n2"
 
 
 async def test_every_waiting_gang_has_its_condition() -> None:
