@@ -96,6 +96,10 @@ SLOW: Final = 'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le=
         pytest.param({'berth_preemptions_total{result="failed"}': "0x55 1x5"}, {"BerthCannotEvict"}, id="refused"),
         pytest.param({SLOW: "0+50x60"}, {"BerthDecidesSlowly"}, id="slow decisions"),
         pytest.param({"berth_overcommitted_candidates": "1x60"}, {"BerthCandidatesAreOvercommitted"}, id="too full"),
+        pytest.param(
+            {"berth_partly_bound_oldest_age_seconds": "0+60x60"}, {"BerthGroupIsPartlyBound"}, id="a split gang"
+        ),
+        pytest.param({"berth_partly_bound_oldest_age_seconds": "30x60"}, set(), id="gangs that replace members"),
         pytest.param({"berth_device_conflicts": "1x60"}, {"BerthFoundADeviceInTwoClaims"}, id="a device twice"),
         pytest.param({'berth_undecodable_objects{resource="runs"}': "1x60"}, {"BerthCannotReadObjects"}, id="unread"),
     ],

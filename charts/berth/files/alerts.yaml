@@ -65,6 +65,12 @@ groups:
         annotations:
           summary: The use of a Runtime Pod or Node exceeds its capacity.
           description: Its capacity was lowered, or a second scheduler assigns to it. `berth get candidates -A` shows which one.
+      - alert: BerthGroupIsPartlyBound
+        expr: max(berth_partly_bound_oldest_age_seconds{job="berth-metrics",namespace="berth"}) > 600
+        labels: {severity: warning}
+        annotations:
+          summary: A gang has been bound below its minimum for ten minutes.
+          description: Its members hold capacity and may be unable to work. `berth get groups -A` shows which gang.
       - alert: BerthFoundADeviceInTwoClaims
         expr: max(berth_device_conflicts{job="berth-metrics",namespace="berth"}) > 0
         for: 5m

@@ -24,6 +24,27 @@ if TYPE_CHECKING:
 MAX_SKEW_SECONDS: Final = 10.0
 MAX_VIEW_AGE_SECONDS: Final = 120.0
 _SERVER_DOCTOR: Final = "run `berth-server doctor` with the server's flags and credentials"
+_TROUBLES: Final = (
+    (
+        "overcommitted_candidates",
+        "capacity",
+        "overcommitted candidates",
+        "look for a second scheduler, or for capacity that shrank",
+    ),
+    (
+        "partly_bound_groups",
+        "groups",
+        "groups bound below their minimum",
+        "`berth get groups -A` shows them; add capacity, or delete their members to free it",
+    ),
+    (
+        "device_conflicts",
+        "devices",
+        "devices allocated to two claims",
+        "the server's log names the claims; delete the Pods of one, and let one scheduler allocate from that pool",
+    ),
+)
+"""For each count of the server that should be 0: its name, the check, what it counts, and the remedy."""
 _EXAMPLES = """\b
 Examples:
   berth doctor
@@ -122,9 +143,9 @@ def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
 
 
 def _capacity(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
-    if overcommitted := info.counts.get("overcommitted_candidates"):
-        says = f"overcommitted candidates: {overcommitted}"
-        yield Finding("capacity", State.WARNING, says, "look for a second scheduler, or for capacity that shrank")
+    for count, check, what, remedy in _TROUBLES:
+        if info.counts.get(count):
+            yield Finding(check, State.WARNING, f"{what}: {info.counts[count]}", remedy)
 
 
 async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator[Finding]:

@@ -16,6 +16,7 @@ from berth_server.api.server_info import PluginInfo, ProfileInfo, ServerInfo, Vi
 from berth_server.config.file import Config
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import Profile
+from berth_server.groups.model.rank import rank_of
 from berth_server.inspection.explain.explainer import Explainer
 from berth_server.inspection.explain.pending import PendingExplainer
 from berth_server.inspection.group_list import summaries
@@ -35,6 +36,7 @@ from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.previewer import Previewer
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.placement.service import PlacementService
+from berth_server.queue.key import Rank
 from berth_server.state.reservations import Reservation, State
 
 
@@ -221,6 +223,9 @@ class Inspector:
             by_kind[item.kind] += 1
             if state.occupancy.where(item.uid):
                 uncompiled += service.reader.kind(item).eligibility.uncompiled(item)
+        partly_bound = 0
+        async for group in ShortSteps(service.clock).each(list(state.groups)):
+            partly_bound += rank_of(state, service.kinds, group) is not Rank.FRESH
         by_state = dict.fromkeys((f"reservations_{each.value.lower()}" for each in State), 0)
         for reservation in service.reservations:
             by_state[f"reservations_{reservation.state.value.lower()}"] += 1
@@ -228,6 +233,8 @@ class Inspector:
             "candidates": len(state.candidates),
             **{kind.messages.items: by_kind[kind.name] for kind in service.kinds},
             "overcommitted_candidates": len(state.overcommits),
+            "partly_bound_groups": partly_bound,
+            "device_conflicts": sum(len(kind.eligibility.conflicts(state)) for kind in service.kinds),
             "uncompiled_terms": uncompiled,
             **by_state,
             **{f"pending_{name}": count for name, count in self._service.work.counts().items()},

@@ -221,7 +221,7 @@ class Metrics:
             STANDING_CHANGES,
         )
         self.partly_bound_groups = self._gauge(
-            "berth_partly_bound_groups", "Groups bound below their minimum, with no member started."
+            "berth_partly_bound_groups", "Groups that have members bound, but fewer than their minimum."
         )
         self.partly_bound_oldest_age = self._gauge(
             "berth_partly_bound_oldest_age_seconds",

@@ -16,6 +16,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind
 from testkit.builders import pod, run
+from testkit.group_objects import member_pod, pod_group
 from testkit.harness import new_metrics
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, node_json, pod_json
 from tests.unit.cli.asking import Cluster, berth
@@ -86,6 +87,12 @@ def test_doctor_on_files_checks_only_the_cluster(tmp_path: Path) -> None:
     )
 
 
+def test_doctor_finds_a_partly_bound_gang(tmp_path: Path) -> None:
+    members = member_pod("runs", on="n1"), member_pod("waits", cpu="9")
+    result = Cluster(tmp_path, node_json(), pod_group(minimum=2), *members).ask("doctor")
+    assert "warning  groups       groups bound below their minimum: 1" in result.stdout.splitlines()
+
+
 def test_doctor_without_a_server() -> None:
     """It reports one failure, with a remedy."""
     result = berth("doctor", "-s", "unix:///nowhere", "--timeout", "0.2s")
@@ -101,6 +108,8 @@ def test_doctor_without_a_server() -> None:
         pytest.param({"views": [{"age": {"seconds": 600}}]}, {"view": "failed"}, id="stale"),
         pytest.param({"views": [{"undecodable": 1}]}, {"objects": "warning"}, id="undecodable"),
         pytest.param({"counts": {"overcommitted_candidates": 1}}, {"capacity": "warning"}, id="overcommitted"),
+        pytest.param({"counts": {"partly_bound_groups": 1}}, {"groups": "warning"}, id="partly-bound"),
+        pytest.param({"counts": {"device_conflicts": 1}}, {"devices": "warning"}, id="device-twice"),
         pytest.param({"brake": "403"}, {"placement": "failed"}, id="brake"),
     ],
 )

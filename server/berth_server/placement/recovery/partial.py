@@ -42,7 +42,9 @@ class PartialGroups:
         self._not_before = 0.0
         self._work: asyncio.Task[None] | None = None
         self._since: dict[str, float] = {}
-        """When each tree was first seen to be partly bound, in monotonic seconds, by root UID."""
+        """When each tree was first seen to be below its minimum, in monotonic seconds, by root UID."""
+        self._unstarted_since: dict[str, float] = {}
+        """The same for the trees that also have a member that has not started. Only these can time out."""
 
     def __len__(self) -> int:
         return len(self._since)
@@ -57,9 +59,12 @@ class PartialGroups:
         now = self._reader.clock.monotonic()
         self._groups.flush()  # brings `news` up to date
         looked, self._groups.news = {*self._since, *self._groups.news}, set()
-        found = [group for uid in looked if (group := self._partly_bound(uid)) is not None]
-        self._since = {group.uid: self._since.get(group.uid, now) for group in found}
-        late = [group for group in found if now >= self._since[group.uid] + self._timeout]
+        below = [uid for uid in looked if self._rank(uid) is not Rank.FRESH]
+        self._since = {uid: self._since.get(uid, now) for uid in below}
+        unstarted = [uid for uid in below if self._rank(uid) is Rank.PARTLY_BOUND]
+        self._unstarted_since = {uid: self._unstarted_since.get(uid, now) for uid in unstarted}
+        overdue = (uid for uid, since in self._unstarted_since.items() if now >= since + self._timeout)
+        late = [group for group in map(self._reader.state.groups.get, overdue) if group is not None]
         leads = self._reader.replica.leader and self._timeout > 0
         if not leads or self._work is not None or now < self._not_before:
             return
@@ -68,13 +73,9 @@ class PartialGroups:
         if least is not None:
             self._work = asyncio.create_task(self._unassign_group(least), name=f"let go of {least.title}")
 
-    def _partly_bound(self, uid: str) -> Group | None:
+    def _rank(self, uid: str) -> Rank:
         group = self._reader.state.groups.get(uid)
-        return (
-            group
-            if group is not None and rank_of(self._reader.state, self._reader.kinds, group) is Rank.PARTLY_BOUND
-            else None
-        )
+        return Rank.FRESH if group is None else rank_of(self._reader.state, self._reader.kinds, group)
 
     async def drain(self) -> None:
         """Wait until no write is in flight."""
@@ -86,7 +87,7 @@ class PartialGroups:
             left = sorted(self._unclaimed(group), key=lambda item: (-item.arrival, item.name))
             message = f"{group.title} was below its minimum for {self._timeout:.0f} s"
             returned = 0
-            while left and self._partly_bound(group.uid) is not None:
+            while left and self._rank(group.uid) is Rank.PARTLY_BOUND:
                 some, left = left[:MOST_AT_ONCE], left[MOST_AT_ONCE:]
                 returned += sum(await asyncio.gather(*(self._unassign(item, message) for item in some)))
             if returned:
@@ -97,7 +98,7 @@ class PartialGroups:
                     "a group was partly bound for too long", group=group.title, members=returned
                 )
                 # Retry the others now, because a large group's backoff can be longer than TURN_SECONDS.
-                for uid in sorted(self._since.keys() - {group.uid}):
+                for uid in sorted(self._unstarted_since.keys() - {group.uid}):
                     self._groups.retry_now(uid)
         finally:
             self._work = None
@@ -122,6 +123,8 @@ class PartialGroups:
         except (ConflictError, NotFoundError):
             return False
         except KubeError as error:
-            self._telemetry.log.warning("failed to unassign a group member", run_uid=item.uid, reason=str(error))
+            self._telemetry.log.warning(
+                "failed to unassign a group member", item=item.title, run_uid=item.uid, reason=str(error)
+            )
             return False
         return True

@@ -128,6 +128,25 @@ async def test_members_that_were_begun_are_not_given_back() -> None:
     assert set(harness.placements()) == {"ns/g-0"}
 
 
+async def test_a_group_is_counted_while_its_members_run_below_the_minimum() -> None:
+    """The timeout begins only when it also has a member that has not started."""
+    running = member_run("running", on=room(2))
+    harness = await stage(pod_group(minimum=4), room(2), running)
+    partial = harness.service.partial_groups
+    partial.check()
+    await harness.advance(700)
+    harness.put(*scheduled(1, "g", room(2)))
+    harness.pump()
+    partial.check()
+    await partial.drain()
+    assert (len(partial), partial.oldest_age, len(harness.placements())) == (1, 700, 2)
+    await harness.delete("Run", "running")
+    await harness.delete("Run", "g-0")
+    harness.pump()
+    partial.check()
+    assert len(partial) == 0
+
+
 async def test_a_group_that_becomes_whole_gives_nothing_more_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """Capacity appears while the first member is being unassigned."""
     monkeypatch.setattr("berth_server.placement.recovery.partial.MOST_AT_ONCE", 1)
