@@ -165,7 +165,7 @@ async def test_the_server_kills_a_late_write(shared_cluster: Cluster, kind: str)
 
 
 async def test_throttling_is_honoured(shared_cluster: Cluster) -> None:
-    """After a 429, Berth does not write again until Retry-After has passed."""
+    """After a 429, Berth does not repeat that write until Retry-After has passed."""
     async with world(shared_cluster) as here:
         sent: list[float] = []
         clock = asyncio.get_running_loop().time

@@ -13,7 +13,6 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.api.ports import (
-    STALL_SECONDS,
     Listing,
     ObjectRef,
     OutcomeUnknownError,
@@ -38,6 +37,8 @@ CLIENT_MARGIN_SECONDS: Final = 1.0
 """How long the client waits beyond the timeout at which the API server aborts a write."""
 BUSY_WRITES: Final = 16
 """With this many writes in flight the store is busy, and the event recorder delays Kubernetes Events."""
+_BUSY_SECONDS: Final = 0.1
+"""Bridges the gap between two batches of binds."""
 _OK: Final = 200
 _MINOR: Final = re.compile(r"[0-9]+")
 _CREATED: Final = 201
@@ -48,6 +49,10 @@ _PROTOBUF: Final = "application/vnd.kubernetes.protobuf"
 _MAGIC: Final = b"k8s\0"
 """Precedes the protobuf envelope, whose field 2 is the object."""
 _UID, _VERSION = (2, 1, 5), (2, 1, 6)
+
+
+_Scope = tuple[str, str, str]
+"""The kind, namespace and subresource of the writes that a 429 pauses. It may come from one namespace's webhook."""
 
 
 class _Written(msgspec.Struct):
@@ -74,9 +79,9 @@ class KubernetesStore:
         self._connection = connection
         self._scheme = scheme
         self._monotonic = monotonic
-        self._not_before = 0.0
+        self._paused_until: dict[_Scope, float] = {}
         self._writing = 0
-        self._sent_at = 0.0
+        self._busy_until = 0.0
         self._write_timeout = write_timeout or WriteTimeout(monotonic)
         self._informers = {
             name: Informer(followed, scheme.decoder, connection, metrics, log, monotonic, silence=silence)
@@ -96,8 +101,8 @@ class KubernetesStore:
         return self._informers[kind].age()
 
     def busy(self) -> bool:
-        """Whether at least BUSY_WRITES writes are in flight, unless all of them have stalled."""
-        return self._writing >= BUSY_WRITES and self._monotonic() < self._sent_at + STALL_SECONDS
+        """Whether a write has just been sent beside many others."""
+        return self._monotonic() < self._busy_until
 
     async def newest(self, kind: str) -> int:
         """Return the API server's current resource version for `kind`. Raises a KubeError."""
@@ -124,7 +129,7 @@ class KubernetesStore:
         return int(found[0])
 
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
-        """See Store. After a 429 response, all writes wait until its Retry-After has passed."""
+        """See Store."""
         content = STRATEGIC_PATCH if self._scheme.api(ref.kind).merges_conditions else MERGE_PATCH
         body = {"metadata": {"resourceVersion": str(version)}, "status": status}
         answer = await self._write("PATCH", ref, "status", body, content)
@@ -135,7 +140,7 @@ class KubernetesStore:
             raise OutcomeUnknownError(str(error)) from None
 
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
-        """See Store. After a 429 response, all writes wait until its Retry-After has passed."""
+        """See Store."""
         metadata = {"name": ref.name, "namespace": ref.namespace, "uid": ref.uid, "resourceVersion": str(version)}
         body = {
             "apiVersion": "v1",
@@ -179,12 +184,14 @@ class KubernetesStore:
 
     async def _write(self, method: str, ref: ObjectRef, subresource: str, body: Any, content_type: str) -> Response:
         """Send one write and return the successful response. Raises a KubeError."""
-        if (wait := self._not_before - self._monotonic()) > 0:
+        scope = ref.kind, ref.namespace, subresource
+        if (wait := self._paused_until.get(scope, 0.0) - self._monotonic()) > 0:
             await asyncio.sleep(wait)
         path = self._scheme.api(ref.kind).path(ref.namespace, ref.name) + (f"/{subresource}" if subresource else "")
         timeout, began = self._write_timeout.seconds(), self._monotonic()
         self._writing += 1
-        self._sent_at = began
+        if self._writing >= BUSY_WRITES:
+            self._busy_until = began + _BUSY_SECONDS
         try:
             answer = await self._connection.request(
                 method,
@@ -211,10 +218,15 @@ class KubernetesStore:
             return answer
         failure = write_failure(answer.code, answer.body, answer.retry_after)
         if isinstance(failure, ThrottledError):
-            self._not_before = max(self._not_before, self._monotonic() + failure.retry_after)
+            self._pause(scope, failure.retry_after)
         if isinstance(failure, OutcomeUnknownError):
             # The 5xx may come from a proxy, while the API server still works on the write.
             failure.timeout = timeout
             if gets_more_time:
                 failure.status = ""
         raise failure
+
+    def _pause(self, scope: _Scope, seconds: float) -> None:
+        now = self._monotonic()
+        self._paused_until = {other: until for other, until in self._paused_until.items() if until > now}
+        self._paused_until[scope] = max(self._paused_until.get(scope, now), now + seconds)

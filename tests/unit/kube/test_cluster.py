@@ -1,0 +1,33 @@
+"""What a 429 pauses."""
+
+import pytest
+
+from berth_server.api.ports import ObjectRef, ThrottledError
+from berth_server.kube.cluster import KubernetesStore
+from testkit.builders import SCHEME
+from testkit.fakes.log import NullLog
+from testkit.harness import new_metrics
+from tests.unit.kube.test_recorder import FakeConnection
+
+
+@pytest.mark.parametrize(
+    ("kind", "namespace", "want_pauses"),
+    [
+        pytest.param("Pod", "throttled", [1.0], id="the same kind of write"),
+        pytest.param("Pod", "other", [], id="another namespace"),
+        pytest.param("Run", "throttled", [], id="another kind"),
+    ],
+)
+async def test_a_429_pauses_only_what_got_it(monkeypatch, kind, namespace, want_pauses):
+    connection, pauses = FakeConnection(), []
+
+    async def sleep(seconds):
+        pauses.append(seconds)
+
+    monkeypatch.setattr("asyncio.sleep", sleep)
+    store = KubernetesStore(connection, SCHEME, new_metrics(), NullLog(), lambda: 100.0)
+    connection.codes = [429]
+    with pytest.raises(ThrottledError):
+        await store.bind(ObjectRef("Pod", "throttled", "a"), "n1", version=1)
+    await store.bind(ObjectRef(kind, namespace, "b"), "n1", version=1)
+    assert pauses == want_pauses
