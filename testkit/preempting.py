@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Any
 
-from berth_server.api.ports import EventType, ObjectRef
+from berth_server.api.ports import EventType, NoEvents, ObjectRef
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind
@@ -53,7 +53,7 @@ class GracefulStore(EmbeddedStore):
 
 
 @dataclass
-class Events:
+class Events(NoEvents):
     """Implements `Recorder`. Keeps the name, note and related object of each Preempted Event."""
 
     preempted: list[tuple[str, str, str]] = field(default_factory=list)

@@ -11,6 +11,7 @@ from random import Random
 from typing import Final
 
 from testkit.churn.checker.checking import Checker
+from testkit.churn.checker.state import is_deleted
 from testkit.churn.replicas import USER, Replica, Replicas
 from testkit.cluster.api import JSON
 from testkit.cluster.berth import until
@@ -55,10 +56,16 @@ class Faults:
 
     async def review(self, request: JSON) -> JSON:
         """Decide on a write of Berth, as the webhook."""
-        if self._disturb is None or self._rng.random() < 0.5:
-            return {"allowed": True}
-        self._disturbed += 1
-        return await self._disturb()
+        response: JSON = {"allowed": True}
+        if self._disturb is not None and self._rng.random() >= 0.5:
+            self._disturbed += 1
+            response = await self._disturb()
+        if response["allowed"] and request["operation"] == "DELETE":
+            # During a delay, the Pod's controller may have deleted it.
+            pod = self._checker.state.get("Pod", request["namespace"], request["name"])
+            if not is_deleted(pod):
+                self._checker.owed_events.deleted_by_berth.add(pod["metadata"]["uid"])
+        return response
 
     async def _play(self, track: Mapping[str, Fault], rng: Random, is_over: Callable[[], bool]) -> None:
         while True:
@@ -76,12 +83,21 @@ class Faults:
         await asyncio.sleep(seconds)
         await until(lambda: counts["Pods bound"] >= enough, "Pods are bound between two faults", patience=PATIENCE)
 
+    async def see_owed_events(self) -> None:
+        """Wait for the Events of the victims so far. Call before a failover, which would excuse their loss."""
+        owed = self._checker.owed_events.victims
+        so_far = dict(owed)
+        what = f"these victims have their Event Preempted: {', '.join(so_far.values())}"
+        await until(lambda: owed.keys().isdisjoint(so_far), what, patience=PATIENCE)
+
     async def _kill(self) -> None:
+        await self.see_owed_events()
         leader = await self._leader()
         leader.kill()
         await self._succession(leader)
 
     async def _freeze(self) -> None:
+        await self.see_owed_events()
         leader = await self._leader()
         leader.process.signal(signal.SIGSTOP)
         await self._succession(leader)

@@ -122,6 +122,7 @@ class _Run:
             await self._settle()
             await self._see_pods_gone(await tenants.free_capacity())
             await self._settle()
+            await self.faults.see_owed_events()
 
     async def _check(self) -> None:
         async with aclosing(changes(self._cluster.etcd_url)) as feed:

@@ -4,6 +4,7 @@ import pytest
 
 from testkit.churn.checker.checking import Checker, invariants
 from testkit.churn.checker.liveness import NO_PROVISIONER, SELECTED_NODE, waiting_in_vain
+from testkit.churn.checker.preemption import LEASE_NAME
 from testkit.churn.checker.state import Change, key_of
 from testkit.cluster.realistic.plan import manifest
 from testkit.cluster.realistic.storage import csi, pinned
@@ -116,9 +117,10 @@ ATTACHED = [volume("v", "a1"), volume_claim("p-data", "v"), *bound("a1", with_vo
 FULL = [on(name, pod(f"filler-{name}", "2")) for name in ("a1", "a2", "b1")]
 
 
-def replay(history):
+def replay(history, deleted_by_berth=()):
     """Check a history, in which each entry is the next version of an object."""
     checker = Checker()
+    checker.owed_events.deleted_by_berth.update(deleted_by_berth)
     for revision, raw in enumerate([*SITE, *history]):
         before = checker.state.get(raw["kind"], *key_of(raw))
         checker.check(revision, Change(raw["kind"], before, {} if "gone" in raw else raw))
@@ -248,6 +250,28 @@ WAITING = {
 @pytest.mark.parametrize(("history", "want"), WAITING.values(), ids=WAITING)
 def test_what_plainly_fits_is_reported(history, want):
     assert "\n".join(waiting_in_vain(replay(history).state)) == want
+
+
+def lease(holder, name=LEASE_NAME):
+    return thing("Lease", name, spec={"holderIdentity": holder})
+
+
+MARKED = with_status(LOW, **VICTIM)
+EVICTED = [lease("one"), lease("one", "other"), LOW, NOMINATED, MARKED, terminating(MARKED)]
+OWED = {
+    "no Event": ([*EVICTED, gone(MARKED)], ["ns/low"]),
+    "Event": ([*EVICTED, preempted("low", "high"), gone(MARKED)], []),
+    "not deleted yet": (EVICTED[:-1], []),
+    "called off, and deleted later": ([*EVICTED[:-1], LOW, terminating(LOW)], []),
+    "failover": ([*EVICTED, lease("two")], []),
+    "the same leader": ([*EVICTED, lease("one"), lease("two", "other")], ["ns/low"]),
+}
+
+
+@pytest.mark.parametrize(("history", "want"), OWED.values(), ids=OWED)
+def test_a_victim_is_owed_its_event(history, want):
+    assert list(replay(history, ["low"]).owed_events.victims.values()) == want
+    assert not replay(history).owed_events.victims, "somebody else deleted it"
 
 
 def test_milestones_count_only_what_happened():

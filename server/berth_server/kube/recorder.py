@@ -1,25 +1,27 @@
-"""Writes Kubernetes Events (`events.k8s.io/v1`), at a lower priority than all other writes.
+"""Writes Kubernetes Events (`events.k8s.io/v1`), after the binds and at a limited rate.
 
-Occurrences with the same object, reason and note (apart from its numbers) form a series: one Event with a count,
-updated at most once a minute. Events wait while many binds are in flight, and are sent at a limited rate. If the queue
-is full they are dropped and counted, so recording never blocks. If an Event could not be created, the recorder tries
-again at its next occurrence.
+Recording never blocks: Events wait in bounded queues, and only what overflows them is dropped. Warnings with the same
+object, reason and note (apart from its numbers) form a series: one Event with a count, updated at most once a minute.
 """
 
 import asyncio
 import secrets
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Final
+from enum import IntEnum
+from math import inf
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from berth_server.api.ports import KubeError, ObjectRef
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, RefusedError
+from berth_server.kube.client.api_errors import write_failure
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, Connection
 from berth_server.kube.scheme import EVENTS, Scheme
 from berth_server.objects.conditions import without_counts
+from berth_server.objects.tasks import Tasks
 from berth_server.objects.timestamps import format_time
 from berth_server.observability.metrics import Metrics
 
@@ -28,43 +30,67 @@ DECISION_ANNOTATION: Final = "berth.dev/decision-id"
 REPEAT_SECONDS: Final = 60.0
 SERIES_SECONDS: Final = 360.0
 """An occurrence after a pause longer than this starts a new Event. The API server deletes Events after an hour."""
-PER_SECOND: Final = 10.0
-MAX_QUEUED: Final = 256
-MAX_SERIES: Final = 4096
+PER_SECOND: Final = 200.0
+MAX_QUEUED: Final = 12_000
+"""The size of each queue. It holds a burst of 10,000 items, and the Events of their groups."""
+MAX_SERIES: Final = MAX_QUEUED
+YIELD_SECONDS: Final = 30.0
+"""How long an Event waits for a pause in the binds."""
+RETRY_SECONDS: Final = 5.0
+GIVE_UP_SECONDS: Final = 300.0
+DRAIN_SECONDS: Final = 2.0
+"""Short, because the next leader waits for this one to stop."""
+_MAX_IN_FLIGHT: Final = 16
+_POLL_SECONDS: Final = 0.05
 _NOTE_BYTES: Final = 1024
 _TIMEOUT_SECONDS: Final = 5.0
 _NAME_CHARACTERS: Final = 220
-_NOT_FOUND: Final = 404
-_ACTIONS: Final = {
-    "Scheduled": ("Binding", "Normal"),
-    "FailedScheduling": ("Scheduling", "Warning"),
-    "GroupBelowMinCount": ("Scheduling", "Warning"),
-    "Preempted": ("Preempting", "Normal"),
+
+
+class _Queue(IntEnum):
+    """In the order of sending."""
+
+    DISRUPTIONS = 0
+    """These are few, and nothing records them again. So they do not wait for the binds."""
+    WARNINGS = 1
+    BINDS = 2
+    RETRIES = 3
+    """Last, so that a namespace whose Events all fail delays no other."""
+
+
+class _Reason(NamedTuple):
+    action: str
+    type: str
+    queue: _Queue
+
+
+_REASONS: Final = {
+    "Preempted": _Reason("Preempting", "Normal", _Queue.DISRUPTIONS),
+    "GroupBelowMinCount": _Reason("Scheduling", "Warning", _Queue.DISRUPTIONS),
+    "FailedScheduling": _Reason("Scheduling", "Warning", _Queue.WARNINGS),
+    "Scheduled": _Reason("Binding", "Normal", _Queue.BINDS),
 }
-"""The action and the type of an Event, by reason."""
 
 
 @dataclass(slots=True)
-class _Series:
-    """One Event on the API server and its number of occurrences. Times are monotonic seconds."""
+class _Event:
+    """One Event and its occurrences. Its request is built when it is sent. Floats are monotonic seconds."""
 
-    namespace: str
-    name: str
-    count: int
-    last: float
-    told: float
-    created: bool = False
-    queued: bool = False
-    """Whether a request to create the Event is in the queue."""
-
-
-@dataclass(frozen=True, slots=True)
-class _New:
-    series: _Series
-    body: dict[str, Any]
-
-
-_Pending = _New | _Series
+    regarding: ObjectRef
+    reason: str
+    note: str
+    related: ObjectRef | None
+    decision_id: str
+    first_time: datetime
+    last_seen: float
+    count: int = 1
+    name: str = ""
+    """Retries keep the name, so that they cannot create a duplicate."""
+    queued_at: float = -inf
+    retry_at: float = -inf
+    is_pending: bool = False
+    """Whether it is queued or in flight."""
+    is_created: bool = False
 
 
 class EventRecorder:
@@ -88,103 +114,137 @@ class EventRecorder:
         self._now = now
         self._monotonic = monotonic
         self._busy = busy
-        self._series: OrderedDict[tuple[str, str, str], _Series] = OrderedDict()
-        self._queue: asyncio.Queue[_Pending] = asyncio.Queue(MAX_QUEUED)
+        self._series: OrderedDict[tuple[str, str, str], _Event] = OrderedDict()
+        self._queues = {queue: deque[_Event]() for queue in _Queue}
+        self._has_queued = asyncio.Event()
+        self._sending = Tasks()
 
     def record(
         self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None, decision_id: str = ""
     ) -> None:
         """See Recorder. A series keeps the note and the decision ID of its first occurrence."""
-        now, key = self._monotonic(), (regarding.uid, reason, without_counts(note))
-        known = self._series.get(key)
-        if known is None or now - known.last > SERIES_SECONDS:
-            if self._queue.full():
-                # A full queue is common in a burst, so check for it before the work of building the Event.
-                self._metrics.events["dropped"].inc()
-                return
-            name = f"{regarding.name[:_NAME_CHARACTERS]}.{secrets.token_hex(8)}"
-            self._series[key] = known = _Series(regarding.namespace or "default", name, 1, now, now)
-            self._create(known, self._body(known, regarding, reason, note, related, decision_id))
-        else:
-            known.count += 1
-            known.last = now
-            if not known.created and not known.queued:
-                # Creating the Event failed earlier. Retry, so that `kubectl describe` shows it.
-                self._create(known, self._body(known, regarding, reason, note, related, decision_id))
-            elif known.created and now - known.told >= REPEAT_SECONDS and self._enqueue(known):
-                known.told = now
-        self._series.move_to_end(key)
-        while len(self._series) > MAX_SERIES or now - next(iter(self._series.values())).last > SERIES_SECONDS:
-            self._series.popitem(last=False)
+        now = self._monotonic()
+        event = _Event(regarding, reason, note, related, decision_id, self._now(), now)
+        if _REASONS[reason].type == "Warning":
+            event = self._join_series(event)
+        is_due = not event.is_created or now - event.queued_at >= REPEAT_SECONDS
+        if is_due and not event.is_pending:
+            event.queued_at = now
+            self._enqueue(event, _REASONS[reason].queue)
 
     async def run(self) -> None:
         """Send until cancelled."""
-        while True:
-            pending = await self._queue.get()
-            while self._busy():  # noqa: ASYNC110 -- polling keeps notifications out of the bind path
-                await asyncio.sleep(1 / PER_SECOND)
-            try:
-                sent = await self._send(pending)
-            except KubeError:
-                sent = False
-            self._metrics.events["sent" if sent else "failed"].inc()
-            await asyncio.sleep(1 / PER_SECOND)
-
-    def _create(self, series: _Series, body: dict[str, Any]) -> None:
-        series.queued = self._enqueue(_New(series, body))
-
-    def _enqueue(self, pending: _Pending) -> bool:
         try:
-            self._queue.put_nowait(pending)
-        except asyncio.QueueFull:
-            self._metrics.events["dropped"].inc()
-            return False
-        return True
+            while True:
+                await self._has_queued.wait()
+                event = self._take_next() if len(self._sending) < _MAX_IN_FLIGHT else None
+                if event is not None:
+                    self._sending.start(self._deliver(event), "send an Event")
+                if not any(self._queues.values()):
+                    self._has_queued.clear()
+                # Polling keeps notifications out of the bind path.
+                await asyncio.sleep(_POLL_SECONDS if event is None else 1 / PER_SECOND)
+        finally:
+            self._sending.cancel()
+            await self._sending.drain()
 
-    async def _send(self, pending: _Pending) -> bool:
-        if isinstance(pending, _New):
-            series, method, name = pending.series, "POST", ""
-            series.queued = False
-            body, content = pending.body, JSON_TYPE
+    async def drain(self) -> None:
+        """See Recorder."""
+        until = self._monotonic() + DRAIN_SECONDS
+        untried = [events for queue, events in self._queues.items() if queue is not _Queue.RETRIES]
+        while (self._sending or any(untried)) and self._monotonic() < until:  # noqa: ASYNC110 -- only at shutdown
+            await asyncio.sleep(_POLL_SECONDS)
+
+    def _join_series(self, event: _Event) -> _Event:
+        """Count an occurrence, and return the Event of its series."""
+        now, key = event.last_seen, (event.regarding.uid, event.reason, without_counts(event.note))
+        earlier = self._series.pop(key, None)
+        if earlier is not None and now - earlier.last_seen <= SERIES_SECONDS:
+            earlier.count += 1
+            earlier.last_seen = now
+            event = earlier
+        self._series[key] = event
+        while len(self._series) > MAX_SERIES or now - next(iter(self._series.values())).last_seen > SERIES_SECONDS:
+            self._series.popitem(last=False)
+        return event
+
+    def _enqueue(self, event: _Event, queue: _Queue) -> None:
+        event.is_pending = len(self._queues[queue]) < MAX_QUEUED
+        if event.is_pending:
+            self._queues[queue].append(event)
+            self._has_queued.set()
         else:
-            series, method, name = pending, "PATCH", pending.name
-            body = {"series": {"count": series.count, "lastObservedTime": _micro_time(self._now())}}
-            content = MERGE_PATCH
-        path = EVENTS.path(series.namespace, name)
-        answer = await self._connection.request(
-            method, path, body=msgspec.json.encode(body), content_type=content, seconds=_TIMEOUT_SECONDS
-        )
-        # 409 means that an earlier request created the Event, but its response was lost.
-        series.created = answer.code in {200, 201, 409}
-        if answer.code == _NOT_FOUND:
-            # The Event has expired on the API server, so the next occurrence starts a new one.
-            series.last = -SERIES_SECONDS
-        return series.created
+            self._metrics.events["dropped"].inc()
 
-    def _body(
-        self, series: _Series, regarding: ObjectRef, reason: str, note: str, related: ObjectRef | None, decision_id: str
-    ) -> dict[str, Any]:
-        action, severity = _ACTIONS[reason]
-        annotations = {"annotations": {DECISION_ANNOTATION: decision_id}} if decision_id else {}
+    def _take_next(self) -> _Event | None:
+        now, is_busy = self._monotonic(), self._busy()
+        for queue, events in self._queues.items():
+            if not events or events[0].retry_at > now:
+                continue
+            if not is_busy or queue is _Queue.DISRUPTIONS or now >= events[0].queued_at + YIELD_SECONDS:
+                return events.popleft()
+        return None
+
+    async def _deliver(self, event: _Event) -> None:
+        failure = await self._send(event)
+        now = self._monotonic()
+        event.is_pending = False
+        # A conflict means that an earlier request created the Event, but its response was lost.
+        if failure is None or isinstance(failure, ConflictError):
+            event.is_created = True
+            self._metrics.events["sent"].inc()
+        elif _may_pass(failure) and now < event.queued_at + GIVE_UP_SECONDS:
+            event.retry_at = now + RETRY_SECONDS
+            self._enqueue(event, _Queue.RETRIES)
+        else:
+            self._metrics.events["failed"].inc()
+            if isinstance(failure, NotFoundError):
+                # The Event has expired on the API server, so the next occurrence starts a new one.
+                event.last_seen = -inf
+
+    async def _send(self, event: _Event) -> KubeError | None:
+        namespace = event.regarding.namespace or "default"
+        event.name = event.name or f"{event.regarding.name[:_NAME_CHARACTERS]}.{secrets.token_hex(8)}"
+        if event.is_created:
+            method, path, content = "PATCH", EVENTS.path(namespace, event.name), MERGE_PATCH
+            body = {"series": {"count": event.count, "lastObservedTime": _micro_time(self._now())}}
+        else:
+            method, path, content = "POST", EVENTS.path(namespace, ""), JSON_TYPE
+            body = self._manifest(event, namespace)
+        try:
+            response = await self._connection.request(
+                method, path, body=msgspec.json.encode(body), content_type=content, seconds=_TIMEOUT_SECONDS
+            )
+        except KubeError as error:
+            return error
+        return None if response.code in {200, 201} else write_failure(response.code, response.body)
+
+    def _manifest(self, event: _Event, namespace: str) -> dict[str, Any]:
+        annotations = {"annotations": {DECISION_ANNOTATION: event.decision_id}} if event.decision_id else {}
         body = {
             "apiVersion": "events.k8s.io/v1",
             "kind": "Event",
-            "metadata": {"namespace": series.namespace, "name": series.name, **annotations},
-            "eventTime": _micro_time(self._now()),
+            "metadata": {"namespace": namespace, "name": event.name, **annotations},
+            "eventTime": _micro_time(event.first_time),
             "reportingController": CONTROLLER,
             "reportingInstance": self._instance,
-            "action": action,
-            "reason": reason,
-            "type": severity,
-            "note": note.encode()[:_NOTE_BYTES].decode(errors="ignore"),
-            "regarding": self._reference(regarding),
+            "action": _REASONS[event.reason].action,
+            "reason": event.reason,
+            "type": _REASONS[event.reason].type,
+            "note": event.note.encode()[:_NOTE_BYTES].decode(errors="ignore"),
+            "regarding": self._reference(event.regarding),
         }
-        return body if related is None else {**body, "related": self._reference(related)}
+        return body if event.related is None else {**body, "related": self._reference(event.related)}
 
     def _reference(self, ref: ObjectRef) -> dict[str, str]:
         api = self._scheme.api(ref.kind)
         version = f"{api.group}/{api.version}" if api.group else api.version
         return {"apiVersion": version, "kind": api.name, "namespace": ref.namespace, "name": ref.name, "uid": ref.uid}
+
+
+def _may_pass(failure: KubeError) -> bool:
+    """Whether the same request may succeed later. Code 0 means that there was no connection."""
+    return not failure.code if isinstance(failure, RefusedError) else not isinstance(failure, NotFoundError)
 
 
 def _micro_time(now: datetime) -> str:

@@ -238,6 +238,7 @@ class PlacementService:
         await self.rescuer.drain()
         await self.group_reporter.drain()
         await self.partial_groups.drain()
+        await self.telemetry.recorder.drain()
 
     async def follow(self) -> None:
         """Wait for the watch tasks. If one crashes, raise its exception."""

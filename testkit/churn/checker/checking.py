@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from testkit.churn.checker import binds, claims, gangs, preemption
-from testkit.churn.checker.state import Change, Invariant, State, is_deleted, minimum_of, node_name
+from testkit.churn.checker.state import Change, Invariant, State, minimum_of, node_name
 from testkit.oracle.pods.world import Json
 
 MILESTONES: Final = (
@@ -48,11 +48,13 @@ class Checker:
         self.revision = 0
         self.violations: list[tuple[int, str, str]] = []
         self.counts = Counter(dict.fromkeys(MILESTONES, 0))
+        self.owed_events = preemption.OwedEvents()
         self._invariants = invariants()
 
     def check(self, revision: int, change: Change) -> None:
         for name, invariant in self._invariants.items():
             self.violations += [(revision, name, sentence) for sentence in invariant(self.state, change)]
+        self.owed_events.follow(change)
         self.counts.update(_milestones(self.state, change))
         self.state.apply(change)
         self.revision = revision
@@ -61,7 +63,7 @@ class Checker:
 def _milestones(state: State, change: Change) -> Iterator[str]:
     if change.is_bind:
         yield from _milestones_of_bind(state, change.after)
-    elif preemption.is_victim(change.before) and not is_deleted(change.before) and is_deleted(change.after):
+    elif preemption.is_eviction(change):
         yield "victims evicted"
     elif preemption.preemptor_uid(change):
         yield "victims named by an Event"

@@ -4,9 +4,10 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from testkit.churn.checker.state import Change, State, title
+from testkit.churn.checker.state import Change, State, is_deleted, title
 from testkit.oracle.pods.world import Json
 
+LEASE_NAME: Final = "berth"
 _NOTE: Final = re.compile(r"Preempted by \w+ (?P<uid>\S+) on node ")
 """kube-scheduler's wording. If the preemptor is a single Pod, no field of the Event names it."""
 
@@ -50,6 +51,35 @@ class VictimFollowsNomination:
             outranked = any(_is_nominated(pod) and _priority(pod) > _priority(victim) for pod in state.all("Pod"))
             if not outranked and victim["metadata"]["uid"] not in self._outranked:
                 yield f"{title(victim)} became a victim, but no Pod of higher priority was nominated"
+
+
+class OwedEvents:
+    """Every victim gets the Event `Preempted`, unless its leader loses the Lease first: Events wait in its memory."""
+
+    def __init__(self) -> None:
+        self.deleted_by_berth: set[str] = set()
+        """The UIDs of the Pods whose deletion the webhook has allowed. etcd does not show who deletes a Pod."""
+        self.victims: dict[str, str] = {}
+        """The titles of the victims that are gone or terminating and have no Event yet, by UID."""
+
+    def follow(self, change: Change) -> None:
+        if change.kind == "Lease" and _holder(change.before) not in ("", _holder(change.after)):
+            self.deleted_by_berth.clear()
+            self.victims.clear()
+        elif change.kind == "Event" and change.after.get("reason") == "Preempted":
+            self.victims.pop(change.after["involvedObject"]["uid"], None)
+        elif is_eviction(change) and change.before["metadata"]["uid"] in self.deleted_by_berth:
+            self.victims[change.before["metadata"]["uid"]] = title(change.before)
+
+
+def is_eviction(change: Change) -> bool:
+    return is_victim(change.before) and not is_deleted(change.before) and is_deleted(change.after)
+
+
+def _holder(lease: Json) -> str:
+    """Return the holder of Berth's Lease, or "" for another Lease."""
+    is_berths = bool(lease) and lease["metadata"]["name"] == LEASE_NAME
+    return lease["spec"].get("holderIdentity", "") if is_berths else ""
 
 
 def preemptor_uid(change: Change) -> str:

@@ -1,4 +1,4 @@
-"""The Event recorder merges repeated Events into a series, drops Events on overload, and never blocks."""
+"""The Event recorder merges repeated Events into a series, holds a burst, and never blocks."""
 
 import asyncio
 import json
@@ -11,7 +11,14 @@ from prometheus_client import CollectorRegistry
 from berth_server.api.ports import ObjectRef
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.client.exchange import Response
-from berth_server.kube.recorder import MAX_QUEUED, MAX_SERIES, SERIES_SECONDS, EventRecorder
+from berth_server.kube.recorder import (
+    GIVE_UP_SECONDS,
+    MAX_SERIES,
+    RETRY_SECONDS,
+    SERIES_SECONDS,
+    YIELD_SECONDS,
+    EventRecorder,
+)
 from berth_server.observability.metrics import Metrics
 from testkit.builders import SCHEME
 
@@ -60,11 +67,20 @@ class Bench:
         """Record a FailedScheduling Event for a Run."""
         self.recorder.record(ObjectRef("Run", "ns", name, f"ns/{name}"), "FailedScheduling", note)
 
+    def record(self, reason: str, name: str = "a") -> None:
+        self.recorder.record(ObjectRef("Run", "ns", name, f"ns/{name}"), reason, "note")
+
+    def sent(self, field: str) -> list[str]:
+        return [body[field] for _, _, body in self.connection.sent]
+
     async def send(self) -> None:
-        """Send all queued Events."""
+        """Send all Events that are due."""
         task = asyncio.create_task(self.recorder.run())
-        for _ in range(5 * MAX_QUEUED):
-            await asyncio.sleep(0)
+        before = -1
+        while before < len(self.connection.sent):
+            before = len(self.connection.sent)
+            for _ in range(10):
+                await asyncio.sleep(0)
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 
@@ -77,6 +93,7 @@ class Bench:
 def bench(monkeypatch: pytest.MonkeyPatch) -> Bench:
     """A recorder that does not pause between two sends."""
     monkeypatch.setattr("berth_server.kube.recorder.PER_SECOND", float("inf"))
+    monkeypatch.setattr("berth_server.kube.recorder._POLL_SECONDS", 0)
     return Bench()
 
 
@@ -134,37 +151,48 @@ async def test_an_event_that_the_server_forgot(bench: Bench) -> None:
     assert bench.count("failed") == 1
 
 
-@pytest.mark.parametrize("code", [0, 403, 500])
-async def test_a_failure_is_not_tried_again(bench: Bench, code: int) -> None:
-    """The failure is counted, and the next Event is sent."""
-    bench.connection.codes = [code]
-    bench.waits("a")
-    bench.waits("b")
-    await bench.send()
-    assert [each[2]["regarding"]["name"] for each in bench.connection.sent] == ["a", "b"]
-    assert (bench.count("failed"), bench.count("sent")) == (1, 1)
-
-
 @pytest.mark.parametrize(
-    ("code", "want"),
+    ("code", "want_requests", "want_result"),
     [
-        pytest.param(0, ["POST", "POST"], id="lost"),
-        pytest.param(403, ["POST", "POST"], id="forbidden"),
-        pytest.param(429, ["POST", "POST"], id="throttled"),
-        pytest.param(500, ["POST", "POST"], id="a fault"),
-        pytest.param(409, ["POST"], id="an attempt whose answer was lost did create it"),
+        pytest.param(0, 2, "sent", id="lost"),
+        pytest.param(429, 2, "sent", id="throttled"),
+        pytest.param(500, 2, "sent", id="a fault"),
+        pytest.param(409, 1, "sent", id="an attempt whose answer was lost did create it"),
+        pytest.param(403, 1, "failed", id="forbidden"),
+        pytest.param(404, 1, "failed", id="no such namespace"),
     ],
 )
-async def test_one_that_was_not_created_is_tried_again_with_the_next(bench: Bench, code: int, want: list[str]) -> None:
-    """The retry uses the same name, so it cannot create a duplicate. Later repeats join the series as usual."""
+async def test_a_failure_that_may_pass_is_retried(
+    bench: Bench, code: int, want_requests: int, want_result: str
+) -> None:
+    """The retry waits, and uses the same name, so it cannot create a duplicate."""
     bench.connection.codes = [code]
-    for seconds, note in ((0, "try 1"), (1, "try 2"), (1, "try 3")):
-        bench.now += seconds
-        bench.waits(note=note)
+    bench.record("Preempted")
+    await bench.send()
+    assert len(bench.connection.sent) == 1
+    bench.now += RETRY_SECONDS
+    await bench.send()
+    assert bench.sent("metadata") == bench.sent("metadata")[:1] * want_requests
+    assert bench.count(want_result) == 1
+
+
+async def test_retries_go_last_and_end(bench: Bench) -> None:
+    bench.connection.codes = [500, 201, 500]
+    bench.record("Preempted")
+    await bench.send()
+    bench.now += GIVE_UP_SECONDS
+    bench.record("Scheduled")
+    await bench.send()
+    assert bench.sent("reason") == ["Preempted", "Scheduled", "Preempted"]
+    assert (bench.count("sent"), bench.count("failed")) == (1, 1)
+
+
+async def test_a_refused_warning_is_sent_again_when_it_recurs(bench: Bench) -> None:
+    bench.connection.codes = [403]
+    for _ in range(3):
+        bench.waits()
         await bench.send()
-    assert [each[0] for each in bench.connection.sent] == want
-    assert len({each[2]["metadata"]["name"] for each in bench.connection.sent}) == 1
-    assert bench.connection.sent[-1][2]["note"] == f"try {len(want)}"
+    assert [method for method, _, _ in bench.connection.sent] == ["POST", "POST"]
 
 
 async def test_a_changed_reason_makes_a_new_event_and_a_changed_count_does_not(bench: Bench) -> None:
@@ -175,20 +203,36 @@ async def test_a_changed_reason_makes_a_new_event_and_a_changed_count_does_not(b
     assert [each[2]["note"] for each in bench.connection.sent] == [notes[0], notes[2]]
 
 
-async def test_too_many_are_dropped(bench: Bench) -> None:
-    """The queue is bounded. Recording never blocks, and dropped Events are counted."""
-    for number in range(MAX_QUEUED + 3):
-        bench.waits(f"r{number}")
-    assert bench.count("dropped") == 3
+async def test_a_burst_is_kept(bench: Bench) -> None:
+    for number in range(10_000):
+        bench.record("Scheduled", f"r{number}")
     await bench.send()
-    assert bench.count("sent") == MAX_QUEUED
+    assert bench.count("sent") == 10_000
+
+
+async def test_a_flood_drops_only_its_own_kind(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The queues are bounded, and are sent in the order of their importance."""
+    monkeypatch.setattr("berth_server.kube.recorder.MAX_QUEUED", 2)
+    for reason in (*["Scheduled"] * 5, "FailedScheduling", "Preempted"):
+        bench.record(reason)
+    await bench.send()
+    assert bench.sent("reason") == ["Preempted", "FailedScheduling", "Scheduled", "Scheduled"]
+    assert bench.count("dropped") == 3
+
+
+async def test_drain_waits_for_what_is_queued(bench: Bench) -> None:
+    bench.record("Scheduled")
+    draining = asyncio.create_task(bench.recorder.drain())
+    await asyncio.sleep(0)
+    assert not draining.done()
+    await bench.send()
+    await draining
 
 
 async def test_what_is_remembered_is_bounded(bench: Bench) -> None:
     """At most MAX_SERIES series are kept."""
     for number in range(MAX_SERIES + 10):
         bench.waits(f"r{number}")
-        await bench.send() if bench.recorder._queue.full() else None
     assert len(bench.recorder._series) <= MAX_SERIES
 
 
@@ -207,18 +251,17 @@ async def test_a_long_note_is_cut(bench: Bench) -> None:
     assert len(bench.connection.sent[0][2]["note"].encode()) <= 1024
 
 
-async def test_a_burst_of_writes_comes_first(bench: Bench) -> None:
-    """No Event is sent while many binds are in flight. Events that overflow the queue are dropped and counted."""
+@pytest.mark.parametrize(("busy", "seconds"), [(False, 0), (True, YIELD_SECONDS)], ids=["binds end", "binds go on"])
+async def test_binds_come_first_but_not_for_ever(bench, busy, seconds):
     bench.busy = True
-    for number in range(MAX_QUEUED + 2):
-        bench.waits(f"r{number}")
+    for reason in ("Scheduled", "FailedScheduling", "Preempted"):
+        bench.record(reason)
     await bench.send()
-    assert not bench.connection.sent
-    assert bench.count("dropped") == 2
-    bench.busy = False
+    assert bench.sent("reason") == ["Preempted"]
+    bench.busy = busy
+    bench.now += seconds
     await bench.send()
-    # The first sender task had dequeued one Event, which was lost when the task was cancelled.
-    assert len(bench.connection.sent) == MAX_QUEUED - 1
+    assert bench.sent("reason") == ["Preempted", "FailedScheduling", "Scheduled"]
 
 
 async def test_an_event_names_its_decision(bench: Bench) -> None:

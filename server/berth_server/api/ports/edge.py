@@ -237,6 +237,10 @@ class Recorder(Protocol):
         """
         ...
 
+    async def drain(self) -> None:
+        """Wait briefly for the Events that have not been sent yet."""
+        ...
+
 
 class NoEvents:
     """A Recorder that discards all Events."""
@@ -245,3 +249,6 @@ class NoEvents:
         self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None, decision_id: str = ""
     ) -> None:
         """See Recorder."""
+
+    async def drain(self) -> None:
+        """Return at once."""

@@ -178,8 +178,10 @@ class Evictor:
             is_needed = uid in eviction.touched and self._owners.get(uid) is eviction
             if item is not None and patch is not None and is_needed and await self._send(eviction, item, patch):
                 return False
-        del eviction.left[uid]
+        victim = eviction.left.pop(uid)
         self._disown(eviction, [uid])
+        if item is None and uid in eviction.unsure:
+            self._report(victim, eviction.cause)  # its removal was applied after all
         return True
 
     def _victim(self, eviction: Eviction, uid: str) -> Item | None:

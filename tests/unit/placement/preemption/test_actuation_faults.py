@@ -174,6 +174,18 @@ async def test_a_failed_deletion_is_retried(error):
     assert (h.metric("berth_eviction_errors_total"), h.metric("berth_evictions_total")) == (2, 1)
 
 
+async def test_a_victim_gets_its_event_if_the_deletion_is_seen_after_the_preemptor_has_gone():
+    h = await Preempting(*full(1, 2), high()).start()
+    await h.write_until(deleted=0)
+    (deletion,) = h.store.writes
+    await h.delete("Pod", "high")
+    await h.store.land(deletion)
+    h.store.lose(deletion)
+    await release(h)
+    await h.run_for(10)
+    assert [name for name, *_ in h.events.preempted] == ["v0"]
+
+
 async def test_a_victim_whose_deletion_is_refused_is_spared_and_another_is_chosen():
     h = await Preempting(*full(1, 2), high()).start()
     h.api.refusals["v0"] = [DENIED] * 99
