@@ -36,6 +36,20 @@ TURN_SECONDS: Final = 0.015
 
 Planning a batch in a row, and then writing it in a row, takes a third less CPU than alternating between the two.
 """
+_PROBLEMS: Final = {
+    Reason.STALE_ITEM: "the item changed before it was bound",
+    Reason.STALE_TARGET: "the candidate changed before the bind",
+    Reason.UNKNOWN_CANDIDATE: "the candidate was removed before the bind",
+    Reason.RESERVATION_CONFLICT: "the cluster changed before the bind",
+    Reason.UNKNOWN_RESERVATION: "the reservation ended before the bind",
+    Reason.BIND_IN_PROGRESS: "the bind is not confirmed yet",
+    Reason.ATTEMPT_OVER: "the attempt outlasted its lease",
+    Reason.NO_LEADER: "there is no leader",
+    Reason.NOT_LEADER: "the replica is not the leader",
+    Reason.NOT_SYNCED: "the server has not read the whole cluster yet",
+    Reason.SHUTTING_DOWN: "the server is shutting down",
+}
+"""What to log in place of the messages that tell a caller to try again. The queue does that by itself."""
 
 
 class Driver:
@@ -129,7 +143,7 @@ class Driver:
         except PlacementError as error:
             self._log_error(popped, error)
         except Exception:  # noqa: BLE001 -- see _plan
-            self._log.exception("placing a group failed", group_uid=group.uid, namespace=group.namespace)
+            self._log.exception("placing a group failed", **_log_keys(popped))
 
     async def _share_loop(self) -> None:
         """Yield to the event loop if the turn is over. Later plans wait for this one, so the order stays."""
@@ -145,7 +159,7 @@ class Driver:
             self._log_error(popped, error)
             return None
         except Exception:  # noqa: BLE001 -- a bug: this attempt ends as an error, the others go on
-            self._log.exception("plan failed", run_uid=popped.item.uid, namespace=popped.item.namespace)
+            self._log.exception("plan failed", **_log_keys(popped))
             return None
 
     async def _bind(self, popped: PoppedItem, reservation_id: str) -> None:
@@ -155,7 +169,7 @@ class Driver:
         except PlacementError as error:
             self._log_error(popped, error)
         except Exception:  # noqa: BLE001 -- see _plan
-            self._log.exception("bind failed", run_uid=popped.item.uid, namespace=popped.item.namespace)
+            self._log.exception("bind failed", **_log_keys(popped))
 
     async def _done(self, popped: PoppedItem) -> None:
         try:
@@ -171,8 +185,10 @@ class Driver:
         expected = error.reason in {Reason.MEMBER_OF_GROUP, Reason.RESERVED_BY_OTHER, Reason.UNKNOWN_ITEM}
         if not expected and error.metadata.get("why") != POSTPONED:
             self._log.warning(
-                error.message,
-                run_uid=popped.item.uid,
-                namespace=popped.item.namespace,
-                reason=error.reason.value,
+                _PROBLEMS.get(error.reason, error.message), **_log_keys(popped), reason=error.reason.value
             )
+
+
+def _log_keys(popped: PoppedItem) -> dict[str, str]:
+    item = popped.item
+    return {"item": f"{item.kind} {item.namespace}/{item.name}", "run_uid": item.uid, "namespace": item.namespace}

@@ -8,9 +8,9 @@ from collections.abc import Callable
 from math import ceil, inf
 from typing import Final
 
+from berth_server.api.ports import LONGEST_WRITE_SECONDS
+
 SHORT_SECONDS: Final = 5
-LONGEST_SECONDS: Final = 34
-"""The API server gives no write more time than this, however many webhooks it calls."""
 MEMORY_SECONDS: Final = 120.0
 """How long a slow write counts. This exceeds the pause before any write that timed out is tried again."""
 _NEARLY: Final = 0.5
@@ -53,11 +53,11 @@ class WriteTimeout:
         `failed` means a 5xx or a closed connection.
         """
         if failed and took >= timeout - _NEARLY:
-            self._want(LONGEST_SECONDS)
-            return timeout < LONGEST_SECONDS
+            self._want(LONGEST_WRITE_SECONDS)
+            return timeout < LONGEST_WRITE_SECONDS
         # A slow response within the short timeout does not count: this process may just have been paused.
         if timeout > SHORT_SECONDS and took >= SHORT_SECONDS - _NEARLY:
-            self._want(min(ceil(took) + SHORT_SECONDS, LONGEST_SECONDS))
+            self._want(min(ceil(took) + SHORT_SECONDS, LONGEST_WRITE_SECONDS))
         return False
 
     def _want(self, timeout: int) -> None:

@@ -121,10 +121,23 @@ async def test_others_get_their_turn(seconds, in_a_row) -> None:
     [
         pytest.param({"plan_a": ValueError("bug")}, ["plan failed"], id="bug in plan"),
         pytest.param({"bind_a": ValueError("bug")}, ["bind failed"], id="bug in bind"),
-        pytest.param({"plan_a": PlacementError(Reason.NOT_SYNCED, "not yet.")}, ["not yet."], id="refused plan"),
-        pytest.param({"bind_a": PlacementError(Reason.STALE_TARGET, "gone.")}, ["gone."], id="refused bind"),
+        pytest.param(
+            {"plan_a": PlacementError(Reason.NOT_SYNCED, "try again.")},
+            ["the server has not read the whole cluster yet"],
+            id="refused plan",
+        ),
+        pytest.param(
+            {"bind_a": PlacementError(Reason.STALE_TARGET, "plan again.")},
+            ["the candidate changed before the bind"],
+            id="no advice for callers",
+        ),
+        pytest.param({"bind_a": PlacementError(Reason.BIND_REFUSED, "denied.")}, ["denied."], id="refused bind"),
         pytest.param({"plan_a": PlacementError(Reason.RESERVED_BY_OTHER, "held.")}, [], id="normal refusal"),
-        pytest.param({"done_a": PlacementError(Reason.ATTEMPT_OVER, "over.")}, ["over."], id="late done"),
+        pytest.param(
+            {"done_a": PlacementError(Reason.ATTEMPT_OVER, "over.")},
+            ["the attempt outlasted its lease"],
+            id="late done",
+        ),
     ],
 )
 async def test_failures(failures: dict[str, Exception], want_lines: list[str]) -> None:
@@ -135,6 +148,7 @@ async def test_failures(failures: dict[str, Exception], want_lines: list[str]) -
     assert ("done", "a") in service.calls
     assert "ns/b" in harness.placements()
     assert [line for line, _ in harness.log.lines] == want_lines
+    assert all(keys["item"] == "Run ns/a" for _, keys in harness.log.lines)
 
 
 async def test_seeds_in_one_batch() -> None:

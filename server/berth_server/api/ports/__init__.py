@@ -24,10 +24,19 @@ from berth_server.api.ports.edge import (
     Writer,
 )
 from berth_server.api.ports.inspection import Inspection
-from berth_server.api.ports.service import LEASE_SECONDS, STALL_SECONDS, Decided, GroupDecided, Placing, Service
+from berth_server.api.ports.service import (
+    LEASE_SECONDS,
+    LONGEST_WRITE_SECONDS,
+    STALL_SECONDS,
+    Decided,
+    GroupDecided,
+    Placing,
+    Service,
+)
 
 __all__ = [
     "LEASE_SECONDS",
+    "LONGEST_WRITE_SECONDS",
     "STALL_SECONDS",
     "ConflictError",
     "Decided",

@@ -12,6 +12,8 @@ if TYPE_CHECKING:
     from berth_server.api import group_results, requests, results
 
 
+LONGEST_WRITE_SECONDS: Final = 34
+"""The API server gives no write more time than this, however many webhooks it calls."""
 STALL_SECONDS: Final = 0.5
 """A write that takes longer has stalled, usually in an admission webhook. Other writes no longer wait for it."""
 LEASE_SECONDS: Final = 60.0

@@ -17,6 +17,7 @@ from typing import Final
 from berth_server.api import results
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import (
+    LONGEST_WRITE_SECONDS,
     ConflictError,
     FencedError,
     KubeError,
@@ -34,7 +35,7 @@ from berth_server.placement.binding.assign import assign
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.attempts import Attempts
-from berth_server.placement.context.breaker import BindFailure, CircuitBreaker
+from berth_server.placement.context.breaker import UNREACHABLE, BindFailure, CircuitBreaker
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.refused_candidates import RefusedCandidates
@@ -47,7 +48,6 @@ from berth_server.state.reservations import EXTENDER, End, Reservation, Reservat
 
 MAX_BINDS_IN_FLIGHT: Final = 64
 DEFAULT_HOLD_SECONDS: Final = 30.0
-_LONGEST_WRITE_SECONDS: Final = 35.0
 
 
 @dataclass(eq=False)
@@ -209,7 +209,9 @@ class Binder:
                 except OutcomeUnknownError as error:
                     tracer.failed(error)
                     message = "outcome of a bind is unknown"
-                    self._telemetry.log.warning(message, **ids, namespace=item.namespace, reason=str(error))
+                    self._telemetry.log.warning(
+                        message, item=item.title, **ids, namespace=item.namespace, reason=str(error)
+                    )
                     return self._unknown(reservation, error)
                 except KubeError as error:
                     tracer.failed(error)
@@ -217,7 +219,9 @@ class Binder:
                 except Exception as bug:
                     # Nothing was sent. Once a request is sent, the writer raises OutcomeUnknownError even for a bug.
                     tracer.failed(bug)
-                    self._telemetry.log.exception("internal error during a bind", **ids, namespace=item.namespace)
+                    self._telemetry.log.exception(
+                        "internal error during a bind", item=item.title, **ids, namespace=item.namespace
+                    )
                     return self._abort(reservation, End.REFUSED, _internal(item, bug))
         self._telemetry.metrics.cycle_duration["bind"].observe(clock.monotonic() - began)
         self.count_scheduled(reservation)
@@ -231,7 +235,8 @@ class Binder:
             self._telemetry.log.warning("binds have stalled", reason=self._breaker.reason_for(item))
         if reservation.group:
             # If the lease ended now, the members that wait for their turn would be released, and the gang split.
-            self._attempts.extend(reservation.attempt_id, self._reader.clock.monotonic() + _LONGEST_WRITE_SECONDS)
+            answered_by = self._reader.clock.monotonic() + LONGEST_WRITE_SECONDS + 1
+            self._attempts.extend(reservation.attempt_id, answered_by)
 
     def count_scheduled(self, reservation: Reservation) -> None:
         """Update the breaker and metrics, and emit the Scheduled Event. Call once, when the bind is confirmed."""
@@ -277,11 +282,10 @@ class Binder:
             self._telemetry.metrics.reservation_conflicts["bind"].inc()
             return CycleResult(CycleStatus.CONFLICT, answer, stale_version=reservation.version)
         if isinstance(error, RefusedError):
-            status, rights = f"{error.code} {error.reason}", self._reader.kind(item).messages.rights
-            admission = f"the rights on {rights} and the admission policies and webhooks"
-            remedy = admission if error.code else "the connection to the API server"
-            self._count_failure(reservation, BindFailure(status, remedy), error)
-            return CycleResult(CycleStatus.REFUSED, answer, (status,), str(error))
+            remedy = f"the rights on {self._reader.kind(item).messages.rights} and the admission policies and webhooks"
+            cause = BindFailure(f"{error.code} {error.reason}", remedy) if error.code else UNREACHABLE
+            self._count_failure(reservation, cause, error)
+            return CycleResult(CycleStatus.REFUSED, answer, (cause.status,), str(error))
         not_before = self._reader.clock.monotonic() + error.retry_after if isinstance(error, ThrottledError) else 0.0
         return CycleResult(CycleStatus.ERROR, answer, (), str(error), not_before)
 
@@ -322,9 +326,11 @@ def _refusal(item: Item, error: KubeError) -> PlacementError:
         )
     reason = error.reason if isinstance(error, RefusedError) else type(error).__name__.removesuffix("Error")
     after = error.retry_after if isinstance(error, ThrottledError) else None
+    is_unreachable = isinstance(error, RefusedError) and not error.code
+    what = f"{item.title} was not assigned" if is_unreachable else f"the API server refused to assign {item.title}"
     return PlacementError(
         Reason.BIND_REFUSED,
-        f"the API server refused to assign {item.title}: {error}.",
+        f"{what}: {error}.",
         metadata={"reason": reason},
         retry_after=after,
     )

@@ -175,7 +175,6 @@ class ClaimWriter:
             async with self._slots.take((write.kind, write.namespace)):
                 if isinstance(write, ItemStatusWrite):
                     return replace(write, version=await self._api.write(write.item, write.patch))
-                self._api.budget.record_write(self._api.clock.monotonic())
                 result = await self._api.store.apply(write)
             return replace(write, uid=result.uid, version=result.version)
         except KubeError:

@@ -114,7 +114,9 @@ class PreBinder:
             return PlacementError(Reason.UNKNOWN_RESERVATION, message, metadata={"reservation_id": reservation.id})
         if failure is None:
             return None
-        self._telemetry.log.warning("PreBind failed", run_uid=item.uid, namespace=item.namespace, reason=failure)
+        self._telemetry.log.warning(
+            "PreBind failed", item=item.title, run_uid=item.uid, namespace=item.namespace, reason=failure
+        )
         message = f"{item.title} was not assigned: {failure}."
         error = PlacementError(Reason.BIND_REFUSED, message, metadata={"reason": "PreBindFailed"})
         self._attempts.record(reservation.attempt_id, CycleResult(CycleStatus.PRE_BIND_FAILED, error, message=failure))
@@ -136,7 +138,7 @@ class PreBinder:
                 for _, of_one_object in groupby(writes, key=lambda write: write.title):
                     self._writer.undo(list(of_one_object))
         except PluginError:
-            self._telemetry.log.exception("internal error during a rollback", run_uid=item.uid)
+            self._telemetry.log.exception("internal error during a rollback", item=item.title, run_uid=item.uid)
 
     async def _nominate(self, held: Sequence[Reservation]) -> None:
         """Write on each item where it will go and what it waits for. A write that fails is not repeated."""
@@ -146,7 +148,6 @@ class PreBinder:
                     continue
                 item, message = self._item(each), f"waiting for {each.waiting_for or 'the claims of its group'}"
                 patch = self._reader.kind(item).writes.waiting(message, WAITING_FOR_CLAIMS, each.candidate.name)
-                self._api.budget.record_write(self._reader.clock.monotonic())
                 with contextlib.suppress(KubeError):
                     await self._api.writer.note(outgoing(item), patch)
 
@@ -194,7 +195,7 @@ class PreBinder:
             try:
                 yield guarded(plugin.NAME, plugin.pre_bind, item, reservation.candidate, own, view, wall)
             except PluginError as error:
-                self._telemetry.log.exception("internal error during PreBind", run_uid=item.uid)
+                self._telemetry.log.exception("internal error during PreBind", item=item.title, run_uid=item.uid)
                 yield Fail(f"plugin {error.plugin} failed with an internal error")
 
     def _plugins(self, reservation: Reservation, assumed: Assumptions) -> Iterator[tuple[Reserve, Assumptions]]:

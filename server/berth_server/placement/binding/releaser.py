@@ -39,7 +39,7 @@ class ClaimReleaser:
                 try:
                     suffix = self._release(item, request.profile) or suffix
                 except PluginError:
-                    self._log.exception("internal error while freeing claims", run_uid=item.uid)
+                    self._log.exception("internal error while freeing claims", item=item.title, run_uid=item.uid)
                 await request.pause()
         if suffix or self._next is None:
             return PostFilterResult(suffix, shared=not suffix)

@@ -73,7 +73,10 @@ class Settler:
             except Exception as error:
                 failures = _BUG_PAUSE_FAILURES
                 self._telemetry.log.exception(
-                    "internal error while settling a bind", run_uid=reservation.item.uid, reason=repr(error)
+                    "internal error while settling a bind",
+                    item=reservation.item.title,
+                    run_uid=reservation.item.uid,
+                    reason=repr(error),
                 )
             else:
                 return
@@ -103,5 +106,9 @@ class Settler:
     def _log_unsettled(self, reservation: Reservation, why: str) -> None:
         item = reservation.item
         self._telemetry.log.warning(
-            "outcome of a bind is still unknown; retrying", run_uid=item.uid, namespace=item.namespace, reason=why
+            "outcome of a bind is still unknown; retrying",
+            item=item.title,
+            run_uid=item.uid,
+            namespace=item.namespace,
+            reason=why,
         )

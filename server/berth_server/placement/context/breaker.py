@@ -36,6 +36,9 @@ class BindFailure:
     """What to check."""
 
 
+UNREACHABLE: Final = BindFailure("Unreachable", "the connection to the API server")
+
+
 @dataclass(slots=True)
 class _Streak:
     """Refusals in a row for one cause."""
@@ -273,10 +276,10 @@ class CircuitBreaker:
 
 
 def _refusing(kind: str, where: str, cause: BindFailure) -> str:
-    return (
-        f"the API server keeps refusing to bind {kind}s of {where} ({cause.status}): check {cause.remedy};"
-        " one bind is tried every few seconds"
-    )
+    problem = f"the API server keeps refusing to bind {kind}s of {where} ({cause.status})"
+    if cause == UNREACHABLE:
+        problem = f"Berth cannot connect to bind {kind}s of {where}"
+    return f"{problem}: check {cause.remedy}; one bind is tried every few seconds"
 
 
 def _stalling(count: int, where: str) -> str:

@@ -13,7 +13,7 @@ from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Stage
 from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.attempts import Attempt
-from berth_server.placement.context.breaker import CircuitBreaker
+from berth_server.placement.context.breaker import UNREACHABLE, CircuitBreaker
 from berth_server.placement.context.cycle_result import FAILED_BINDS, CycleStatus
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
@@ -135,6 +135,8 @@ class Requeuer:
                 # If other binds have succeeded since, the refusal is specific to these items, so they back off longer.
                 alone = all(self._breaker.is_alone(each.uid) for each in having)
                 message = f"the API server refuses {what}: {result.reasons[0]}"
+                if result.reasons[0] == UNREACHABLE.status:
+                    message = "the API server could not be reached"
                 return Error(message, not_before, refused=True, alone=alone, size=size)
             case CycleStatus.PRE_BIND_FAILED:
                 return Error(result.message, refused=True, size=size)
@@ -167,7 +169,7 @@ class Requeuer:
         try:
             await self._api.write(item, self._reader.kind(item).writes.end(reason, message))
         except KubeError as error:
-            self._telemetry.log.warning("terminal status not written", run_uid=uid, reason=str(error))
+            self._telemetry.log.warning("terminal status not written", item=item.title, run_uid=uid, reason=str(error))
             return Error(str(error))
         return Forget()
 

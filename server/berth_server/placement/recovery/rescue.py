@@ -93,11 +93,17 @@ class Rescuer:
             return
         except KubeError as error:
             self._telemetry.log.warning(
-                "failed to unassign an item from a missing candidate", run_uid=item.uid, reason=str(error)
+                "failed to unassign an item from a missing candidate",
+                item=item.title,
+                run_uid=item.uid,
+                reason=str(error),
             )
         else:
             self._telemetry.log.warning(
-                "unassigned an item from a missing candidate", run_uid=item.uid, namespace=item.namespace
+                "unassigned an item from a missing candidate",
+                item=item.title,
+                run_uid=item.uid,
+                namespace=item.namespace,
             )
         finally:
             self._writes.pop(item.uid, None)

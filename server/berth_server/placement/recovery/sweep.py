@@ -45,7 +45,9 @@ class Sweeper:
                 rescued += 1
                 self._queue.activate(item.uid, self._reader.clock.monotonic())
                 self._telemetry.metrics.queue_activations["sweep"].inc()
-                self._telemetry.log.warning("a wake-up was lost", run_uid=item.uid, namespace=item.namespace)
+                self._telemetry.log.warning(
+                    "a wake-up was lost", item=item.title, run_uid=item.uid, namespace=item.namespace
+                )
         return rescued
 
     def _fits(self, item: Item) -> bool:

@@ -189,6 +189,16 @@ async def test_no_connection_is_no_matter_of_rights() -> None:
     """The suggested fix points to the network, not to permissions."""
     harness = await refused_by_turns(*[RefusedError("connection refused", code=0, reason="Unreachable")] * 20)
     assert "check the connection to the API server" in harness.service.breaker.reason()
+    assert "refus" not in harness.service.breaker.reason()
+
+
+async def test_an_unreachable_api_server_has_not_refused() -> None:
+    harness = await Harness(run("a"), pod("p1")).start()
+    harness.store.failures = [RefusedError("no connection", code=0, reason="Unreachable")]
+    await harness.drive()
+    await harness.advance(0.0)
+    assert harness.status("a")["message"] == "the API server could not be reached"
+    assert [line for line, _ in harness.log.lines] == ["Run ns/a was not assigned: no connection."]
 
 
 async def test_a_probe_that_is_bound_releases_the_brake() -> None:
