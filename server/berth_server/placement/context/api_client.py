@@ -19,8 +19,7 @@ class ApiClient:
     budget: WriteBudget = field(default_factory=WriteBudget)
 
     async def write(self, item: Item, what: Write) -> int:
-        """Assign, unassign or terminate an item, and count the write in the budget. See Writer.write."""
-        self.budget.record_write(self.clock.monotonic())
+        """Assign, unassign or terminate an item. See Writer.write."""
         return await self.writer.write(outgoing(item), what)
 
 

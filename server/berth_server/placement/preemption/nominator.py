@@ -83,7 +83,6 @@ class Nominator:
             if uid in self._reader.state.holds:
                 return bool(wanted.name)  # it is being bound, and needs no nomination unless that fails
             patch = self._reader.kind(item).writes.waiting(wanted.message, nominated=wanted.name)
-            self._api.budget.record_write(self._reader.clock.monotonic())
             try:
                 wanted.version = await self._api.writer.note(outgoing(item), patch) or 0
             except (ConflictError, NotFoundError):

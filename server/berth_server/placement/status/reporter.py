@@ -1,12 +1,11 @@
 """Decides when to write the status message of a pending item (a Pod or Run).
 
-An API server handles only a few hundred status writes per second. So a message is written at most once a minute per
-item, and only if its reasons or their order have changed. A change of its counts alone is not written. A failed write
-is retried a minute later on the item's newest version, unless the message was replaced or the item is no longer
-pending.
+Autoscalers and other components act on the condition's reason and generation, and on the nomination. So an item's first
+message and a change of those are *urgent*: they go before all other messages, and wait only a second after the item's
+last write. The same write clears a nomination that cannot come true.
 
-Other components act on the condition's reason and generation, and on the nomination, so a change of those waits only
-for a second. The same write clears a nomination that cannot come true.
+Any other message is written at most once a minute per item, and only if its reasons or their order have changed. A
+failed write is retried with a backoff on the item's newest version, unless the message was replaced.
 
 Items with equal scheduling inputs share one message, which the queue stores. The reporter fetches that message for one
 item at a time, as the write budget (a rate limit) allows, so the cost does not grow with the number of pending items.
@@ -14,11 +13,11 @@ item at a time, as the write budget (a rate limit) allows, so the cost does not 
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import inf
 from typing import Final
 
-from berth_server.api.ports import ConflictError, KubeError, NotFoundError
+from berth_server.api.ports import KubeError, NotFoundError
 from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.conditions import SCHEDULER_ERROR, without_counts
 from berth_server.objects.heap import LazyHeap
@@ -30,6 +29,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.slots import WriteSlots
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.status.nominations import awaits_termination, fits_after_termination
+from berth_server.queue.backoff import backoff
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.reservations import Reservations
 
@@ -39,6 +39,8 @@ LOOKS: Final = 500
 _WRITES_IN_FLIGHT: Final = 32
 _LOOK_PAUSE: Final = 0.05
 _URGENT_PAUSE_SECONDS: Final = 1.0
+_URGENT_RETRIES: Final = 2
+"""Later retries are not urgent, so that a namespace whose writes all fail cannot use up the budget."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +52,8 @@ class _Waiting:
     decision_id: str = ""
     drains: bool = False
     """For a group member: whether capacity is being freed for its tree."""
+    failures: int = 0
+    """How many writes of this message have failed."""
 
 
 class Reporter:
@@ -75,8 +79,9 @@ class Reporter:
         self._schedule_wakeup = schedule_wakeup
         self._wanted: dict[str, _Waiting] = {}
         self._noted_at: dict[str, float] = {}
-        self._due: LazyHeap[str, float] = LazyHeap()
-        """The earliest time at which each message in `_wanted` may be written."""
+        self._urgent: LazyHeap[str, float] = LazyHeap()
+        self._routine: LazyHeap[str, float] = LazyHeap()
+        """Each message in `_wanted` is in one of these two heaps, with the earliest time at which it may be written."""
         self._look_at = 0.0
         """The earliest time at which to fetch more shared messages."""
         self._slots = WriteSlots(_WRITES_IN_FLIGHT, reader.clock)
@@ -128,7 +133,7 @@ class Reporter:
             outgoing(item).ref, "FailedScheduling", note or waiting.message, decision_id=waiting.decision_id
         )
         if item.stage is Stage.PENDING and self._is_news(item, waiting):
-            self._schedule_write(item, waiting, urgent=self._is_urgent(item, waiting))
+            self._schedule_write(item, waiting)
         else:
             self._drop(item.uid)
 
@@ -138,9 +143,9 @@ class Reporter:
         return not same_reasons(item.message, waiting.message) or self._is_urgent(item, waiting)
 
     def _is_urgent(self, item: Item, waiting: _Waiting) -> bool:
-        return not self._reader.kind(item).writes.shows_reason(item, waiting.reason) or self._ends_nomination(
-            item, waiting
-        )
+        is_first = bool(waiting.message) and not item.message
+        shows_reason = self._reader.kind(item).writes.shows_reason(item, waiting.reason)
+        return is_first or not shows_reason or self._ends_nomination(item, waiting)
 
     def _ends_nomination(self, item: Item, waiting: _Waiting) -> bool:
         if not item.nominated:
@@ -157,8 +162,7 @@ class Reporter:
 
     def next_due(self) -> float:
         """Return the monotonic time at which the next message is due, or infinity if there is none."""
-        head = self._due.head()
-        due = inf if head is None else head[0]
+        due = min(_first_due(self._urgent), _first_due(self._routine))
         if self._has_unreported:
             due = min(due, self._look_at)
         return due if due == inf else max(due, self._api.budget.free_at(self._reader.clock.monotonic()))
@@ -167,13 +171,15 @@ class Reporter:
         """Write the messages that are due, within the budget."""
         budget, looks = self._api.budget, 0
         while budget.free_at(now) <= now:
-            head = self._due.head()
-            if head is not None and head[0] <= now:
-                self._write(head[1], now)
+            if _first_due(self._urgent) <= now:
+                self._write_first(self._urgent, now)
             elif self._has_unreported and self._look_at <= now:
+                # A message that has not been fetched yet may be urgent.
                 self._report_next_shared()
                 looks += 1
                 self._look_at = now + _LOOK_PAUSE if looks == LOOKS else now
+            elif _first_due(self._routine) <= now:
+                self._write_first(self._routine, now)
             else:
                 return
 
@@ -189,8 +195,9 @@ class Reporter:
             else:
                 self.group_waits(*found)
 
-    def _write(self, uid: str, now: float) -> None:
-        self._due.discard(uid)
+    def _write_first(self, due: LazyHeap[str, float], now: float) -> None:
+        uid = due.pop()
+        assert uid is not None
         waiting, item = self._wanted.pop(uid), self._reader.state.items.get(uid)
         if item is None or not self._needs_write(item, waiting):
             return
@@ -218,25 +225,43 @@ class Reporter:
             return
         except KubeError as error:
             self._telemetry.log.warning(
-                "failed to write a status message; retrying", run_uid=item.uid, reason=str(error)
+                "failed to write a status message; retrying", item=item.title, run_uid=item.uid, reason=str(error)
             )
             # Retry later, unless the message was replaced or the item is no longer pending.
             if item.uid not in self._wanted and item.uid in self._noted_at:
-                self._schedule_write(item, waiting, urgent=isinstance(error, ConflictError) and bool(item.nominated))
+                self._schedule_retry(item, replace(waiting, failures=waiting.failures + 1))
 
-    def _schedule_write(self, item: Item, waiting: _Waiting, *, urgent: bool) -> None:
-        now, uid = self._reader.clock.monotonic(), item.uid
-        is_scheduled, self._wanted[uid] = uid in self._wanted, waiting
-        if is_scheduled and not urgent:
+    def _schedule_write(self, item: Item, waiting: _Waiting) -> None:
+        is_urgent = self._is_urgent(item, waiting)
+        moves_up = is_urgent and (item.uid in self._routine or bool(item.nominated))
+        if item.uid in self._wanted and not moves_up:
+            self._wanted[item.uid] = waiting  # it keeps its turn
             return
-        at = self._noted_at.get(uid, -inf) + (_URGENT_PAUSE_SECONDS if urgent else NOTE_PAUSE_SECONDS)
+        pause = _URGENT_PAUSE_SECONDS if is_urgent else NOTE_PAUSE_SECONDS
+        self._push(item, waiting, self._noted_at.get(item.uid, -inf) + pause, is_urgent=is_urgent)
+
+    def _schedule_retry(self, item: Item, waiting: _Waiting) -> None:
+        at = self._reader.clock.monotonic() + backoff(waiting.failures, lambda: 0.0, NOTE_PAUSE_SECONDS)
+        self._push(item, waiting, at, is_urgent=waiting.failures <= _URGENT_RETRIES and self._is_urgent(item, waiting))
+
+    def _push(self, item: Item, waiting: _Waiting, at: float, *, is_urgent: bool) -> None:
+        now = self._reader.clock.monotonic()
+        self._drop(item.uid)
+        self._wanted[item.uid] = waiting
+        due = self._urgent if is_urgent else self._routine
         # A nomination blocks other items, so its end goes ahead of the messages that wait for the budget.
-        self._due.push(uid, max(at, 0.0) if item.nominated else max(at, now))
+        due.push(item.uid, max(at, 0.0) if item.nominated else max(at, now))
         self._schedule_wakeup(max(at, now))
 
     def _drop(self, uid: str) -> None:
         self._wanted.pop(uid, None)
-        self._due.discard(uid)
+        self._urgent.discard(uid)
+        self._routine.discard(uid)
+
+
+def _first_due(due: LazyHeap[str, float]) -> float:
+    head = due.head()
+    return inf if head is None else head[0]
 
 
 def same_reasons(written: str, message: str) -> bool:

@@ -11,6 +11,7 @@ from berth_server.placement.context.budget import MESSAGES_A_SECOND
 from berth_server.placement.status.reporter import same_reasons
 from testkit.builders import pod, run
 from testkit.harness import Harness
+from testkit.pods import condition_of, node_json, pod_json, stage
 
 FULL = pod("p1", capacity={"runs": 0})
 
@@ -114,6 +115,41 @@ async def test_many_that_wait_cost_no_more_than_the_budget() -> None:
     }
 
 
+async def test_binds_do_not_hold_back_first_conditions() -> None:
+    """Autoscalers wait for these conditions."""
+    names = [f"big-{number}" for number in range(3 * MESSAGES_A_SECOND)]
+    harness = await stage(node_json(), *(pod_json(name, cpu="16") for name in names))
+    for second in range(3):
+        harness.put(pod_json(f"small-{second}", cpu="10m"))
+        harness.pump()
+        await quiet(harness)
+        await harness.advance(1.0)
+    assert {condition_of(harness, name).get("reason") for name in names} == {"Unschedulable"}
+
+
+@pytest.mark.parametrize("backlog", ["changed messages", "writes that keep failing"])
+async def test_a_first_message_overtakes(backlog: str) -> None:
+    names = [f"r{number}" for number in range(4 * MESSAGES_A_SECOND)]
+    harness = await Harness(*map(run, names), FULL).start()
+    if backlog == "writes that keep failing":
+        harness.store.failures = [OutcomeUnknownError("down")] * 3 * len(names)
+    await quiet(harness)
+    while harness.store.failures:
+        await harness.advance(1.0)
+    if backlog == "changed messages":
+        await harness.advance(100.0)
+        harness.pump()
+        for name in names:
+            harness.service.reporter.waits(harness.item(name), "0/1 runtime pods: 1 RuntimePodNotReady")
+    await harness.advance(1.0)
+    harness.put(run("new"))
+    harness.pump()
+    await quiet(harness)
+    await harness.advance(1.0)
+    assert harness.status("new")["message"]
+    assert harness.service.reporter._wanted, "the backlog is still there"
+
+
 @pytest.mark.slow
 async def test_the_budget_does_not_grow_with_the_queue() -> None:
     """100,000 waiting Runs cause no more writes a second than 1,000 do."""
@@ -161,7 +197,7 @@ async def test_bind_supersedes_a_message_that_waits() -> None:
     ],
 )
 async def test_a_message_whose_write_failed_is_owed(failure: Exception) -> None:
-    """The write is retried a minute later on the latest version, without another attempt."""
+    """The write is retried a second later on the latest version, without another attempt."""
     harness = await Harness(run("a"), FULL).start()
     harness.store.failures = [failure]
     await quiet(harness)
@@ -169,18 +205,18 @@ async def test_a_message_whose_write_failed_is_owed(failure: Exception) -> None:
     assert [line for line, _ in harness.log.lines] == ["failed to write a status message; retrying"]
     await harness.change("Run", "a", {"metadata": {"annotations": {"touched": "yes"}}})
     harness.pump()
-    await harness.advance(59.0)
+    await harness.advance(0.5)
     assert harness.store.written == 0
-    await harness.advance(1.0)
+    await harness.advance(0.5)
     assert harness.status("a")["message"] == "0/1 runtime pods: 1 InsufficientCapacity"
 
 
 async def test_it_is_owed_for_as_long_as_it_fails() -> None:
-    """The write is retried once a minute until it succeeds."""
+    """The write is retried after 1, 2 and 4 s, until it succeeds."""
     harness = await Harness(run("a"), FULL).start()
     harness.store.failures = [OutcomeUnknownError("down")] * 3
     await quiet(harness)
-    await harness.advance(179.0)
+    await harness.advance(6.0)
     assert harness.store.written == 0
     await harness.advance(1.0)
     assert harness.store.written == 1
