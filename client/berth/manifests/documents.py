@@ -48,7 +48,7 @@ class Document:
 
 
 def documents(
-    source: str, data: bytes | str, *, json_only: bool = False, aliases: Aliases | None = None
+    source: str, data: bytes | str, *, json_only: bool = False, unique_keys: bool = True, aliases: Aliases | None = None
 ) -> Iterator[Document | Fault]:
     """Yield the non-empty documents of a source, which is YAML or a sequence of JSON values.
 
@@ -56,13 +56,14 @@ def documents(
         source: The source's name, for messages.
         data: The content. Bytes are UTF-8, or UTF-16 with a byte order mark.
         json_only: Report anything but JSON as a Fault, as for a *.json file.
+        unique_keys: Report a duplicate key in JSON as a Fault. Otherwise the last one wins. In YAML it is always one.
         aliases: The allowance that this file shares with others.
     """
     if isinstance(data, bytes) and is_dense(data):
         yield Fault(shown(source), 0, TOO_DENSE)
         return
     try:
-        yield from _documents(source, data, aliases or Aliases(), json_only=json_only)
+        yield from _documents(source, data, aliases or Aliases(), json_only=json_only, unique_keys=unique_keys)
     except MemoryError:
         pass  # report it below: the traceback still holds what was parsed
     else:
@@ -70,9 +71,11 @@ def documents(
     yield Fault(shown(source), 0, OUT_OF_MEMORY)
 
 
-def _documents(source: str, data: bytes | str, aliases: Aliases, *, json_only: bool) -> Iterator[Document | Fault]:
+def _documents(
+    source: str, data: bytes | str, aliases: Aliases, *, json_only: bool, unique_keys: bool
+) -> Iterator[Document | Fault]:
     try:
-        text = data if isinstance(data, str) else _decoded(data)
+        text = data if isinstance(data, str) else decoded(data)
     except UnicodeDecodeError as error:
         encoding = "UTF-8" if error.encoding == "utf-8" else "UTF-16"
         yield Fault(shown(source), 0, f"byte {error.start} is not {encoding}")
@@ -85,16 +88,17 @@ def _documents(source: str, data: bytes | str, aliases: Aliases, *, json_only: b
             yield Fault(shown(source), line, chunk.problem)
             continue
         try:
-            for start, value, own in _values(chunk, aliases, json_only=json_only):
+            for start, value, own in _values(chunk, aliases, json_only=json_only, unique_keys=unique_keys):
                 if value is not None:
                     number += 1
                     yield Document(shown(source), number, line + start, value, own)
         except UnreadableError as error:
             number += 1
-            yield Fault(shown(source), line + max(error.line, 1) - 1, shown(error.problem))
+            yield Fault(shown(source), line + max(error.line, 1) - 1, shown(error.problem), chunk)
 
 
-def _decoded(data: bytes) -> str:
+def decoded(data: bytes) -> str:
+    """Decode UTF-8, or UTF-16 with a byte order mark. Raises UnicodeDecodeError."""
     for mark, encoding in _MARKS:
         if data.startswith(mark):
             return data[len(mark) :].decode(encoding)
@@ -116,14 +120,14 @@ def _chunks(text: str) -> Iterator[tuple[int, str | UnreadableError]]:
     yield line, text[position:].removeprefix("\ufeff")
 
 
-def _values(chunk: str, aliases: Aliases, *, json_only: bool) -> Iterator[tuple[int, Any, str]]:
+def _values(chunk: str, aliases: Aliases, *, json_only: bool, unique_keys: bool) -> Iterator[tuple[int, Any, str]]:
     """Yield each value of a chunk as (line within the chunk starting at 0, value, source text)."""
     bare = chunk.strip()
     if not bare:
         return
     if bare[0] in "{[" or json_only:
         try:
-            found = json_values(chunk)
+            found = json_values(chunk, unique_keys=unique_keys)
         except NotJsonError:
             if json_only:
                 raise

@@ -1,6 +1,6 @@
 """Read errors and their locations. An error affects one document only."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 
 class UnreadableError(ValueError):
@@ -22,6 +22,8 @@ class Fault:
     source: str
     line: int
     problem: str
+    text: str = field(default="", repr=False, compare=False)
+    """The document that cannot be parsed, or empty if the fault is not that of one document."""
 
     def __str__(self) -> str:
         return f"{self.source}: line {self.line}: {self.problem}" if self.line else f"{self.source}: {self.problem}"

@@ -17,16 +17,17 @@ class NotJsonError(UnreadableError):
     """The text is not valid JSON, but it may be YAML."""
 
 
-def json_values(text: str) -> list[tuple[int, Any]]:
+def json_values(text: str, *, unique_keys: bool = True) -> list[tuple[int, Any]]:
     """Return the offset and the value of each JSON value in the text.
 
     Raises NotJsonError for invalid JSON, and UnreadableError for valid JSON that this module rejects.
     """
     values: list[tuple[int, Any]] = []
+    decoder = _DECODER if unique_keys else _LAST_KEY_WINS
     position = _after_space(text, 0)
     while position < len(text):
         try:
-            value, end = _DECODER.raw_decode(text, position)
+            value, end = decoder.raw_decode(text, position)
         except json.JSONDecodeError as error:
             raise NotJsonError(error.lineno, f"broken JSON: {error.msg}") from None
         except _RefusedError as error:
@@ -96,6 +97,7 @@ def _constant(text: str) -> Any:
 _DECODER: Final = json.JSONDecoder(
     object_pairs_hook=_object, parse_float=_float, parse_int=_int, parse_constant=_constant
 )
+_LAST_KEY_WINS: Final = json.JSONDecoder(parse_float=_float, parse_int=_int, parse_constant=_constant)
 
 
 def _check_halves(value: Any, text: str, position: int) -> None:

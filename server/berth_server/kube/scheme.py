@@ -41,6 +41,10 @@ class Scheme:
         """Return the API for a store name. An unknown kind is assumed to be namespaced, with no status subresource."""
         return self._apis.get(name) or Api(name, has_status=False)
 
+    def is_needed(self, name: str) -> bool:
+        """Whether objects with this store name can change an answer."""
+        return name in self.followed or name == "PriorityClass"
+
     def store_name(self, raw: dict[str, Any]) -> str:
         """Return the store name of an object's kind: the bare kind for known and core kinds, else `Kind.group`.
 

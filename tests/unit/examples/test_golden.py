@@ -5,6 +5,7 @@ import re
 from berth_server.kube.memory.manifests import load_cluster
 from examples.demo import CLUSTER, GOLDEN, WIDTH, differences
 from testkit.builders import SCHEME
+from testkit.loading import whole
 from testkit.oracle.rules import judge
 from tests.unit.examples.test_quickstart import Outcome
 
@@ -18,7 +19,7 @@ def rows_below(heading: str) -> dict[str, str]:
 
 def oracle() -> Outcome:
     """Place every Run with the oracle, ignoring retry delays: they use the real clock, so they have long expired."""
-    cluster = load_cluster(str(CLUSTER), SCHEME)
+    cluster = whole(load_cluster(str(CLUSTER), SCHEME))
     for run in cluster.objects:
         if run["metadata"]["name"] == "import-flaky":
             run["status"].pop("conditions")

@@ -10,6 +10,7 @@ from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.scheme import Scheme
 from testkit.group_objects import FOLLOWED, stage
+from testkit.loading import whole
 from testkit.pods import SCHEDULING
 
 EXAMPLE = Path(__file__).parents[3] / "examples/groups.yaml"
@@ -18,7 +19,7 @@ EXAMPLE = Path(__file__).parents[3] / "examples/groups.yaml"
 async def test_a_zone_and_its_racks() -> None:
     """The workers do not fit in zone a. In zone b they get the only rack that fits all eight."""
     kinds = Kinds([run_kind(), pod_kind(SCHEDULING)], FOLLOWED)
-    harness = await stage(*load_cluster(str(EXAMPLE), Scheme(kinds.followed, kinds.decoder)).objects)
+    harness = await stage(*whole(load_cluster(str(EXAMPLE), Scheme(kinds.followed, kinds.decoder))).objects)
     answer = await harness.service.plan_group(PlanGroupRequest(GroupRef("PodGroup", "default", "training-workers")))
     root = answer.root
     assert root is not None

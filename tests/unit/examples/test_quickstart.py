@@ -10,6 +10,7 @@ import pytest
 
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
 from testkit.builders import SCHEME
+from testkit.loading import whole
 from testkit.oracle.rules import judge
 
 QUICKSTART = Path(__file__).parents[3] / "examples" / "quickstart.yaml"
@@ -81,7 +82,7 @@ class Outcome:
 @pytest.fixture(scope="module")
 def cluster() -> LoadedCluster:
     """The example as the server loads it."""
-    return load_cluster(str(QUICKSTART), SCHEME)
+    return whole(load_cluster(str(QUICKSTART), SCHEME))
 
 
 @pytest.fixture(scope="module")

@@ -200,7 +200,7 @@ def test_ordinary_manifests_are_read(text):
 
 
 def test_a_lack_of_memory_is_an_error_of_the_file(monkeypatch):
-    def exhausted(_text):
+    def exhausted(_text, **_options):
         raise MemoryError
 
     monkeypatch.setattr(documents, "json_values", exhausted)

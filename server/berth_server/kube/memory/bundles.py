@@ -1,23 +1,24 @@
 """Finds the objects in the files that people have: `kubectl get` and `cluster-info dump` output, and support bundles.
 
 A file that the user named must consist of objects. A file in a folder or an archive may be something else, and is then
-skipped. A broken file is never skipped if it is a list or mentions a kind that Berth reads: it may be truncated.
+skipped. A damaged document is skipped only if it cannot have had an object that Berth needs.
 """
 
+import codecs
 import re
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field, replace
-from functools import cache
-from pathlib import PurePath
+from dataclasses import dataclass, replace
+from pathlib import PurePath, PurePosixPath
 from typing import Any, BinaryIO, Final
 
-from berth.manifests.documents import documents
+from berth.manifests.documents import decoded, documents
 from berth.manifests.faults import Fault, shown
 from berth.manifests.limits import OUT_OF_MEMORY
 from berth.manifests.sources import File, files
 from berth.manifests.yaml_values import Aliases
-from berth_server.kube.memory.bulk import bulk_objects
+from berth_server.kube.memory.damage import Damage
 from berth_server.kube.memory.errors import IsDumpError, ManifestError
+from berth_server.kube.memory.split import split
 from berth_server.kube.memory.unpack import JSON, ManifestObject, Unpacker
 from berth_server.kube.scheme import Scheme
 
@@ -28,8 +29,9 @@ _LOGS: Final = re.compile(
     rb"^==== START logs for (.*) ====\r?$(?:(?s:.*?)(?P<end>==== END logs for \1 ====\r?$)|(?s:.*))",
     re.MULTILINE,
 )
+_LAST_WORDS: Final = re.compile(rb"^Cluster info dumped to .*\s*\Z", re.MULTILINE)
 _BUNDLE_FOLDER: Final = "cluster-resources"
-_SHORT_NAMES: Final = {"pvs": "persistentvolumes", "pvcs": "persistentvolumeclaims"}
+_SHORT_NAMES: Final = {"pvs": "persistentvolumes", "pvcs": "persistentvolumeclaims", "resourcequota": "resourcequotas"}
 _SHOWN: Final = 3
 _PROGRESS_EVERY: Final = 1000
 
@@ -42,16 +44,16 @@ class LoadReporter:
     note: Callable[[str], None] = lambda _line: None
 
 
-@dataclass(slots=True)
 class BundleReader:
     """Reads the sources of one cluster."""
 
-    scheme: Scheme
-    reporter: LoadReporter
-    listed: set[str] = field(default_factory=set)
-    """The kinds of which a typed list was read. If such a list is empty, the cluster has no such objects."""
-    _count: int = 0
-    _aliases: Aliases = field(default_factory=Aliases)
+    def __init__(self, scheme: Scheme, reporter: LoadReporter) -> None:
+        self.scheme = scheme
+        self.reporter = reporter
+        self._damaged: list[str] = []
+        self.unpacker = Unpacker(scheme, self._damaged.append)
+        self._count = 0
+        self._aliases = Aliases()
 
     def read(self, source: str, stdin: BinaryIO | None, *, alone: bool) -> Iterator[list[ManifestObject]]:
         """Yield the objects of each file of a source. `alone`: there is no other source. Raises ManifestError."""
@@ -65,11 +67,15 @@ class BundleReader:
                 raise IsDumpError(file) if alone else merged
             names.append(PurePath(file.name))
             try:
-                yield list(self._counted(file, self._objects(_without_logs(file), skipped)))
+                yield list(self._counted(file, self._objects(_without_logs(_as_utf8(file)), skipped)))
             except MemoryError:
                 raise ManifestError(f"{shown(file.name)}: {OUT_OF_MEMORY}") from None
         if skipped:
             self.reporter.note(_skipped_note(list(dict.fromkeys(skipped))))
+        if self._damaged:
+            what = "1 damaged object" if len(self._damaged) == 1 else f"{len(self._damaged):,} damaged objects"
+            self.reporter.note(f"skipped {what} that Berth does not need: {self._damaged[0]}")
+            self._damaged.clear()
         if _is_partial_cluster_info(names):
             self.reporter.note(
                 f"{shown(source)} has the Pods of at most two namespaces, so Nodes may seem emptier than they are; "
@@ -85,33 +91,58 @@ class BundleReader:
 
     def _objects(self, file: File, skipped: list[str]) -> Iterator[ManifestObject]:
         implied = self._implied(file) if file.is_member else {}
-        unpacker = Unpacker(self.scheme, self.listed)
-        if (found := bulk_objects(file, unpacker, implied, self.reporter.progress)) is not None:
-            yield from found
+        if values := split(file, self._aliases, self.reporter.progress):
+            for number, value in enumerate(values, 1):
+                yield from self.unpacker.unpack(f"{shown(file.name)}: document {number}", value, implied)
             return
         is_empty = True
-        must_parse = cache(lambda: not file.is_member or bool(implied) or self._mentions_a_kind(file.data))
-        for each in documents(file.name, file.data, json_only=file.is_json, aliases=self._aliases):
+        damage = Damage(file, self.unpacker)
+        for document in documents(
+            file.name, file.data, json_only=file.is_json, unique_keys=False, aliases=self._aliases
+        ):
             is_empty = False
-            if isinstance(each, Fault):
-                if must_parse():
-                    raise ManifestError(str(each))
+            if not isinstance(document, Fault):
+                value = self._with_kind(document.value, file)
+                if file.is_member and not self._has_objects(value, implied):
+                    skipped.append(file.name)
+                else:
+                    yield from self.unpacker.unpack(document.where, value, implied)
+                continue
+            is_needed = bool(implied) or damage.may_be_needed(document)
+            if is_needed is None and file.is_member:
                 skipped.append(file.name)
-            elif file.is_member and not self._has_objects(each.value, implied):
-                skipped.append(file.name)
+            elif is_needed is False:
+                self._damaged.append(str(document))
             else:
-                yield from unpacker.unpack(each.where, each.value, implied)
+                raise ManifestError(str(document))
         if is_empty and file.is_member:
             skipped.append(file.name)
 
     def _implied(self, file: File) -> JSON:
         """Return the kind that a file's path in a support bundle implies. Older bundles omit it from the objects."""
-        _, found, below = f"/{file.name}".rpartition(f"/{_BUNDLE_FOLDER}/")
-        plural = re.split(r"[/.]", below)[0].replace("-", "") if found and below.count("/") <= 1 else ""
-        for each in self.scheme.followed.values():
-            if each.api.plural == _SHORT_NAMES.get(plural, plural):
-                return {"kind": each.kind}
-        return {}
+        _, in_bundle, below = f"/{file.name}".rpartition(f"/{_BUNDLE_FOLDER}/")
+        kind = self._kind_named(re.split(r"[/.]", below)[0]) if in_bundle and below.count("/") <= 1 else ""
+        return {"kind": kind} if kind else {}
+
+    def _kind_named(self, plural: str) -> str:
+        plural = plural.replace("-", "")
+        plural = _SHORT_NAMES.get(plural, plural)
+        return next((each.kind for each in self.scheme.followed.values() if each.api.plural == plural), "")
+
+    def _with_kind(self, value: Any, file: File) -> Any:
+        """Complete a list of an old `kubectl cluster-info dump`, in which only a link or the file names the kind."""
+        match value:
+            case {"kind": _}:
+                return value
+            case {"items": _, "metadata": {"selfLink": str(link)}}:
+                path = PurePosixPath(link)
+                kind = self._kind_named(path.name)
+                group = path.parts[2] if path.parts[1:2] == ("apis",) and path.parts[2:] else ""
+                is_needed = kind and group in (self.scheme.api(kind).group, "extensions")
+                return {**value, "kind": f"{kind}List"} if is_needed else {"kind": "List", "items": []}
+            case {"items": _} if kind := self._kind_named(PurePath(file.name).name.partition(".")[0]):
+                return {**value, "kind": f"{kind}List"}
+        return value
 
     def _has_objects(self, value: Any, implied: JSON) -> bool:
         if isinstance(value, list):
@@ -123,19 +154,25 @@ class BundleReader:
         is_named = isinstance(metadata, dict) and "name" in metadata
         return is_named or "items" in value or value.get("kind") in self.scheme.followed or kind == "List"
 
-    def _mentions_a_kind(self, data: bytes) -> bool:
-        kinds = "|".join(map(re.escape, self.scheme.followed))
-        pattern = rf"(?i)kind\W+(?:List|(?:{kinds})(?:List)?)\b|apiVersion\W+[\w./]+\W+items\b"
-        return re.search(pattern.encode(), data.replace(b"\0", b"")) is not None
+
+def _as_utf8(file: File) -> File:
+    """Convert the UTF-16 that Windows PowerShell writes. If that fails, the parser words the error."""
+    if not file.data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return file
+    try:
+        return replace(file, data=decoded(file.data).encode())
+    except UnicodeDecodeError:
+        return file
 
 
 def _without_logs(file: File) -> File:
-    """Blank out the container logs that `kubectl cluster-info dump` prints between its lists."""
-    if file.is_member or _LOG_START not in file.data:
-        return file
-    return replace(
-        file, data=_LOGS.sub(lambda logs: b"\n" * logs[0].count(b"\n") if logs["end"] else logs[0], file.data)
-    )
+    """Blank out the container logs that `kubectl cluster-info dump` prints between its lists, and its last words."""
+    data = file.data
+    if last_words := _LAST_WORDS.search(data, max(len(data) - 1024, 0)):
+        data = data[: last_words.start()]
+    if _LOG_START in data:
+        data = _LOGS.sub(lambda logs: b"\n" * logs[0].count(b"\n") if logs["end"] else logs[0], data)
+    return replace(file, data=data)
 
 
 def _is_partial_cluster_info(paths: list[PurePath]) -> bool:

@@ -1,6 +1,6 @@
 """Loads a cluster from manifests, for `--cluster FILE|DIR|-`.
 
-It loads all objects in order or fails, because a silently skipped manifest would cause wrong answers. Missing UIDs and
+It loads all objects that Berth needs or fails, because a skipped one would cause wrong answers. Missing UIDs and
 creation times are filled in. By default the cluster's clock is stopped at a time taken from the manifests, so that the
 heartbeats of Runtime Pods do not expire. Specs are not validated here, and the store assigns the resource versions.
 """
@@ -80,7 +80,7 @@ def load_cluster(
     created = format_time(moment.instant)
     objects = [_completed(one, created) for one in with_priorities(found, reader.reporter.note)]
     _check_uids(one for one in found if one.kind in scheme.followed)
-    lacking = frozenset(scheme.followed.keys() - reader.listed - {one.kind for one in found})
+    lacking = frozenset(scheme.followed.keys() - reader.unpacker.listed - {one.kind for one in found})
     if "Pod" in lacking and any(_is_real_node(one, scheme) for one in found):
         reader.reporter.note("the dump contains no Pods, so all Nodes seem empty: add `pods -A` to kubectl get")
     return LoadedCluster(objects, moment.instant, moment.origin, moment.live, lacking)
@@ -105,7 +105,8 @@ def _merged(files: Iterable[list[ManifestObject]], scheme: Scheme, reporter: Loa
         own: dict[tuple[str, str, str], ManifestObject] = {}
         for one in file:
             key = one.kind, one.namespace, one.name
-            if (other := own.setdefault(key, one)) is not one and not (one.uid and one.uid == other.uid):
+            other = own.setdefault(key, one)
+            if other is not one and scheme.is_needed(one.kind) and not (one.uid and one.uid == other.uid):
                 raise one.fault(f"the same object is in {other.place}")
             if (other := merged.setdefault(key, one)) is one:
                 continue

@@ -1,17 +1,18 @@
 """Converts documents to objects: flattens lists, validates metadata, and normalizes objects for the store.
 
+Raw JSON is decoded straight into the structs that Berth needs. Only what fails there is parsed and checked by field.
 An error names the file, the object and the field. Specs are validated later, by the adapters in the `kinds` package.
 """
 
 import re
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import msgspec
 
+from berth.manifests.documents import documents
 from berth.manifests.exact import InexactError, plain
-from berth.manifests.faults import shown
+from berth.manifests.faults import Fault, shown
 from berth.manifests.metadata import no_texts, with_texts
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.verbatim import Verbatim
@@ -24,6 +25,18 @@ from berth_server.objects.timestamps import parse_time
 JSON = dict[str, Any]
 _KIND: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]*")
 _DEFAULT_NAMESPACE: Final = "default"
+_TYPE_FIRST: Final = re.compile(rb'\{\s*"apiVersion": ?"([\w./-]+)",\s*"kind": ?"(\w+)"')
+"""kubectl prints these fields first, which saves a pass over the object."""
+_LARGE_FLOAT: Final = re.compile(rb":\s*-?(?:\d[\d.]*[eE]|\d{16,}\.)")
+
+
+class _Type(msgspec.Struct, rename="camel", gc=False):
+    api_version: str | None = None
+    kind: str | None = None
+
+
+_types: Final = msgspec.json.Decoder(_Type)
+_resources: Final = msgspec.json.Decoder(Resource)
 
 
 class ManifestObject(msgspec.Struct, frozen=True, gc=False):
@@ -62,12 +75,16 @@ class ManifestObject(msgspec.Struct, frozen=True, gc=False):
         return ManifestError(f"{self.place}: {self.title}: {problem}")
 
 
-@dataclass(frozen=True, slots=True)
 class Unpacker:
-    """Finds the objects in documents. It adds the kind of each typed list, such as a PodList, to `listed`."""
+    """Finds the objects in the documents of one cluster."""
 
-    scheme: Scheme
-    listed: set[str]
+    def __init__(self, scheme: Scheme, skip: Callable[[str], None]) -> None:
+        """`skip` is called with the problem of each damaged object that Berth does not need."""
+        self.scheme = scheme
+        self.listed: set[str] = set()
+        """The kinds of which a typed list was read. If such a list is empty, the cluster has no such objects."""
+        self._skip = skip
+        self._kinds: dict[tuple[str, str], tuple[str, JSON, bool] | None] = {}
 
     def unpack(self, where: str, value: Any, implied: JSON) -> Iterator[ManifestObject]:
         """Yield the object in a document, or the items of a List or an array. Raises ManifestError.
@@ -81,7 +98,7 @@ class Unpacker:
         except RecursionError:
             raise ManifestError(f"{where}: is nested too deeply, or contains itself") from None
 
-    def item_type(self, of_list: JSON, implied: JSON) -> JSON:
+    def _item_type(self, of_list: JSON, implied: JSON) -> JSON:
         """Return the apiVersion and kind that the items of a list may omit, as those from an API server do."""
         if of_list["kind"] != "List":
             implied = {"apiVersion": of_list.get("apiVersion"), "kind": of_list["kind"].removesuffix("List")}
@@ -102,7 +119,22 @@ class Unpacker:
                     return f"apiVersion must be {api.group}{'/' if api.group else ''}{api.version}"
         return "" if _KIND.fullmatch(value["kind"]) else "kind must consist of ASCII letters and digits"
 
+    def may_need(self, api_version: str, kind: str) -> bool:
+        """Whether Berth reads objects or lists of this type, or of one that it may be a damaged spelling of."""
+        named = {"apiVersion": api_version, "kind": kind.removesuffix("List")}
+        if self.scheme.is_needed(self.scheme.store_name(named)):
+            return True
+        # A file may end in the middle of the word.
+        lists = ("List", *(f"{name}List" for name in self.scheme.followed))
+        is_cut = any(name.startswith(kind) for name in lists) and kind not in self.scheme.followed
+        return is_cut or bool(self.misspelling(named))
+
     def _unpack(self, where: str, value: Any, implied: JSON) -> Iterator[ManifestObject]:
+        if isinstance(value, msgspec.Raw):
+            if verbatim := self._verbatim(where, value, implied):
+                yield verbatim
+                return
+            value = _parsed(where, value)
         if not isinstance(value, dict):
             raise ManifestError(f"{where}: {_type(value)} is not a Kubernetes object")
         if implied and not value.get("kind") and "items" in value:
@@ -113,16 +145,65 @@ class Unpacker:
         if not kind:
             raise ManifestError(f"{where}: kind is missing")
         if kind != "List" and not (kind.endswith("List") and "items" in value):
-            yield _found(where, kind, value, self)
+            try:
+                yield _checked(where, kind, value, self)
+            except ManifestError as error:
+                if self.may_need(str(value.get("apiVersion") or ""), kind):
+                    raise
+                self._skip(str(error))
             return
-        items, of_items = value.get("items"), self.item_type(value, implied)
+        items, of_items = value.get("items"), self._item_type(value, implied)
         if not isinstance(items, list | None):
             raise ManifestError(f"{where}: {kind}: items must be a list, not {_type(items)}")
         for index, item in enumerate(items or ()):
             yield from self._unpack(f"{where}, items[{index}]", item, of_items)
 
+    def _verbatim(self, where: str, source: msgspec.Raw, implied: JSON) -> ManifestObject | None:
+        """Decode an object without building its JSON. Return None if anything about it is unusual."""
+        try:
+            if (known := self._kind_of(source, implied)) is None:
+                return None
+            kind, type_meta, is_namespaced = known
+            is_read = kind in self.scheme.decoder
+            resource = self.scheme.decoder.decode(kind, source) if is_read else _resources.decode(source)
+        except (ValueError, msgspec.DecodeError, RecursionError):
+            return None
+        metadata = resource.metadata
+        created, version = metadata.creation_timestamp or "", metadata.resource_version
+        if not metadata.name or (metadata.namespace and not is_namespaced):
+            return None
+        # An API server has checked an object that has a version.
+        if not version and ((created and not parse_time(created)) or _LARGE_FLOAT.search(source)):
+            return None
+        namespace, name, uid = metadata.namespace or _DEFAULT_NAMESPACE * is_namespaced, metadata.name, metadata.uid
+        heartbeat = is_read and self.scheme.followed[kind].heartbeat(resource)
+        verbatim = Verbatim(kind, type_meta, source, namespace, name, uid, created, resource if is_read else None)
+        return ManifestObject(where, kind, namespace, name, uid, created, version, verbatim, heartbeat or "")
 
-def _found(where: str, kind: str, value: JSON, unpacker: Unpacker) -> ManifestObject:
+    def _kind_of(self, source: msgspec.Raw, implied: JSON) -> tuple[str, JSON, bool] | None:
+        """Return an object's store name, its apiVersion and kind, and whether it has a namespace."""
+        if first := _TYPE_FIRST.match(source):
+            key = first[1].decode(), first[2].decode()
+        else:
+            given = _types.decode(source)
+            key = given.api_version or implied.get("apiVersion", ""), given.kind or implied.get("kind", "")
+        if key not in self._kinds:
+            api_version, kind = key
+            type_meta = {"apiVersion": api_version, "kind": kind} if api_version else {"kind": kind}
+            name = self.scheme.store_name(type_meta)
+            is_usual = kind and not kind.endswith("List") and not self.misspelling(type_meta)
+            self._kinds[key] = (name, type_meta, self.scheme.api(name).namespaced) if is_usual else None
+        return self._kinds[key]
+
+
+def _parsed(where: str, source: msgspec.Raw) -> Any:
+    document = next(documents("", bytes(source), json_only=True, unique_keys=False), None)
+    if isinstance(document, Fault):
+        raise ManifestError(f"{where}: {document.problem}")
+    return document and document.value
+
+
+def _checked(where: str, kind: str, value: JSON, unpacker: Unpacker) -> ManifestObject:
     metadata, scheme = value.get("metadata"), unpacker.scheme
     name = _text(metadata, "name", f"{where}: {kind}: metadata") if isinstance(metadata, dict) else ""
     if not name or not isinstance(metadata, dict):

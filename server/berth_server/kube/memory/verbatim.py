@@ -1,4 +1,4 @@
-"""An object of a large file that is known to decode. It is a view of the file's bytes.
+"""An object of a file that is known to decode. It is a view of the file's bytes.
 
 The struct from its validation is kept until the first list takes it, so that most objects are decoded only once.
 """

@@ -1,4 +1,4 @@
-"""Support bundles, `kubectl cluster-info dump`, and merging. Each test runs with both readers of objects."""
+"""Support bundles, `kubectl cluster-info dump`, and merging. Each test runs with and without `split`."""
 
 import json
 from pathlib import Path
@@ -10,12 +10,12 @@ from berth_server.app.wiring import groups_of, kinds_of
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
-from berth_server.kube.memory import bulk
+from berth_server.kube.memory import bundles
 from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifests import load_cluster
-from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.scheme import Scheme
+from testkit.loading import whole
 
 KINDS = Kinds(kinds_of(Settings(cluster="-"), Config()), groups_of(Settings(cluster="-"), Config()))
 SCHEME = Scheme(KINDS.followed, KINDS.decoder)
@@ -29,20 +29,22 @@ def listed(kind, *items):
     return {"apiVersion": "v1", "items": list(items), "kind": f"{kind}List"}
 
 
-@pytest.fixture(params=[0, bulk.LARGE], ids=["bulk", "small"])
+@pytest.fixture(params=["split", "parsed"])
 def load(request, tmp_path, monkeypatch):
     """Write files, and return the objects and the notes of the sources, by default of the whole folder."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(bulk, "LARGE", request.param)
+    if request.param == "parsed":
+        monkeypatch.setattr(bundles, "split", lambda *_: None)
 
     def write_and_load(files, *sources):
         for name, content in files.items():
             Path(name).parent.mkdir(parents=True, exist_ok=True)
-            Path(name).write_text(content if isinstance(content, str) else json.dumps(content, indent=4))
+            text = content if isinstance(content, str | bytes) else json.dumps(content, indent=4)
+            Path(name).write_bytes(text.encode() if isinstance(text, str) else text)
         notes = []
         first, *more = sources or ["."]
         loaded = load_cluster(first, SCHEME, *more, reporter=LoadReporter(note=notes.append))
-        return [each.whole() if isinstance(each, Verbatim) else each for each in loaded.objects], notes
+        return whole(loaded).objects, notes
 
     return write_and_load
 
@@ -89,10 +91,80 @@ def test_a_cluster_info_folder(load, namespaces, warned):
 
 
 @pytest.mark.parametrize("log", ["", '{"kind": "Pod"}\n---\n', "no line end"])
-def test_cluster_info_on_standard_output(load, log):
+@pytest.mark.parametrize(("encoding", "line_end"), [("utf-8", "\n"), ("utf-16", "\r\n")])
+def test_cluster_info_on_standard_output(load, log, encoding, line_end):
     logs = f"==== START logs for container c of pod a/p ====\n{log}==== END logs for container c of pod a/p ====\n"
     text = f"{json.dumps(listed('Pod', thing('p')), indent=4)}\n{logs}{json.dumps(listed('Pod', thing('q')))}\n"
-    assert titles(load({"dump": text}, "dump")[0]) == ["Pod/p", "Pod/q"]
+    data = text.replace("\n", line_end).encode(encoding)
+    assert titles(load({"dump": data}, "dump")[0]) == ["Pod/p", "Pod/q"]
+
+
+def test_cluster_info_of_an_old_kubectl(load):
+    """Its lists and objects have no kind."""
+    links = {"n": "/api/v1/nodes", "e": "/api/v1/namespaces/a/events", "p": "/api/v1/namespaces/a/pods"}
+    links |= {"d": "/apis/extensions/v1beta1/namespaces/a/daemonsets", "disk": "/apis/example.com/v1/nodes"}
+    lists = [json.dumps({"metadata": {"selfLink": link}, "items": [thing(name)]}) for name, link in links.items()]
+    text = "\n".join([*lists, "Cluster info dumped to standard output\n"])
+    assert titles(load({"dump": text}, "dump")[0]) == ["Node/n", "Pod/p"]
+    assert titles(load({"old/a/pods.json": {"metadata": {}, "items": [thing("p")]}}, "old")[0]) == ["Pod/p"]
+
+
+NODE = "apiVersion: v1\nkind: Node\nmetadata: {name: n1}\n"
+REDACTED = "metadata:\n  name: x\n  ownerReferences:\n  - apiVersion: v1\n    kind: Node\nip: ***HIDDEN***\n"
+
+
+def redacted(api_version, kind):
+    return f"apiVersion: {api_version}\nkind: {kind}\n{REDACTED}"
+
+
+def as_item(document):
+    return "- " + document.rstrip().replace("\n", "\n  ") + "\n"
+
+
+DISK, POD = redacted("example.com/v1", "Disk"), redacted("v1", "Pod")
+UNNEEDED = {
+    "no-name": json.dumps({"apiVersion": "a.k8s.io/v2", "kind": "DiscoveryList", "items": [{"metadata": {}}]}),
+    "time": json.dumps(listed("Event", thing("e", creationTimestamp="***HIDDEN***"))),
+    "redacted": DISK,
+    "array": as_item(DISK) * 2,
+    "list": f"apiVersion: v1\nitems:\n{as_item(DISK)}kind: List\n",
+    "typed-list": f"apiVersion: v1\nitems:\n{as_item(redacted('v1', 'Event'))}kind: EventList\n",
+    "node-of-another-group": redacted("longhorn.io/v1", "Node"),
+    "among-others": f"{DISK}---\n{NODE}",
+    "json": json.dumps(thing("d", "Disk", ownerReferences=[{"kind": "Pod"}]), indent=2).replace('"d"', "***"),
+}
+NEEDED = {
+    "redacted": POD,
+    "array": as_item(DISK) + as_item(POD),
+    "flow": as_item(DISK) + "- {kind: Pod}",
+    "list": f"apiVersion: v1\nitems:\n{as_item(DISK)}{as_item(POD)}kind: List\n",
+    "truncated-list": f"apiVersion: v1\nitems:\n{as_item(DISK)}",
+    "truncated-after-its-kind": f"apiVersion: v1\nkind: List\nitems:\n{as_item(DISK)}",
+    "truncated-in-its-kind": "apiVersion: v1\nitems: []\nkind: PodL",
+    "truncated-documents": f"{NODE}---\n{DISK}",
+    "no-separator": DISK + POD,
+    "class": redacted("scheduling.k8s.io/v1", "PriorityClass"),
+}
+
+
+@pytest.mark.parametrize("sources", [["."], ["a.yaml", "b.yaml"]], ids=["folder", "named"])
+@pytest.mark.parametrize("text", UNNEEDED.values(), ids=UNNEEDED)
+def test_damage_in_a_part_that_is_not_needed_is_a_note(load, text, sources):
+    objects, notes = load({"a.yaml": text, "b.yaml": NODE}, *sources)
+    assert titles(objects) == ["Node/n1"]
+    assert [note.startswith("skipped 1 damaged object that Berth does not need: a.yaml") for note in notes] == [True]
+
+
+@pytest.mark.parametrize("text", NEEDED.values(), ids=NEEDED)
+def test_damage_in_a_part_that_may_be_needed_is_an_error(load, text):
+    with pytest.raises(ManifestError, match=r"^a\.yaml"):
+        load({"a.yaml": text, "b.yaml": NODE})
+
+
+@pytest.mark.parametrize("form", ["{}", "[{}]", '{{"kind": "List", "items": [{}]}}'], ids=["object", "array", "list"])
+def test_the_last_of_two_json_keys_wins(load, form):
+    twice = '{"kind": "Node", "metadata": {"name": "a", "name": "b"}}'
+    assert titles(load({"a": form.format(twice)}, "a")[0]) == ["Node/b"]
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ import pytest
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
 from testkit.builders import SCHEME
+from testkit.loading import whole
 
 NOW = datetime(2030, 6, 1, tzinfo=UTC)
 NEW_YEAR = datetime(2026, 1, 1, tzinfo=UTC)
@@ -29,14 +30,14 @@ def load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Load:
 
     def write_and_load(text: str, name: str = "c.yaml", **options: Any) -> LoadedCluster:
         Path(name).write_text(text, encoding="utf-8")
-        return load_cluster(name, SCHEME, now=NOW, **options)
+        return whole(load_cluster(name, SCHEME, now=NOW, **options))
 
     return write_and_load
 
 
 def names(cluster: LoadedCluster) -> list[str]:
     """Names of the objects in order."""
-    return [raw["metadata"]["name"] for raw in cluster.objects]
+    return [raw["metadata"]["name"] for raw in whole(cluster).objects]
 
 
 def pod(
@@ -292,7 +293,7 @@ def test_a_missing_creation_is_the_moment_it_shows(load: Load) -> None:
             id="lost-digits",
         ),
         pytest.param(
-            "kind: Secret\nmetadata: {name: a}\ndata: {~: x}\n",
+            "kind: Run\nmetadata: {name: a}\ndata: {~: x}\n",
             "c.yaml: line 3: null cannot be a key, write it in quotes",
             id="key-null",
         ),
@@ -322,12 +323,12 @@ def test_a_missing_creation_is_the_moment_it_shows(load: Load) -> None:
             id="same-uid",
         ),
         pytest.param(
-            "kind: ConfigMap\nmetadata: {name: a}\ndata: &d {x: *d}\n",
+            "kind: Run\nmetadata: {name: a}\ndata: &d {x: *d}\n",
             "c.yaml: line 3: broken YAML: the anchor 'd' contains itself",
             id="contains-itself",
         ),
         pytest.param(
-            '{"kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"b": "\\ud83d"}}',
+            '{"kind": "Run", "metadata": {"name": "a"}, "data": {"b": "\\ud83d"}}',
             "c.yaml: line 1: data.b: a lone surrogate is not a valid character",
             id="lone-surrogate",
         ),
@@ -362,9 +363,6 @@ def test_one_name_in_two_namespaces_or_kinds(load: Load) -> None:
             "c.json", "{", "c.json: line 1: broken JSON: Expecting property name enclosed in double quotes", id="json"
         ),
         pytest.param("c.json", "kind: Run", "c.json: line 1: broken JSON: Expecting value", id="yaml-in-json"),
-        pytest.param(
-            "c.json", '{"a": 1,\n"a": 2}', "c.json: line 2: duplicate key 'a', first in line 1", id="duplicate"
-        ),
     ],
 )
 def test_faults_of_json(load: Load, name: str, text: str, want: str) -> None:

@@ -18,6 +18,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.scheme import Scheme
 from berth_server.rpc.codec.history import decisions_responses
+from testkit.loading import whole
 from testkit.pods import node_json, pod_json
 from testkit.preempting import KINDS, Preempting
 from testkit.replays import check_replay, dump_of
@@ -98,7 +99,7 @@ async def test_a_replay_finds_a_preemption_that_would_not_have_helped(tmp_path):
 
 
 async def test_the_gang_of_the_quickstart_preempts():
-    cluster = load_cluster(str(QUICKSTART), Scheme(KINDS.followed, KINDS.decoder))
+    cluster = whole(load_cluster(str(QUICKSTART), Scheme(KINDS.followed, KINDS.decoder)))
     h = await Preempting(*(each for each in cluster.objects if each["kind"] != "Run")).start()
     await h.drive()
     assert not h.evicted

@@ -1,4 +1,4 @@
-"""The reader of large files gives the cluster that the reader of small files gives."""
+"""A file that is split gives the same cluster as one that is parsed."""
 
 import io
 import json
@@ -7,10 +7,11 @@ import pytest
 import yaml
 
 from berth_server.api.ports import GoneError, ObjectRef
-from berth_server.kube.memory import bulk
+from berth_server.kube.memory import bundles
 from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifests import load_cluster
+from berth_server.kube.memory.split import split
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.memory.verbatim import Verbatim
 from testkit import large_dump
@@ -44,8 +45,12 @@ UNUSUAL = {
 }
 
 
-def loaded(text, monkeypatch, large, **options):
-    monkeypatch.setattr(bulk, "LARGE", large)
+def unsplit(*_):
+    return None
+
+
+def loaded(text, monkeypatch, reader=split, **options):
+    monkeypatch.setattr(bundles, "split", reader)
     return load_cluster("-", SCHEME, stdin=io.BytesIO(text.encode()), **options)
 
 
@@ -59,7 +64,9 @@ async def content(cluster):
 
 @pytest.mark.parametrize("name", TEXTS | UNUSUAL)
 async def test_both_readers_agree(name, monkeypatch):
-    fast, slow = (loaded((TEXTS | UNUSUAL)[name], monkeypatch, large, as_of=as_of(name)) for large in (0, 2**30))
+    fast, slow = (
+        loaded((TEXTS | UNUSUAL)[name], monkeypatch, reader, as_of=as_of(name)) for reader in (split, unsplit)
+    )
     assert name in UNUSUAL or sum(isinstance(each, Verbatim) for each in fast.objects) >= 5
     # The first list takes the structs of the validation, and the second decodes them again.
     assert await content(fast) == await content(fast) == await content(slow)
@@ -81,16 +88,16 @@ def as_of(name):
 )
 def test_both_readers_word_an_error_alike(text, monkeypatch):
     said = set()
-    for large in (0, 2**30):
+    for reader in (split, unsplit):
         with pytest.raises(ManifestError) as caught:
-            loaded(text, monkeypatch, large)
+            loaded(text, monkeypatch, reader)
         said.add(str(caught.value))
     assert len(said) == 1
 
 
 async def test_writes_and_watches(monkeypatch):
     store = EmbeddedStore(SCHEME)
-    store.load(loaded(TEXTS["json"], monkeypatch, 0).objects)
+    store.load(loaded(TEXTS["json"], monkeypatch).objects)
     ref, listed = ObjectRef("Pod", "default", "bare"), store.version
     await store.bind(ref, "n", version=(await store.read(ref)).metadata.version)
     assert (await anext(store.watch("Pod", listed))).resource.spec.node_name == "n"
@@ -101,5 +108,5 @@ async def test_writes_and_watches(monkeypatch):
 def test_progress(monkeypatch):
     lines = []
     monkeypatch.setattr("berth_server.kube.memory.bundles._PROGRESS_EVERY", 4)
-    loaded(AS_YAML, monkeypatch, 0, reporter=LoadReporter(progress=lines.append))
+    loaded(AS_YAML, monkeypatch, reporter=LoadReporter(progress=lines.append))
     assert (lines[0], lines[-1]) == ("parsing stdin: 0%", "reading stdin: 4 objects")

@@ -1,0 +1,132 @@
+"""Splits a file into the JSON of its objects without building them, which takes a fraction of the time and memory.
+
+It knows the layouts that programs write. For any other file, `berth.manifests.documents` parses or words the error.
+"""
+
+import codecs
+import re
+from collections.abc import Callable
+from itertools import pairwise
+from pathlib import PurePath
+from typing import Any, Final
+
+import msgspec
+
+from berth.manifests.block_yaml import UnusualError, block_value
+from berth.manifests.faults import UnreadableError
+from berth.manifests.limits import is_dense
+from berth.manifests.sources import File
+from berth.manifests.yaml_values import Aliases, yaml_value
+
+_PIECE: Final = 2**20
+_SEPARATOR: Final = re.compile(rb"^---\n", re.MULTILINE)
+_ITEMS: Final = re.compile(rb"^items:\n(?=- )", re.MULTILINE)
+_OTHER_BREAKS: Final = (b"\r", b"\n...", b"\n--- ", b"\n---\t", *(each.encode() for each in "\x85\u2028\u2029\ufeff"))
+"""These may start a line or a document in ways that only the full parser knows."""
+_UNINDENTED: Final = re.compile(rb"\n(?=[^ \n])")
+_BETWEEN: Final = re.compile(rb"\n(?=\{)")
+
+
+class _Head(msgspec.Struct, rename="camel", gc=False):
+    api_version: str | None = None
+    kind: str | None = None
+    items: list[msgspec.Raw] | msgspec.UnsetType | None = msgspec.UNSET
+
+    def as_list(self) -> dict[str, Any] | None:
+        if self.items is msgspec.UNSET or not (self.kind or "").endswith("List"):
+            return None
+        return {"apiVersion": self.api_version, "kind": self.kind, "items": self.items}
+
+
+_heads: Final = msgspec.json.Decoder(_Head)
+
+
+def split(file: File, aliases: Aliases, progress: Callable[[str], None]) -> list[Any] | None:
+    """Return the documents of a file: an object as raw JSON, and a list as a mapping whose `items` are raw JSON.
+
+    Return None if the file is anything but a plain sequence of objects and lists.
+    """
+    if is_dense(file.data) or not _is_utf8(file.data):
+        return None
+    values = _json_values(file.data)
+    if values is None and not file.is_json:
+        values = _yaml_values(file, aliases, progress)
+    if not values or not all(head.kind for head, _ in values):
+        return None
+    if file.is_member and any(head.items is msgspec.UNSET for head, _ in values):
+        return None  # it may be no Kubernetes object
+    return [head.as_list() or source for head, source in values]
+
+
+def _is_utf8(data: bytes) -> bool:
+    if data.isascii():
+        return True
+    try:
+        for _ in codecs.iterdecode((data[at : at + _PIECE] for at in range(0, len(data), _PIECE)), "utf-8"):
+            pass
+    except UnicodeDecodeError:
+        return False
+    return True
+
+
+def _json_values(data: bytes) -> list[tuple[_Head, msgspec.Raw]] | None:
+    """Split JSON into its top-level objects, without copying. Each of several objects must start a line."""
+    view = memoryview(data)[len(codecs.BOM_UTF8) if data.startswith(codecs.BOM_UTF8) else 0 :]
+    try:
+        try:
+            return [(_heads.decode(view), msgspec.Raw(view))]
+        except msgspec.DecodeError as error:
+            if "trailing characters" not in str(error):
+                raise
+        ends = [*(each.start() for each in _BETWEEN.finditer(view)), len(view)]
+        parts = (view[start:end] for start, end in zip([0, *ends], ends, strict=False))
+        return [(_heads.decode(each), msgspec.Raw(each)) for each in parts]
+    except (msgspec.DecodeError, RecursionError):
+        return None
+
+
+def _yaml_values(
+    file: File, aliases: Aliases, progress: Callable[[str], None]
+) -> list[tuple[_Head, msgspec.Raw]] | None:
+    """Convert YAML in kubectl's layout to JSON, one object at a time. Return None for any other layout."""
+    data = file.data.replace(b"\r\n", b"\n") if b"\r" in file.data else file.data
+    if any(each in data for each in _OTHER_BREAKS):
+        return None
+
+    def encoded(start: int, end: int, *, is_item: bool = False) -> msgspec.Raw:
+        progress(f"parsing {PurePath(file.name).name}: {100 * start // len(data)}%")
+        value = _yaml(data[start:end].decode(), aliases)
+        return msgspec.Raw(msgspec.json.encode(value[0] if is_item else value))
+
+    values = []
+    bounds = [0, *(at for each in _SEPARATOR.finditer(data) for at in each.span()), len(data)]
+    try:
+        for start, end in zip(bounds[::2], bounds[1::2], strict=True):
+            if (items := _ITEMS.search(data, start, end)) is None:
+                if start < end:
+                    source = encoded(start, end)
+                    values.append((_heads.decode(source), source))
+                continue
+            starts = [items.end()]
+            for each in _UNINDENTED.finditer(data, items.end(), end):
+                starts.append(each.end())
+                if not data.startswith(b"- ", each.end()):
+                    break
+            else:
+                starts.append(end)
+            rest = _yaml((data[start : items.start()] + b"items: []\n" + data[starts[-1] : end]).decode(), aliases)
+            head = _heads.decode(msgspec.json.encode(rest))
+            if not (head.kind or "").endswith("List") or head.items != []:
+                return None
+            head.items = [encoded(*each, is_item=True) for each in pairwise(starts)]
+            values.append((head, msgspec.Raw()))
+    except (UnreadableError, msgspec.MsgspecError, UnicodeError, OverflowError):
+        return None  # for example, an alias of an anchor in another item
+    return values
+
+
+def _yaml(text: str, aliases: Aliases) -> Any:
+    try:
+        return block_value(text, aliases)
+    except UnusualError:
+        return yaml_value(text, aliases)
