@@ -61,6 +61,6 @@ class World:
         units = Units(
             self.state,
             priority,
-            VictimRules(POD_KIND.preemption.blocking_keys, POD_KIND.preemption.unresolvable, **rules),
+            VictimRules(POD_KIND.preemption.blocking_keys, **rules),
         )
         return await choose(self.context(), units, tree, alone=kind == "Pod")

@@ -58,7 +58,7 @@ class Cluster:
         self.members = [key for key, pod in self.pods.items() if pod is root or root in self.ancestors(key)]
         bound = [key for key, pod in self.pods.items() if pod["spec"].get("nodeName")]
         lower = [key for key in bound if self.priority_of(key) < self.priority]
-        self.terminating = {key for key in lower if self.pods[key]["metadata"].get("deletionTimestamp")}
+        self.terminating = {key for key in bound if self.pods[key]["metadata"].get("deletionTimestamp")}
         self.running = {key: self.pods[key]["spec"]["nodeName"] for key in bound if key not in self.terminating}
         units = defaultdict(set)
         for key in (each for each in lower if each not in self.terminating):

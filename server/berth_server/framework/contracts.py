@@ -14,6 +14,7 @@ is an array with one value per row. Plugins do no I/O and do not modify their ar
 
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Any, ClassVar, Protocol, runtime_checkable
 
 import numpy as np
@@ -101,6 +102,21 @@ class Filter(Plugin, Protocol):
     def nearest(self, prepared: Prepared, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the nearest miss among `rows`, which were all rejected with `code`."""
         ...
+
+
+class Lifted(Enum):
+    """When a rejection ends, once the items that cause it are gone."""
+
+    AT_ONCE = auto()
+    LATER = auto()
+    """A controller must act first, for example detach a volume. A preemptor waits for it instead of evicting more."""
+
+
+@runtime_checkable
+class ResolvableFilter(Protocol):
+    """A filter whose rejections other items can cause. Preemption looks for victims only for the reasons it lists."""
+
+    RESOLVABLE: ClassVar[Mapping[str, Lifted]]
 
 
 @runtime_checkable

@@ -26,7 +26,6 @@ from berth_server.framework.contracts import (
 from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible, prepare
 from berth_server.framework.profile import Profile
 from berth_server.objects.assumptions import Assumptions
-from berth_server.objects.changes import FREED
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -226,10 +225,10 @@ class Cycle:
         return _checked(plugin.NAME, guarded(plugin.NAME, plugin.normalize, keys), len(rows))
 
     def _custom_verdicts(self, plugin: CustomFilter, prepared: Prepared, rows: slice, earlier: Codes) -> Codes:
-        hints, custom, rejected = self.profile.hints, self.profile.custom, earlier.max(axis=0)
+        profile, rejected = self.profile, earlier.max(axis=0)
         lasting = [
-            name not in custom and FREED.isdisjoint(hint.kind for hint in hints[reason])
-            for name, reason in self.profile.reasons
+            name not in profile.custom and code not in profile.resolvable
+            for code, (name, _) in enumerate(profile.reasons, 1)
         ]
         verdict = on_feasible(plugin.filter, prepared, self.view, rows, rejected)
         later = np.flatnonzero((rejected != 0) & ~np.array([False, *lasting])[earlier].any(axis=0))

@@ -205,17 +205,16 @@ class KindEligibility(Protocol):
 class KindPreemption(Protocol):
     """Which items preempt, and which can be victims."""
 
-    unresolvable: frozenset[str] = frozenset()
-    """The rejection reasons that no eviction removes, although the removal of an item is among their hints."""
-    lingering: frozenset[str] = frozenset()
-    """The rejection reasons that can outlast a victim for a while. The preemptor waits instead of evicting more."""
-
     def preempts(self, item: Item) -> bool:
         """Whether the item's own policy lets it evict others."""
         return True
 
     def can_evict(self, item: Item) -> bool:
         """Whether an assigned item can be a victim."""
+        return False
+
+    def is_tied(self, item: Item) -> bool:
+        """Whether an assigned item exists only for its candidate, so that no new candidate would take it."""
         return False
 
     def blocking_keys(self, placed: Item, pending: Item) -> Sequence[str]:

@@ -17,8 +17,10 @@ from berth_server.framework.contracts import (
     Custom,
     CustomFilter,
     Filter,
+    Lifted,
     Plugin,
     QueueOrder,
+    ResolvableFilter,
     Score,
 )
 from berth_server.framework.fast_paths import (
@@ -106,6 +108,16 @@ class Profile:
     def reasons(self) -> tuple[tuple[str, str], ...]:
         """All (plugin, reason) pairs, in filter-chain order."""
         return tuple((plugin.NAME, reason) for plugin in self.filters for reason in plugin.REASONS)
+
+    @cached_property
+    def resolvable(self) -> Mapping[int, Lifted]:
+        """The codes of the rejections that an eviction can lift."""
+        declared = {plugin.NAME: plugin.RESOLVABLE for plugin in self.filters if isinstance(plugin, ResolvableFilter)}
+        return {
+            code: declared[plugin][reason]
+            for code, (plugin, reason) in enumerate(self.reasons, 1)
+            if reason in declared.get(plugin, ())
+        }
 
     @property
     def hints(self) -> QueueingHints:

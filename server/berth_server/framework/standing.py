@@ -6,7 +6,7 @@ from typing import ClassVar, Final
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes, Nearest
+from berth_server.framework.contracts import Codes, Lifted, Nearest
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
@@ -34,6 +34,7 @@ class StandingReservations:
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     ROW_LOCAL: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = (REASON,)
+    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {REASON: Lifted.AT_ONCE}
     HINTS: ClassVar[QueueingHints] = {REASON: frozenset({ADDED, *(QueueingHint(each, Scope.POOL) for each in _FREED)})}
 
     def prepare(self, item: Item, view: View) -> _Kept | None:

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
+from berth_server.objects.item import Item
 from berth_server.objects.related import Referring
 from berth_server.objects.selectors import Selector
 
@@ -18,7 +19,15 @@ class Budget(Referring):
     """`status.disruptionsAllowed`."""
     disrupted: frozenset[str] = frozenset()
     """The names in `status.disruptedPods`. The budget has already counted their eviction."""
+    covers_unready: bool = True
+    """Whether the eviction of an item that is not ready counts too."""
+
+    def covers(self, item: Item) -> bool:
+        """Whether the eviction of an item counts against this budget, as it would in the Eviction API."""
+        is_exempt = item.phase == "Pending" or (item.unready and not self.covers_unready)
+        return not is_exempt and item.name not in self.disrupted and self.selector.matches(item.labels)
 
     def is_looser_than(self, before: "Budget") -> bool:
         """Whether this version may allow an eviction that the earlier one did not."""
-        return self.allowed > before.allowed or self.selector != before.selector
+        covers_fewer = before.covers_unready and not self.covers_unready
+        return covers_fewer or self.allowed > before.allowed or self.selector != before.selector

@@ -7,7 +7,6 @@ A candidate is a Node or a Runtime Pod. A target is a placed item, which the aff
 """
 
 from enum import StrEnum
-from typing import Final
 
 
 class ChangeKind(StrEnum):
@@ -25,7 +24,3 @@ class ChangeKind(StrEnum):
     TARGET_REMOVED = "target_removed"
     RELATED_CHANGED = "related_changed"
     """A related object, such as a workspace or a Namespace, changed."""
-
-
-FREED: Final = frozenset({ChangeKind.CAPACITY_RELEASED, ChangeKind.TARGET_REMOVED})
-"""The changes that the removal of an item causes. An eviction can lift only a rejection that has such a hint."""

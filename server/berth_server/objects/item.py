@@ -94,6 +94,10 @@ class Item:
     """The annotations that custom plugins read."""
     gone_by: int | None = None
     """For a terminating item: the end of its grace period, in wall microseconds."""
+    grace_seconds: int = 0
+    """How long the item may take to end once it is deleted."""
+    unready: bool = False
+    """Whether the item reports that it is not ready."""
     eviction_mark: str = ""
     """Set once the eviction of the item's whole group has been announced. See `placement.preemption.marks`."""
     draft_group: Group | None = field(default=None, metadata=OMITTED)

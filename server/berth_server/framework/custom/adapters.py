@@ -8,7 +8,7 @@ from typing import Any, Final
 import numpy as np
 
 from berth import plugins
-from berth_server.framework.contracts import Codes, Nearest, PluginError, PluginObserver
+from berth_server.framework.contracts import Codes, Lifted, Nearest, PluginError, PluginObserver
 from berth_server.framework.custom.answers import Answers, ArrayAnswers, SimpleAnswers
 from berth_server.framework.custom.calls import PluginCaller, code_of, codes_of, score_of, scores_of, sort_key_of
 from berth_server.framework.custom.views import Values, Views, item_values
@@ -54,6 +54,7 @@ class FilterAdapter(Adapter):
         super().__init__(name, plugin, reads, arguments)
         self.REASONS = reasons = tuple(plugin.reasons)
         self.HINTS = dict.fromkeys(reasons, _hints(reads))
+        self.RESOLVABLE = dict.fromkeys(reasons if reads.candidate_used else (), Lifted.AT_ONCE)
         # Gangs and preemption assume that a row-local filter depends on use only as a capacity limit does. A plugin
         # may do anything with it, so members are then tried one by one.
         self.ROW_LOCAL = not reads.candidate_used

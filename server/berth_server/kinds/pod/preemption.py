@@ -9,6 +9,7 @@ from typing_extensions import override
 from berth_server.framework.kind import KindPreemption
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.objects.budget import BUDGET, Budget
 from berth_server.objects.faults import Faults
 from berth_server.objects.followed import Api, Followed, Role
@@ -18,46 +19,11 @@ from berth_server.objects.resources import Resource
 from berth_server.objects.selectors import NOTHING, compile_selector
 from berth_server.state.view import View
 
-_UNRESOLVABLE: Final = frozenset(
-    {
-        "PodAffinity",
-        "ClaimNotFound",
-        "ClaimLost",
-        "ClaimDeleting",
-        "ClaimNotOwned",
-        "ClaimUnbound",
-        "VolumeNotFound",
-        "VolumeNodeAffinity",
-        "VolumeZone",
-        "DriverNotInstalled",
-    }
-)
-_RESOLVABLE: Final = frozenset(
-    {
-        "PortsTaken",
-        "TooManyPods",
-        "InsufficientCPU",
-        "InsufficientMemory",
-        "InsufficientEphemeralStorage",
-        "InsufficientResource",
-        "InsufficientDevices",
-        "TooManyVolumes",
-        "ClaimInUse",
-        "DiskConflict",
-        "TopologySpread",
-        "PodAntiAffinity",
-        "ExistingPodAntiAffinity",
-    }
-)
-"""The rejection reasons for which kube-scheduler or Berth looks for victims on a Node."""
+_RESOLVABLE: Final = frozenset(reason for plugin in PLUGINS for reason in getattr(plugin, "RESOLVABLE", ()))
 
 
 class PodPreemption(KindPreemption):
     """Pods preempt unless their policy is Never, and are evicted by deletion."""
-
-    unresolvable = _UNRESOLVABLE
-    # These last until the volumes are detached, or the claims are deallocated.
-    lingering = frozenset({"TooManyVolumes", "InsufficientDevices"})
 
     @override
     def preempts(self, item: Item) -> bool:
@@ -66,7 +32,11 @@ class PodPreemption(KindPreemption):
     @override
     def can_evict(self, item: Item) -> bool:
         """Deleting the mirror of a static Pod frees nothing, because the kubelet keeps the Pod running."""
-        return not any(each.startswith("Node/") for each in item.owners)
+        return not any(owner.startswith("Node/") for owner in item.owners)
+
+    @override
+    def is_tied(self, item: Item) -> bool:
+        return any(owner.startswith("DaemonSet/") for owner in item.owners)
 
     @override
     def blocking_keys(self, placed: Item, pending: Item) -> list[str]:
@@ -89,15 +59,19 @@ def preemption_caveats(item: Item, view: View, reasons: Sequence[str]) -> tuple[
     return ()
 
 
-class BudgetSpec(msgspec.Struct, frozen=True):
+class BudgetSpec(msgspec.Struct, frozen=True, rename="camel"):
     """The fields that Berth reads from the `spec` of a PodDisruptionBudget."""
 
     selector: Any = None
+    unhealthy_pod_eviction_policy: str | None = None
 
 
 class BudgetStatus(msgspec.Struct, frozen=True, rename="camel"):
     """The fields that Berth reads from the `status` of a PodDisruptionBudget."""
 
+    observed_generation: int | None = None
+    current_healthy: int | None = None
+    desired_healthy: int | None = None
     disruptions_allowed: int | None = None
     disrupted_pods: dict[str, Any] | None = None
 
@@ -121,12 +95,16 @@ BUDGETS: Final = Followed(
 def budget_of(resource: PodDisruptionBudget) -> Related:
     """Translate a budget. An empty selector selects every Pod, and a missing or invalid one selects none."""
     metadata, status, faults = resource.metadata, resource.status or BudgetStatus(), Faults()
-    raw = None if resource.spec is None else resource.spec.selector
-    selector = None if raw is None else compile_selector(raw, "spec.selector", faults)
+    spec = resource.spec or BudgetSpec()
+    selector = None if spec.selector is None else compile_selector(spec.selector, "spec.selector", faults)
+    # These two rules are the Eviction API's.
+    is_outdated = 0 < (status.observed_generation or 0) < (metadata.generation or 0)
+    is_healthy = 0 < (status.desired_healthy or 0) <= (status.current_healthy or 0)
     value = Budget(
         metadata.namespace,
         NOTHING if selector is None or faults.first() else selector,
-        status.disruptions_allowed or 0,
+        0 if is_outdated else status.disruptions_allowed or 0,
         frozenset(status.disrupted_pods or ()),
+        covers_unready=spec.unhealthy_pod_eviction_policy != "AlwaysAllow" and not is_healthy,
     )
     return Related(NODES, BUDGET, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)

@@ -9,6 +9,7 @@ times. If it keeps failing, or the plan no longer holds, the remaining evictions
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import InitVar, dataclass, field
+from math import inf
 from typing import Final
 
 from berth_server.groups.model.assembly import ReadyTree
@@ -36,6 +37,10 @@ RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
 """The pauses after a failed write. After the last, the preemptor gets a new plan instead."""
 HOLD_SECONDS: Final = 60.0
 """How long capacity stays held after the last victim has gone, if the preemptor is not tried."""
+_REVIEW_SHARE: Final = 0.1
+"""The share of the time that reviews may take. In a busy cluster, nearly every event asks for one."""
+_HARMLESS: Final = frozenset({ChangeKind.CANDIDATE_AVAILABLE, ChangeKind.CAPACITY_RELEASED})
+"""The changes that cannot cost a preemptor its place. A new candidate can, because it may add a topology domain."""
 
 
 def subject_of(preemptor: Item | ReadyTree) -> Item | Group:
@@ -94,6 +99,8 @@ class Actuator:
     def __post_init__(self, timers: Timers) -> None:
         self._timers = timers.deadlines(self._retry_or_end)
         """When each preemption retries its writes, or else stops holding capacity."""
+        self._reviews = timers.deadlines(self._start_review)
+        self._next_review = -inf
 
     def is_preempting(self, item: Item) -> bool:
         """Whether the item is nominated by an ongoing preemption."""
@@ -128,6 +135,7 @@ class Actuator:
         self._of_member.update(dict.fromkeys(ongoing.waiting, ongoing))
         for uid in awaited:
             self._awaiting.setdefault(uid, []).append(ongoing)
+        self._review_soon()
         return ongoing
 
     def end(self, ongoing: Ongoing, why: str, result: str = "") -> None:
@@ -150,6 +158,8 @@ class Actuator:
         if ongoing.plan.victims:
             label = "scheduled" if ongoing.has_progress else result or ongoing.result
             self._telemetry.metrics.preemptions[label].inc()
+            title = subject_of(ongoing.preemptor).title
+            self._telemetry.log.info("preemption ended", preemptor=title, result=label, reason=why)
 
     def _is_current(self, ongoing: Ongoing) -> bool:
         return self.ongoing.get(ongoing.uid) is ongoing
@@ -247,18 +257,34 @@ class Actuator:
             if item.uid not in self._of_member and self._reader.kind(item).eligibility.is_ours(item):
                 self._nominator.clear(item.uid, "preemption: a higher priority took its nominated place")
                 self._wakeups.now(item.uid)
-        for other in {self._of_member[each.uid]: None for each in lower if each.uid in self._of_member}:
-            self._tasks.start(self._end_if_displaced(other), f"check {other.uid}")
+        self._review_soon()
 
     def _nominees(self, placed: Sequence[Placed]) -> Iterable[Item]:
         state = self._reader.state
         candidates = filter(None, map(state.candidates.get, {each.candidate for each in placed}))
         return [item for each in candidates for item in state.nominations.on(each)]
 
-    async def _end_if_displaced(self, ongoing: Ongoing) -> None:
-        if await self._objection(ongoing) and self._is_current(ongoing):
-            self.end(ongoing, "a higher priority took its nominated place")
-            self._wakeups.now(ongoing.uid)
+    # --- reviews --------------------------------------------------------------------------------------------------
+
+    def _review_soon(self) -> None:
+        self._reviews.set_earliest("review preemptions", max(self._reader.clock.monotonic(), self._next_review))
+
+    def _start_review(self, name: str) -> None:
+        self._tasks.start(self._review(), name)
+
+    async def _review(self) -> None:
+        """End each preemption whose members will not fit where they are nominated, so that they plan again."""
+        clock = self._reader.clock
+        began, pause = clock.monotonic(), ShortSteps(clock)
+        # The lowest priority goes first: if two no longer fit together, its end makes the other fit again.
+        for ongoing in sorted(self.ongoing.values(), key=lambda ongoing: ongoing.plan.priority):
+            if ongoing.is_writing:
+                continue  # it checks its own plan, and asks for a review when it has written
+            why = await self._validator.lost_place(ongoing.preemptor, ongoing.plan, ongoing.profile, pause)
+            if why and self._is_current(ongoing):
+                self.end(ongoing, why)
+                self._wakeups.now(ongoing.uid, skip_backoff=bool(ongoing.awaited))
+        self._next_review = began + (clock.monotonic() - began) / _REVIEW_SHARE
 
     # --- events ---------------------------------------------------------------------------------------------------
 
@@ -270,6 +296,8 @@ class Actuator:
             self._limits.forget(change.group)
             if ongoing := self.ongoing.get(change.group):
                 self.end(ongoing, "its group was deleted", "cancelled")
+        if self.ongoing and any(event.change not in _HARMLESS for event in change.events):
+            self._review_soon()
         removed = {each.subject for each in change.events if each.change is ChangeKind.CANDIDATE_REMOVED}
         for ongoing in list(self.ongoing.values()) if removed else ():
             if any(each.candidate in removed and each.item.uid in ongoing.waiting for each in ongoing.plan.placed):
@@ -284,7 +312,7 @@ class Actuator:
             ongoing.waiting.discard(uid)
             ongoing.has_progress |= item is not None and item.assigned
             if not ongoing.waiting:
-                self.end(ongoing, "", "cancelled")
+                self.end(ongoing, "it was scheduled" if ongoing.has_progress else "it no longer waits", "cancelled")
 
     def left(self, uid: str) -> None:
         """Stop waiting for an item that is gone, stuck or spared."""

@@ -13,10 +13,10 @@ from berth_server.api.decisions import Basis, Placement, Preempted, RecordedVict
 from berth_server.api.ports import ObjectRef
 from berth_server.api.results import Diagnosis
 from berth_server.config.preemption import PreemptionConfig
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.contracts import Lifted, PluginError
+from berth_server.framework.recheck import Rejected, refilter
 from berth_server.groups.model.assembly import MAX_DEPTH, ReadyTree, members_below
 from berth_server.groups.model.outcome import Placed
-from berth_server.objects.changes import FREED
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.placement.context.api_client import ApiClient
@@ -99,7 +99,7 @@ class DefaultPreemption:
     def in_flight(self) -> InFlight:
         """Return the effects of the preemptions in progress, which a new plan must allow for."""
         departures = self._departures
-        return InFlight(frozenset(departures.evicting), frozenset(departures.stuck), departures.spent(), self._protects)
+        return InFlight(frozenset(departures.evicting), departures.spent(), self._protects)
 
     def _victim_left(self, uid: str) -> None:
         self.actuator.left(uid)
@@ -139,10 +139,10 @@ class DefaultPreemption:
         if ongoing is None:
             return None
         waiting = [each for each in ongoing.plan.placed if each.item.uid in ongoing.waiting]
-        reason, kind = self._rejection(waiting[0], request.profile), self._reader.kind(waiting[0].item)
-        if isinstance(preemptor, Item) and reason and self._is_unresolvable(preemptor, reason, request.profile):
+        lifted = self._lifted(waiting[0], request.profile)
+        if isinstance(preemptor, Item) and lifted is None:
             self.actuator.end(ongoing, "its nominated place no longer accepts it", "cancelled")
-        elif not (ongoing.is_writing or ongoing.awaited or reason in kind.preemption.lingering):
+        elif not (ongoing.is_writing or ongoing.awaited or lifted is Lifted.LATER):
             self.actuator.end(ongoing, "the freed capacity did not make it fit")
         elif isinstance(preemptor, Item):
             return _Ending("not eligible due to a terminating pod on the nominated node.", own=True)
@@ -151,7 +151,7 @@ class DefaultPreemption:
         return None
 
     def _inherited(self, preemptor: Item | ReadyTree) -> Preemption | None:
-        """Reconstruct a preemption of an earlier leader from nominations on candidates that lower priorities leave."""
+        """Reconstruct a preemption of an earlier leader from nominations on candidates that items are leaving."""
         state, priority = self._reader.state, subject_of(preemptor).priority
         members = (state.items.get(each.uid) for each in pending_of(preemptor))
         placed = tuple(
@@ -160,26 +160,17 @@ class DefaultPreemption:
             if item and item.nominated and is_waiting(item) and not self.actuator.is_preempting(item)
             if (candidate := state.candidate_named(item.pool, item.nominated))
         )
-        leaving = (state.items[uid] for uid in sorted(self._departures.on(each.candidate for each in placed)))
-        awaited = tuple(each for each in leaving if state.groups.priority_of(each) < priority)
+        awaited = tuple(state.items[uid] for uid in sorted(self._departures.on(member.candidate for member in placed)))
         return Preemption(priority, placed, (), awaited, Cost(0, NO_PRIORITY, 0), ()) if awaited else None
 
-    def _rejection(self, placed: Placed, profile: str) -> str:
-        """Return the reason for which a member's nominated candidate rejects it now, or ""."""
+    def _lifted(self, placed: Placed, profile: str) -> Lifted | None:
+        """Return when evictions lift the rejection of a member on its nominated candidate, or None if they do not."""
         cycle = self._reader.new_cycle(self._reader.state.items.get(placed.item.uid, placed.item), profile)
-        row = cycle.view.columns.row_of_uid.get(placed.candidate)
         try:
-            code = 0 if row is None else cycle.filter_one(row)
+            why = refilter(cycle, placed.candidate)
         except PluginError:
-            return ""
-        return cycle.profile.reasons[code - 1][1] if code else ""
-
-    def _is_unresolvable(self, item: Item, reason: str, profile: str) -> bool:
-        """Whether no eviction removes a reason for rejection."""
-        hints = self._reader.engine(profile, item.kind).profile.hints[reason]
-        return reason in self._reader.kind(item).preemption.unresolvable or all(
-            hint.kind not in FREED for hint in hints
-        )
+            return Lifted.AT_ONCE
+        return cycle.profile.resolvable.get(why.code) if isinstance(why, Rejected) else Lifted.AT_ONCE
 
     def _has_lower_priority(self, request: PostFilterRequest) -> bool:
         """Whether a victim may exist at all. Most failed attempts end here, without a search and without a message."""

@@ -73,7 +73,8 @@ class Departures:
             if before is None or not before.terminating or before.gone_by != after.gone_by:
                 self.evicting.discard(after.uid)
                 self.stuck.discard(after.uid)
-                self._expect(after.uid, max((after.gone_by or 0) - self._reader.clock.wall(), 0) / SECOND)
+                wall = self._reader.clock.wall()
+                self._expect(after.uid, ((after.gone_by or wall) - wall) / SECOND)
         elif before is not None and (self.is_leaving(before.uid) or before.uid in self.stuck):
             stays = after is not None and after.holds_capacity and after.assigned_name == before.assigned_name
             if not stays or before.terminating:

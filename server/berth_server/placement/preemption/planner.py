@@ -4,9 +4,10 @@ Previews and real preemptions both use this planner, with the same config, so a 
 plan is computed in short steps, so the cluster can change before the caller acts on it.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
+from math import inf
 from typing import Final
 
 from berth_server.config.preemption import PreemptionConfig
@@ -30,6 +31,29 @@ from berth_server.state.trial import Trial
 
 TRIES: Final = 3
 """How many times a plan is computed while changes of the cluster invalidate it."""
+LONG_WAIT_SECONDS: Final = 300
+"""A plan that may take longer gives way to a quicker one. Ordinary grace periods are well below this."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Request:
+    """The members to place. With `alone`, the tree only wraps an item without a group."""
+
+    tree: Tree
+    priority: int
+    profile: str
+    pause: Pause
+    fitting: Sequence[Placed] = ()
+    """The members that need no preemption."""
+    alone: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Limits:
+    """What a search must avoid, because an earlier result was not good enough."""
+
+    seconds: float = inf
+    """The longest that a victim or an awaited item may take to go."""
 
 
 @dataclass(eq=False)
@@ -46,7 +70,9 @@ class PreemptionPlanner:
         """Plan for a pending item that is in no group. The item needs a UID."""
         if not self.reader.kind(item).preemption.preempts(item):
             return _NEVER
-        return await self._plan(Leaf(item.name, 1, (item,)), item.priority, profile, pause, (), alone=True)
+        return await self._plan(
+            _Request(Leaf(item.name, 1, (item,)), item.priority, profile, self._steps(pause), alone=True)
+        )
 
     async def for_tree(
         self, ready: ReadyTree, *, profile: str = "", pause: Pause | None = None, after: Outcome | None = None
@@ -66,43 +92,78 @@ class PreemptionPlanner:
         if not preempts:
             return _NEVER
         tree, fitting = (ready.tree, ()) if after is None else (remainder(after), after.placed)
-        return await self._plan(tree, root.priority, profile, pause, fitting, alone=False)
+        return await self._plan(_Request(tree, root.priority, profile, self._steps(pause), fitting))
 
     def knows_budgets(self, kind: str) -> bool:
         """Whether Berth may list the budgets of this kind of item."""
         return (kind, FORBIDDEN, "", BUDGET) not in self.reader.state.related
 
-    async def _plan(
-        self, tree: Tree, priority: int, profile: str, pause: Pause | None, fitting: Sequence[Placed], *, alone: bool
-    ) -> Preemption | NoPreemption:
-        reader, state = self.reader, self.reader.state
-        kinds = {item.kind for leaf in leaves(tree) for item in leaf.pending}
+    async def _plan(self, request: _Request) -> Preemption | NoPreemption:
+        kinds = {item.kind for leaf in leaves(request.tree) for item in leaf.pending}
         if self.config.hard_budgets and not all(map(self.knows_budgets, kinds)):
             message = "budgets are a hard limit, and Berth may not list poddisruptionbudgets"
             return NoPreemption(Obstacle.BUDGETS_UNKNOWN, message)
-        pause = pause or ShortSteps(reader.clock)
+        if not self._has_lower_priority(kinds, request.priority):
+            return NoPreemption(Obstacle.NO_VICTIMS, f"nothing runs with a priority below {request.priority}")
+        plan = await self._search(request, _Limits())
+        if plan is None:
+            return self._not_helpful(kinds, request.priority)
+        return await self._quickest(request, plan) if isinstance(plan, Preemption) else plan
+
+    async def _quickest(self, request: _Request, plan: Preemption) -> Preemption:
+        """While a plan takes long, replace it by one that takes at most half as long and breaks no more budgets."""
+        while (seconds := self._longest((*plan.items, *plan.awaited))) > LONG_WAIT_SECONDS:
+            quicker = await self._search(request, _Limits(seconds / 2))
+            if not isinstance(quicker, Preemption) or len(quicker.placed) < len(plan.placed):
+                break
+            # A long grace period must not shield a running item at the expense of a more important one.
+            shields = self._longest(plan.items) > seconds / 2 and quicker.cost.priority > plan.cost.priority
+            if shields or quicker.cost.violations > plan.cost.violations:
+                break
+            plan = quicker
+        return plan
+
+    async def _search(self, request: _Request, limits: _Limits) -> Preemption | NoPreemption | None:
+        """Return None if no victims within the limits help."""
+        state = self.reader.state
         for _ in range(TRIES):
-            units = Units(state, priority, self._rules(kinds, priority))
-            context = PlacementContext(state, reader.engines_of(profile), reader.kinds, Trial(state), pause)
-            for some in chunks(fitting):
-                await context.pause()
-                for each in some:
-                    context.trial.place(each.item, each.candidate, each.assumed)
+            units = Units(state, request.priority, self._rules(request.priority, limits))
             try:
-                preemption = await choose(context, units, tree, alone=alone)
+                preemption = await choose(await self._context(request), units, request.tree, alone=request.alone)
             except ClusterChangedError:
                 continue
             except (PinnedError, PluginError) as error:
                 return NoPreemption(Obstacle.ERROR, str(error))
-            if preemption is None:
-                return self._hopeless(kinds, priority)
-            if all(member.candidate in state.candidates for member in preemption.placed):
+            if preemption is None or all(member.candidate in state.candidates for member in preemption.placed):
                 return preemption
         return NoPreemption(Obstacle.CLUSTER_CHANGED, f"the cluster changed during each of {TRIES} searches")
 
-    def _rules(self, preemptor_kinds: AbstractSet[str], priority: int) -> VictimRules:
+    async def _context(self, request: _Request) -> PlacementContext:
+        """Return a context whose trial has the members that need no preemption."""
+        reader, trial = self.reader, Trial(self.reader.state)
+        for members in chunks(request.fitting):
+            await request.pause()
+            for member in members:
+                trial.place(member.item, member.candidate, member.assumed)
+        return PlacementContext(reader.state, reader.engines_of(request.profile), reader.kinds, trial, request.pause)
+
+    def _steps(self, pause: Pause | None) -> Pause:
+        return pause or ShortSteps(self.reader.clock)
+
+    def _now(self) -> int:
+        return self.now or self.reader.clock.wall()
+
+    def _seconds_to_go(self, item: Item) -> float:
+        """Return how long an item may take to go, if it is deleted now at the latest."""
+        return min(item.grace_seconds, inf if item.gone_by is None else (item.gone_by - self._now()) / SECOND)
+
+    def _longest(self, items: Iterable[Item]) -> float:
+        return max(map(self._seconds_to_go, items), default=0)
+
+    def _rules(self, priority: int, limits: _Limits) -> VictimRules:
         kinds, config, flight = self.reader.kinds, self.config, self.in_flight()
-        latest_start = (self.now or self.reader.clock.wall()) - config.min_run_time * SECOND
+        now = self._now()
+        latest_start = now - config.min_run_time * SECOND
 
         def can_evict(item: Item) -> bool:
             is_young = config.min_run_time > 0 and (item.started or item.arrival) > latest_start
@@ -111,15 +172,21 @@ class PreemptionPlanner:
                 return False
             if is_young or not kind.preemption.can_evict(item) or flight.protects(item):
                 return False
+            if item.grace_seconds > limits.seconds:
+                return False
             if item.priority >= priority and not self._has_group_priority(item):
                 return False
             # An unassignment fails if the item starts first, so a unit of such items could be split.
             return not (item.group and kind.writes.can_unassign and disruption_root(self.reader.state, item))
 
+        def can_await(item: Item) -> bool:
+            is_overdue = item.gone_by is not None and now >= item.gone_by + config.termination_timeout * SECOND
+            return not is_overdue and self._seconds_to_go(item) <= limits.seconds
+
         return VictimRules(
             blocking_keys=lambda placed, pending: kinds.of(pending).preemption.blocking_keys(placed, pending),
-            unresolvable=frozenset().union(*(kinds[name].preemption.unresolvable for name in preemptor_kinds)),
             can_evict=can_evict,
+            can_await=can_await,
             hard_budgets=config.hard_budgets,
             in_flight=flight,
         )
@@ -129,11 +196,13 @@ class PreemptionPlanner:
         group = self.reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
         return group is not None and group.has_priority
 
-    def _hopeless(self, kinds: AbstractSet[str], priority: int) -> NoPreemption:
-        state, config = self.reader.state, self.config
-        own = (other for kind, other in state.occupancy.priorities if kind in kinds)
-        if all(each >= priority for each in own) and all(group.priority >= priority for group in state.groups):
-            return NoPreemption(Obstacle.NO_VICTIMS, f"nothing runs with a priority below {priority}")
+    def _has_lower_priority(self, kinds: AbstractSet[str], priority: int) -> bool:
+        state = self.reader.state
+        has_item = any(kind in kinds and other < priority for kind, other in state.occupancy.priorities)
+        return has_item or any(group.priority < priority for group in state.groups)
+
+    def _not_helpful(self, kinds: AbstractSet[str], priority: int) -> NoPreemption:
+        config = self.config
         has_runs = any(self.reader.kinds[name].writes.can_unassign for name in kinds)
         limits = [
             text

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.contracts import Lifted, PluginError
 from berth_server.framework.eligibility import Ineligible
 from berth_server.framework.recheck import recheck
 from berth_server.groups.algorithm.context import Pause, chunks
@@ -21,7 +21,7 @@ from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.marks import running_members
 from berth_server.placement.preemption.nominator import is_waiting
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.preemption.search.units import Unit, disruption_root
+from berth_server.placement.preemption.search.units import Unit, Units, VictimRules, disruption_root
 from berth_server.state.trial import Trial
 
 
@@ -32,8 +32,19 @@ def pending_of(preemptor: Item | ReadyTree) -> list[Item]:
     return [item for leaf in leaves(preemptor.tree) for item in leaf.pending]
 
 
-async def misfit(reader: Reader, profile: str, placed: Sequence[Placed], gone: Iterable[str], pause: Pause) -> str:
-    """Describe the first member that a filter rejects once the items with the UIDs `gone` are gone, or return ""."""
+async def misfit(
+    reader: Reader,
+    profile: str,
+    placed: Sequence[Placed],
+    gone: Iterable[str],
+    pause: Pause,
+    *,
+    is_patient: bool = False,
+) -> str:
+    """Describe the first member that a filter rejects once the items with the UIDs `gone` are gone, or return "".
+
+    With `is_patient`, the rejections that outlast their cause for a while are ignored.
+    """
     trial = Trial(reader.state)
     for some in chunks(list(gone)):
         await pause()
@@ -43,12 +54,14 @@ async def misfit(reader: Reader, profile: str, placed: Sequence[Placed], gone: I
         await pause()
         try:
             cycle = reader.new_cycle(each.item, profile, trial)
-            why = recheck(reader.kind(each.item), cycle, each.candidate)
+            lingering = [code for code, lifted in cycle.profile.resolvable.items() if lifted is Lifted.LATER]
+            why = recheck(reader.kind(each.item), cycle, each.candidate, lingering if is_patient else ())
             if isinstance(why, Ineligible):
                 return f"{each.item.title} has constraints that are {why.detail}"
             if why is not None:
                 return f"{each.item.title} no longer fits where it was to go"
-            trial.place(each.item, each.candidate, cycle.reserve(cycle.view.columns.row_of_uid[each.candidate]))
+            row = cycle.view.columns.row_of_uid[each.candidate]
+            trial.place(each.item, each.candidate, cycle.reserve_if_possible(row) if is_patient else cycle.reserve(row))
         except PluginError as error:
             return str(error)
     return ""
@@ -89,6 +102,21 @@ class Validator:
         # Nothing below pauses, so these answers are still true when the caller acts.
         found = found or self._changed_member(plan) or self._changed_victim(plan, is_begun=is_begun)
         return found or ("" if is_begun else self._exceeded_budget(plan))
+
+    async def lost_place(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause) -> str:
+        """Return why the members that wait for their victims will not fit after all, or "" if they will."""
+        state = self.reader.state
+        items = (state.items.get(member.item.uid) for member in plan.placed)
+        waiting = [
+            Placed(item, member.candidate)
+            for item, member in zip(items, plan.placed, strict=True)
+            if item is not None and is_waiting(item) and item.uid not in state.holds
+        ]
+        # The volumes and devices of a victim that has gone are released later, and no trial can show that.
+        expected = (state.items.get(item.uid) for item in (*plan.items, *plan.awaited))
+        has_departures = not all(item is not None and item.holds_capacity for item in expected)
+        gone = self.gone(preemptor, plan) - self.departures.stuck
+        return await misfit(self.reader, profile, waiting, gone, pause, is_patient=has_departures)
 
     async def _has_same_needs(self, then: ReadyTree, plan: Preemption, pause: Pause) -> bool:
         """Whether the plan's members still bring each group as close to its minimum as they did."""
@@ -141,11 +169,14 @@ class Validator:
         return all(map(self.departures.is_leaving, others))
 
     def _exceeded_budget(self, plan: Preemption) -> str:
-        for use in plan.budgets if self.hard_budgets else ():
-            now = self.reader.state.related.get(use.budget.key)
-            if now is not None and now.value.allowed < use.evictions:
-                return "a PodDisruptionBudget no longer allows the evictions"
-        return ""
+        if not self.hard_budgets:
+            return ""
+        state = self.reader.state
+        units = Units(state, plan.priority, VictimRules())
+        # A victim that has become ready since, or a new budget, counts too.
+        charged = Counter(key for item in plan.items for key in units.budgets_of(state.items[item.uid]))
+        is_exceeded = any(count > units.allowed[key] for key, count in charged.items())
+        return "a PodDisruptionBudget no longer allows the evictions" if is_exceeded else ""
 
 
 def _specs(ready: ReadyTree) -> object:

@@ -6,7 +6,7 @@ import pytest
 from berth_server.kinds.pod import preemption
 from berth_server.kinds.pod.devices import objects as devices
 from berth_server.kinds.pod.model import objects
-from berth_server.objects.changes import FREED
+from berth_server.objects.changes import ChangeKind
 from testkit.builders import metadata
 from testkit.devices import allocated, device_claim, device_class, device_slice, results_of, uses
 from testkit.generators import feature_gates
@@ -136,10 +136,12 @@ async def test_preemption_is_a_caveat_only_if_it_might_help(other, spec, want_ca
     assert diagnosis.caveats == (("DefaultPreemption (see berth preempt --dry-run)",) if want_caveat else ())
 
 
-def test_the_caveat_covers_every_reason_for_which_berth_looks_for_victims():
-    freed = {reason for reason, hints in POD_PROFILE.hints.items() if any(each.kind in FREED for each in hints)}
+def test_a_reason_that_an_eviction_lifts_is_retried_when_a_pod_leaves():
+    freeing = {ChangeKind.CAPACITY_RELEASED, ChangeKind.TARGET_REMOVED}
+    reasons = [POD_PROFILE.reasons[code - 1][1] for code in POD_PROFILE.resolvable]
 
-    assert freed - preemption._UNRESOLVABLE - {"ReservedForWaiting"} == preemption._RESOLVABLE
+    assert set(reasons) == preemption._RESOLVABLE
+    assert all(freeing & {hint.kind for hint in POD_PROFILE.hints[reason]} for reason in reasons)
 
 
 # The struct that decodes a type, if it has another name. Similar types share one.
@@ -166,6 +168,7 @@ STRUCTS = {
 }
 # These fields are copied into an allocation, or exist only in an earlier release.
 ALSO_DECODED = {
+    objects.PodSpec: {"terminationGracePeriodSeconds"},
     devices.DeviceClaim: {"config"},
     devices.DeviceToleration: {"tolerationSeconds"},
     devices.AllocatedDevice: {"tolerations"},

@@ -42,16 +42,16 @@ async def test_it_waits_for_a_slow_victim_and_looks_elsewhere_if_it_never_goes(p
 
 @PREEMPTORS
 @pytest.mark.parametrize("fails_over", [False, True], ids=["same leader", "next leader"])
-async def test_it_does_not_preempt_again_while_its_victim_terminates(preemptor, fails_over):
+async def test_it_preempts_again_only_if_its_place_is_lost(preemptor, fails_over):
     h = await Preempting(*full(1, 2), *preemptor).start()
     await h.drive()
-    h.put(pod_json("thief", cpu="2", on="n0", priority=500))
     if fails_over:
         h = await Preempting(after=h).start()
     await h.label("Pod", "g0", woken="yes")
     await h.run_for(20)
     assert h.evicted == ["v0"]
-    await h.terminate("v0")
+    h.put(pod_json("thief", cpu="2", on="n0", priority=500))
+    await h.run_for(1)
     assert h.evicted == ["v0", "v1"]
 
 

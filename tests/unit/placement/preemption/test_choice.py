@@ -38,7 +38,7 @@ async def test_a_terminating_pod_is_awaited_instead_of_a_victim():
     objects += [pod_json("low", cpu="2", on="n1"), pod_json("going", cpu="2", on="n2", priority=5, terminating=True)]
     choice = await World(objects).choose("Pod", "ns", "job")
     assert (names(choice), [each.name for each in choice.awaited]) == (set(), ["going"])
-    assert names(await World(objects).choose("Pod", "ns", "job", in_flight=InFlight(stuck={"ns/going"}))) == {"ns/low"}
+    assert names(await World(objects).choose("Pod", "ns", "job", can_await=lambda _: False)) == {"ns/low"}
 
 
 @pytest.mark.parametrize(("hard", "victims"), [(False, {"ns/low"}), (True, None)], ids=["soft", "hard"])

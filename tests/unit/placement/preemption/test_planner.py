@@ -48,7 +48,7 @@ def outcome(found):
 NEVER = {"preemptionPolicy": "Never"}
 CASES = {
     "lower-priority": ([JOB, LOW], None, ["low"]),
-    "fits": ([JOB], None, []),
+    "fits": ([JOB, LOW, node_json("n2")], None, []),
     "equal-priority": ([JOB, low(priority=9)], None, Obstacle.NO_VICTIMS),
     "too-large": ([pod_json("job", cpu="3", priority=9), LOW], None, Obstacle.NOT_HELPFUL),
     "static-pod": ([JOB, static()], None, Obstacle.NOT_HELPFUL),

@@ -111,6 +111,7 @@ class PodSpec(resources.BasePodSpec, frozen=True, rename="camel"):
     priority: int | None = None
     preemption_policy: Any = None
     active_deadline_seconds: Any = None
+    termination_grace_period_seconds: Any = None
     node_selector: Any = None
     affinity: Any = None
     tolerations: Any = None

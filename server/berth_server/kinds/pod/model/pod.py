@@ -9,6 +9,7 @@ from typing import Final
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import POD, Pod, PodCondition, PodSpec, PodStatus, pod_scheduled
 from berth_server.kinds.pod.model.owners import owners_of
+from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.spec import PodNeeds, parse_pod
 from berth_server.objects.conditions import TRUE
 from berth_server.objects.item import Item, Stage
@@ -22,6 +23,7 @@ _MARK: Final = re.compile(r".*\(([0-9]{1,12}-[0-9a-f]{16})\)")
 RUNTIME_LABEL: Final = "runtime"
 """The label of kruntimes' Runtime Pods, which are the candidates for Runs."""
 
+_DEFAULT_GRACE_SECONDS: Final = 30
 _STAGE_OF_PHASE: Final = {
     "": Stage.PENDING,
     "Pending": Stage.PENDING,
@@ -89,6 +91,8 @@ def item_of(pod: Pod, *, before: Item | None = None) -> Item:
         started=micros(status.start_time),
         owners=owners_of(metadata),
         gone_by=None if metadata.deletion_timestamp is None else micros(metadata.deletion_timestamp),
+        grace_seconds=_grace_seconds(pod.metadata, spec),
+        unready=_is_unready(status.conditions or ()),
         eviction_mark=_eviction_mark(status.conditions) if grouped and node and status.conditions else "",
     )
 
@@ -102,6 +106,22 @@ def _max_run_time(spec: PodSpec) -> int | None:
     """Return activeDeadlineSeconds if it is in the range that an API server accepts."""
     seconds = spec.active_deadline_seconds
     return seconds if type(seconds) is int and 0 < seconds < 2**31 else None
+
+
+def _grace_seconds(metadata: PodMeta, spec: PodSpec) -> int:
+    """A deletion can override the Pod's own grace period."""
+    seconds = metadata.deletion_grace_period_seconds
+    if seconds is None:
+        seconds = spec.termination_grace_period_seconds
+    return min(max(seconds, 0), 2**31) if type(seconds) is int else _DEFAULT_GRACE_SECONDS
+
+
+def _is_unready(conditions: Iterable[PodCondition]) -> bool:
+    """Only a Pod from a file runs without the condition Ready. It counts as ready."""
+    for condition in conditions:
+        if condition.type == "Ready":
+            return condition.status != TRUE
+    return False
 
 
 def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus) -> Routing:

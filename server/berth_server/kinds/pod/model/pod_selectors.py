@@ -74,6 +74,7 @@ class PodMeta(ObjectMeta, frozen=True, rename="camel"):
     """The fields of a Pod's `metadata` that Berth reads."""
 
     owner_references: list[OwnerReference] | None = None
+    deletion_grace_period_seconds: int | None = None
 
     def controller(self) -> OwnerReference | None:
         """Return the reference to the Pod's controller, if default spreading applies to that kind of controller."""

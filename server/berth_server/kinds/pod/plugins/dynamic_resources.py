@@ -1,12 +1,12 @@
 """Allocates devices to a Pod's ResourceClaims, and to its extended resources that a DeviceClass backs."""
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from typing import ClassVar, Final
 
 import numpy as np
 
 from berth_server.framework.binding import PreBindStep
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Nearest
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted, Nearest
 from berth_server.kinds.pod.devices import claim_writes, explain, extended
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.index import DeviceIndex
@@ -41,7 +41,7 @@ class DynamicResources(Flat):
     DEFAULT_WEIGHT: ClassVar[int] = 2
     REASONS: ClassVar[tuple[str, ...]] = REASONS
     MESSAGES: ClassVar[tuple[str, ...]] = tuple(message for _, message, _ in WORDS.values())
-    # Preemption looks for victims only where the removal of a Pod is a hint.
+    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {WORDS[DeviceReason.INSUFFICIENT][0]: Lifted.LATER}
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _EVENTS) | {
         WORDS[DeviceReason.INSUFFICIENT][0]: _EVENTS | GONE
     }

@@ -16,7 +16,7 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted
 from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
@@ -55,6 +55,10 @@ class InterPodAffinity(Flat):
         "node(s) didn't match pod anti-affinity rules",
         "node(s) didn't satisfy existing pods anti-affinity rules",
     )
+    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {
+        "PodAntiAffinity": Lifted.AT_ONCE,
+        "ExistingPodAntiAffinity": Lifted.AT_ONCE,
+    }
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, TARGETS)
 
     def prepare(self, item: Item, view: View) -> _Prepared | None:

@@ -1,11 +1,11 @@
 """Rejects Nodes on which another Pod already uses one of the Pod's host ports."""
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
 from typing import ClassVar
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import Codes, Lifted
 from berth_server.kinds.pod.model.spec import HostPort, needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import GONE
@@ -22,6 +22,7 @@ class NodePorts(Flat):
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("PortsTaken",)
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't have free ports for the requested pod ports",)
+    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {"PortsTaken": Lifted.AT_ONCE}
     HINTS: ClassVar[QueueingHints] = {"PortsTaken": GONE}
 
     def prepare(self, item: Item, view: View) -> Mask | None:

@@ -6,7 +6,7 @@ from typing import ClassVar, Final
 
 import numpy as np
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lack, Nearest
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lack, Lifted, Nearest
 from berth_server.kinds.pod.devices.extended import delegated, lacking
 from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.model.spec import needs_of
@@ -65,6 +65,7 @@ class NodeResourcesFit(Flat):
         "InsufficientEphemeralStorage",
         "InsufficientResource",
     )
+    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = dict.fromkeys(REASONS, Lifted.AT_ONCE)
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, ROOM)
 
     def __init__(self, scoringStrategy: str = LEAST) -> None:  # noqa: N803 -- an argument's name in a profile

@@ -4,13 +4,13 @@ The checks are kube-scheduler's VolumeRestrictions, NodeVolumeLimits, VolumeBind
 in that order. The VolumeBinding plugin handles the claims that wait for their first consumer.
 """
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes, Nearest
+from berth_server.framework.contracts import Codes, Lifted, Nearest
 from berth_server.kinds.pod.model.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
@@ -69,6 +69,11 @@ class NodeVolumes(Flat):
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = tuple(_MESSAGES)
     MESSAGES: ClassVar[tuple[str, ...]] = tuple(_MESSAGES.values())
+    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {
+        "TooManyVolumes": Lifted.LATER,
+        "ClaimInUse": Lifted.AT_ONCE,
+        "DiskConflict": Lifted.AT_ONCE,
+    }
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, VOLUMES)
 
     def prepare(self, item: Item, view: View) -> _Filtered | None:

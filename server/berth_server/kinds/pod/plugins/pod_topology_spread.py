@@ -13,7 +13,7 @@ from typing import Any, ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Lifted
 from berth_server.kinds.pod.model.affinity import HOSTNAME, Spread, TermOwner, parse_spreads
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
 from berth_server.kinds.pod.plugins.default_spread import SYSTEM_DEFAULTS, default_selector
@@ -75,6 +75,7 @@ class PodTopologySpread(Flat):
     DEFAULT_WEIGHT: ClassVar[int] = 2
     REASONS: ClassVar[tuple[str, ...]] = ("MissingTopologyLabel", "TopologySpread")
     MESSAGES: ClassVar[tuple[str, ...]] = (f"{_WORDS} (missing required label)", _WORDS)
+    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {"TopologySpread": Lifted.AT_ONCE}
     HINTS: ClassVar[QueueingHints] = {"MissingTopologyLabel": CHANGED, "TopologySpread": TARGETS}
 
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"defaultConstraints": ()}

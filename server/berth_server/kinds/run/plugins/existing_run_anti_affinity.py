@@ -8,7 +8,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes, Nearest
+from berth_server.framework.contracts import Codes, Lifted, Nearest
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
@@ -23,6 +23,7 @@ class ExistingRunAntiAffinity:
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("ExistingRunAntiAffinity",)
 
+    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = dict.fromkeys(REASONS, Lifted.AT_ONCE)
     HINTS: ClassVar[QueueingHints] = {
         "ExistingRunAntiAffinity": frozenset({ADDED, QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)})
     }

@@ -13,7 +13,7 @@ from typing import ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import Codes, Nearest
+from berth_server.framework.contracts import Codes, Lifted, Nearest
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
@@ -44,6 +44,7 @@ class RunAffinity:
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("UnsatisfiedRunAffinity", "UnsatisfiedRunAntiAffinity")
 
+    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = dict.fromkeys(REASONS, Lifted.AT_ONCE)
     HINTS: ClassVar[QueueingHints] = {
         # Adding or removing a Pod in any pool of the namespace can add or remove targets. Removing the last target
         # allows seeding.

@@ -10,7 +10,7 @@ import numpy as np
 from msgspec import Struct
 
 from berth.amounts import shortage
-from berth_server.framework.contracts import Codes, Lack, Nearest
+from berth_server.framework.contracts import Codes, Lack, Lifted, Nearest
 from berth_server.kinds.run.messages import UNAVAILABLE, Availability
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
@@ -43,6 +43,7 @@ class RuntimePodAvailability:
         "InsufficientCapacity",
     )
 
+    RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {"InsufficientCapacity": Lifted.AT_ONCE}
     HINTS: ClassVar[QueueingHints] = {
         **dict.fromkeys(REASONS[:5], frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)})),
         "ResourceNotAdvertised": frozenset({ADDED, _CAPACITY}),

@@ -157,11 +157,11 @@ async def _indexes(context: PlacementContext, units: Units, members: Sequence[It
 
 
 def _leaving(units: Units, indexes: Iterable[Occupants]) -> list[Item]:
-    """Return the items of lower priority whose capacity becomes free without a further eviction."""
+    """Return the items whose capacity becomes free without a further eviction, whatever their priority."""
     state, rules = units.state, units.rules
     uids = {item.uid for index in indexes for items in index.terminating.values() for item in items}
-    items = filter(None, map(state.items.get, sorted({*uids, *rules.in_flight.evicting} - rules.in_flight.stuck)))
-    return [item for item in items if state.groups.priority_of(item) < units.priority]
+    items = filter(None, map(state.items.get, sorted({*uids, *rules.in_flight.evicting})))
+    return list(filter(rules.can_await, items))
 
 
 async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]) -> Preemption:

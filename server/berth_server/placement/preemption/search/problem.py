@@ -78,7 +78,7 @@ class Problem:
         await scenario.show(())
         steps = list(steps_of(tree, wanted, SearchScope(None, None)))
         items = [step.item for step in steps if isinstance(step, MemberStep)]
-        shapes = await shapes_of(scenario.context, items, occupants.columns, scenario.units.rules.unresolvable)
+        shapes = await shapes_of(scenario.context, items, occupants.columns)
         view = scenario.context.trial.view(items[0])
         if view.columns is not occupants.columns:
             raise LayoutChangedError

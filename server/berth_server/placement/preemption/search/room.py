@@ -67,7 +67,7 @@ class Room:
         found = self._freed.get(unit)
         if found is None:
             found = self._freed[unit] = {}
-            for item, seat in zip(unit.items, unit.seats, strict=True):
+            for item, seat in zip(unit.items, unit.candidates, strict=True):
                 if (row := self.columns.row_of_uid.get(seat)) is not None:
                     own = self.amounts(item)
                     found[row] = [a + b for a, b in zip(found[row], own, strict=True)] if row in found else own

@@ -1,7 +1,7 @@
 """Asks the real filters about hypothetical sets of victims. Every result of a search is confirmed here.
 
-A scenario starts from the cluster without the preemptor's own nominations and without the terminating items of lower
-priority. It leaves the context's trial changed, so the caller must discard the trial afterwards.
+A scenario starts from the cluster without the preemptor's own nominations and without the items that are leaving
+anyway. It leaves the context's trial changed, so the caller must discard the trial afterwards.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Container, Hashable, Iterable, Sequence
@@ -15,6 +15,7 @@ from berth_server.framework.recheck import refilter
 from berth_server.groups.algorithm.context import CHUNK, PlacementContext
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.steps import possible_rows
 from berth_server.placement.preemption.search.units import Unit, Units
 
 T = TypeVar("T")
@@ -30,7 +31,7 @@ class Scenario:
         self._placed: list[Placed] = []
         self._asked: tuple[Item, int, Cycle] | None = None
         """The last cycle of `passes`, with the state's generation. Any change of the trial drops it."""
-        self._movable: dict[Hashable, list[str]] = {}
+        self._alternatives_of: dict[Hashable, tuple[set[str], set[str]]] = {}
         self._blocking: dict[Hashable, dict[str, dict[str | None, set[Unit]]]] = {}
 
     async def show(self, victims: Collection[Unit], placed: Sequence[Placed] = ()) -> None:
@@ -120,28 +121,34 @@ class Scenario:
         by_label = self._blocking[key].items()
         return {unit for label, domains in by_label for unit in domains.get(self._domain(candidate, label), ())}
 
-    def stranded(self, victims: Iterable[Unit]) -> int:
-        """Count the victims that no other candidate can take as the cluster is now."""
-        return sum(
-            not any(each != seat for each in self._alternatives(item))
-            for unit in victims
-            for item, seat in zip(unit.items, unit.seats, strict=True)
-        )
+    def immobile(self, victims: Iterable[Unit]) -> tuple[int, int]:
+        """Count the victims that can run on no other candidate at all, and those that no other can take now."""
+        tied = stranded = 0
+        for unit in victims:
+            for item, candidate in zip(unit.items, unit.candidates, strict=True):
+                possible, feasible = self._alternatives(item)
+                tied += possible <= {candidate} or self.context.kinds.of(item).preemption.is_tied(item)
+                stranded += feasible <= {candidate}
+        return tied, stranded
 
     @property
-    def shapes_moved(self) -> int:
-        """The number of filter runs that `stranded` has needed."""
-        return len(self._movable)
+    def templates_filtered(self) -> int:
+        """The number of filter runs that `immobile` has needed."""
+        return len(self._alternatives_of)
 
-    def _alternatives(self, item: Item) -> list[str]:
-        """Return up to two candidates that can take an item like this one."""
+    def _alternatives(self, item: Item) -> tuple[set[str], set[str]]:
+        """Return candidates that could take the item's replacement after evictions, and some that can now.
+
+        Two of each are enough to tell whether there is one besides the item's own.
+        """
         key = item.template, item.namespace
-        if key not in self._movable:
-            new = replace(item, uid="", assigned_name="", assigned_uid="", nominated="")
-            cycle = Cycle(self.context.profile_of(item), new, self.units.state.view(new))
-            rows = np.flatnonzero(cycle.filter() == 0)[:2].tolist()
-            self._movable[key] = [cycle.view.columns.uids[row] for row in rows]
-        return self._movable[key]
+        if key not in self._alternatives_of:
+            replacement = replacement_of(item)
+            cycle = Cycle(self.context.profile_of(item), replacement, self.units.state.view(replacement))
+            masks, uids = (possible_rows(cycle), cycle.filter() == 0), cycle.view.columns.uids
+            possible, feasible = ({uids[row] for row in np.flatnonzero(mask)[:2].tolist()} for mask in masks)
+            self._alternatives_of[key] = possible, feasible
+        return self._alternatives_of[key]
 
     def _domain(self, uid: str, label: str) -> str | None:
         candidate = self.units.state.candidates.get(uid)
@@ -158,6 +165,11 @@ class Scenario:
         self.context.trial.place(each.item, each.candidate, assumed)
         self._asked = None
         self._placed.append(each)
+
+
+def replacement_of(item: Item) -> Item:
+    """Return the item that a controller would create in place of an evicted one."""
+    return replace(item, uid="", assigned_name="", assigned_uid="", nominated="")
 
 
 async def needed(gone: Sequence[T], can_stay: Callable[[Sequence[T], Collection[T]], Awaitable[bool]]) -> list[T]:
@@ -205,7 +217,7 @@ class _Slack:
     def _add(self, units: Sequence[Unit], sign: int) -> bool:
         enough = True
         for unit in units:
-            for item, seat in zip(unit.items, unit.seats, strict=True):
+            for item, seat in zip(unit.items, unit.candidates, strict=True):
                 left = self._left.get(seat)
                 for resource, amount in item.requests if left else ():
                     if left and resource in left:

@@ -11,7 +11,7 @@ from berth_server.framework.cycle_state import guarded
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Region
 from berth_server.groups.model.tree import Leaf, Tree
-from berth_server.objects.changes import FREED
+from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.state.pool import Columns
 
@@ -84,9 +84,7 @@ class LayoutChangedError(Exception):
     """Candidates were added or removed while a search was being prepared."""
 
 
-async def shapes_of(
-    context: PlacementContext, members: Sequence[Item], columns: Columns, unresolvable: Container[str]
-) -> dict[str, MemberShape]:
+async def shapes_of(context: PlacementContext, members: Sequence[Item], columns: Columns) -> dict[str, MemberShape]:
     """Return each member's shape by UID. Raises LayoutChangedError and PluginError."""
     by_template: dict[Hashable, MemberShape] = {}
     by_class: dict[Hashable, MemberShape] = {}
@@ -105,19 +103,27 @@ async def shapes_of(
                 *((each.NAME, guarded(each.NAME, each.class_key, item)) for each in filters),
             )
             if key not in by_class:
-                # An earlier member can meet a member's affinity, so `unresolvable` stops only a single item.
-                by_class[key] = _shape(cycle, unresolvable if len(members) == 1 else ())
+                by_class[key] = _shape(cycle, has_siblings=len(members) > 1)
             by_template[template] = by_class[key]
         found[item.uid] = by_template[template]
     return found
 
 
-def _shape(cycle: Cycle, hopeless: Container[str]) -> MemberShape:
-    profile, item, hints = cycle.profile, cycle.item, cycle.profile.hints
-    helps = [
-        reason not in hopeless and any(hint.kind in FREED for hint in hints[reason]) for _, reason in profile.reasons
+def possible_rows(cycle: Cycle, *, has_siblings: bool = False) -> Mask:
+    """Return, for each row, whether every rejection there could end: by evictions, or by placing a sibling first."""
+    profile, hints = cycle.profile, cycle.profile.hints
+    can_end = [
+        code in profile.resolvable
+        or (has_siblings and any(hint.kind is ChangeKind.TARGET_ADDED for hint in hints[reason]))
+        for code, (_, reason) in enumerate(profile.reasons, 1)
     ]
-    possible: Mask = np.logical_and.reduce(np.array([True, *helps])[cycle.verdicts()])
+    possible: Mask = np.logical_and.reduce(np.array([True, *can_end])[cycle.verdicts()])
+    return possible
+
+
+def _shape(cycle: Cycle, *, has_siblings: bool) -> MemberShape:
+    profile, item = cycle.profile, cycle.item
+    possible = possible_rows(cycle, has_siblings=has_siblings)
     local = {plugin.NAME for plugin in profile.filters if plugin.ROW_LOCAL}
     codes = frozenset(code for code, (plugin, _) in enumerate(profile.reasons, 1) if plugin in local)
     simple = cycle.cycle_state.row_local and not item.terms

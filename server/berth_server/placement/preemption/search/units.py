@@ -12,7 +12,7 @@ from math import inf
 from msgspec import Struct
 
 from berth_server.groups.model.assembly import MAX_DEPTH, members_below, seat_of
-from berth_server.objects.budget import BUDGET, Budget
+from berth_server.objects.budget import BUDGET
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
@@ -27,8 +27,6 @@ class InFlight:
 
     evicting: AbstractSet[str] = frozenset()
     """The UIDs of earlier victims that the watch does not show as terminating yet."""
-    stuck: AbstractSet[str] = frozenset()
-    """The UIDs of terminating items that are no longer expected to go."""
     spent: Mapping[tuple[str, int], int] = field(default_factory=dict)
     """The evictions that a budget's status does not show yet, by the budget's UID and version."""
     protects: Callable[[Item], bool] = lambda _: False
@@ -41,9 +39,9 @@ class VictimRules:
 
     blocking_keys: Callable[[Item, Item], Iterable[str]] = lambda _placed, _pending: ()
     """Returns the label keys across whose domains a placed item may keep a pending one away."""
-    unresolvable: AbstractSet[str] = frozenset()
-    """The rejection reasons that no eviction removes, although their queueing hints include the removal of an item."""
     can_evict: Callable[[Item], bool] = lambda _: True
+    can_await: Callable[[Item], bool] = lambda _: True
+    """Whether a plan may count on the capacity of an item that is leaving."""
     hard_budgets: bool = False
     """Whether no eviction may exceed a budget."""
     in_flight: InFlight = field(default_factory=InFlight)
@@ -53,7 +51,7 @@ class Unit(Struct, frozen=True, eq=False):
     """Items that are evicted together. It compares by identity."""
 
     items: tuple[Item, ...]
-    seats: tuple[str, ...]
+    candidates: tuple[str, ...]
     """The UID of each item's candidate."""
     priority: int
     budgets: tuple[tuple[RelatedKey, ...], ...]
@@ -145,12 +143,7 @@ class Units:
 
     def budgets_of(self, item: Item) -> tuple[RelatedKey, ...]:
         """Return the budgets against which the eviction of an item counts."""
-        found = []
-        for each in self._budgets_near(item):
-            budget: Budget = each.value
-            if item.name not in budget.disrupted and budget.selector.matches(item.labels):
-                found.append(each.key)
-        return tuple(found)
+        return tuple(budget.key for budget in self._budgets_near(item) if budget.value.covers(item))
 
     def _budgets_near(self, item: Item) -> list[Related]:
         found = self._budgets_in.get((item.kind, item.namespace))

@@ -156,7 +156,7 @@ class _Costs:
         chosen = distinct[min(distinct, key=cmp_to_key(_compare))]
         newly = set(units.on(chosen)) - self._condemned
         self._condemned |= newly
-        seats = {seat for unit in newly for seat in unit.seats}
+        seats = {seat for unit in newly for seat in unit.candidates}
         for layout, known in self._heads.values():
             known[:, [layout.row_of_uid[seat] for seat in seats if seat in layout.row_of_uid]] = np.nan
         return chosen

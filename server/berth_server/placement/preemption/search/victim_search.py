@@ -222,14 +222,15 @@ class VictimSearch:
                 self.best, self._tie = Solution(placed, tuple(victims), cost), tie
 
     def _tie_breakers(self, victims: Collection[Unit]) -> tuple[float, ...]:
-        """Rank equal costs by broken gangs, victims with nowhere to go, the sum of priorities, and the latest start."""
+        """Rank equal costs by the harm that they do. The lowest is best."""
         scenario = self._problem.scenario
-        before = scenario.shapes_moved
-        stranded = scenario.stranded(victims)
-        self._spend(_STEP + (scenario.shapes_moved - before) * (1 + len(self._problem.room.columns) // 100))
+        before = scenario.templates_filtered
+        tied, stranded = scenario.immobile(victims)
+        self._spend(_STEP + (scenario.templates_filtered - before) * (1 + len(self._problem.room.columns) // 100))
+        ready = sum(not item.unready for unit in victims for item in unit.items)
         priorities = sum(unit.priority * len(unit.items) for unit in victims)
         started = min((unit.started for unit in victims), default=inf)
-        return broken_gangs(scenario.units, victims), stranded, priorities, -started
+        return broken_gangs(scenario.units, victims), tied, ready, stranded, priorities, -started
 
     def _bound(self, violations: int, items: int, more: float) -> Cost:
         if more == inf:

@@ -1,0 +1,124 @@
+"""Whom the planner evicts or awaits, given time, health and ties to a Node; and when a preemptor plans again."""
+
+import pytest
+
+from testkit.builders import ago
+from testkit.group_objects import stage
+from testkit.pods import budget_json, node_json, node_of, pod_json
+from testkit.preempting import Preempting
+from tests.unit.placement.preemption.test_actuation import full, gang, high
+from tests.unit.placement.preemption.test_planner import HARD, JOB, outcome, plan
+
+DAY = 86_400
+NODES = [node_json("n1"), node_json("n2")]
+
+
+def running(name, on, priority=0, grace=30, **more):
+    return pod_json(name, cpu="2", on=on, priority=priority, terminationGracePeriodSeconds=grace, **more)
+
+
+def leaving(seconds, priority=0, on="n1"):
+    pod = running("leaving", on, priority, DAY)
+    pod["metadata"]["deletionTimestamp"] = ago(-seconds)
+    return pod
+
+
+def owned(pod, kind):
+    pod["metadata"]["ownerReferences"] = [{"kind": kind, "name": "owner", "uid": kind, "controller": True}]
+    return pod
+
+
+@pytest.mark.parametrize(
+    ("objects", "want_victims", "want_awaited"),
+    [
+        pytest.param([leaving(60), running("b", "n2")], [], ["leaving"], id="a short wait"),
+        pytest.param([leaving(60, 99), running("b", "n2")], [], ["leaving"], id="a short wait for a higher priority"),
+        pytest.param([leaving(DAY), running("b", "n2", 5)], ["b"], [], id="a long wait"),
+        pytest.param([leaving(DAY), running("b", "n2", grace=900)], ["b"], [], id="a much shorter long wait"),
+        pytest.param([leaving(DAY), running("b", "n2", grace=DAY)], [], ["leaving"], id="no quicker victim"),
+        pytest.param([leaving(DAY), running("b", "n2"), budget_json()], [], ["leaving"], id="not beyond a budget"),
+        pytest.param([leaving(-60), running("b", "n2")], [], ["leaving"], id="late"),
+        pytest.param([leaving(-600), running("b", "n2")], ["b"], [], id="overdue"),
+        pytest.param([running("a", "n1", grace=DAY), running("b", "n2")], ["b"], [], id="a slow victim"),
+        pytest.param([running("a", "n1", grace=DAY), running("b", "n2", 5)], ["a"], [], id="grace is no shield"),
+    ],
+)
+async def test_waiting_has_a_cost(objects, want_victims, want_awaited):
+    planned = await plan(await stage(*NODES, JOB, *objects))
+    assert (outcome(planned), [item.name for item in planned.awaited]) == (want_victims, want_awaited)
+
+
+UNREADY = {"conditions": [{"type": "Ready", "status": "False"}]}
+READY = {"conditions": [{"type": "Ready", "status": "True"}]}
+ALWAYS = {"unhealthyPodEvictionPolicy": "AlwaysAllow"}
+
+
+@pytest.mark.parametrize(
+    ("pod_status", "spec", "status", "want_evicted"),
+    [
+        pytest.param(UNREADY, ALWAYS, {}, True, id="unready, AlwaysAllow"),
+        pytest.param(UNREADY, {}, {"currentHealthy": 1, "desiredHealthy": 1}, True, id="unready, healthy budget"),
+        pytest.param(UNREADY, {}, {"currentHealthy": 1, "desiredHealthy": 2}, False, id="unready, disrupted budget"),
+        pytest.param(READY, ALWAYS, {"currentHealthy": 1, "desiredHealthy": 1}, False, id="ready"),
+        pytest.param({"phase": "Pending"}, {}, {}, True, id="not started"),
+        pytest.param(READY, {}, {"disruptionsAllowed": 1, "observedGeneration": 2}, True, id="allowed"),
+        pytest.param(READY, {}, {"disruptionsAllowed": 1, "observedGeneration": 1}, False, id="outdated status"),
+    ],
+)
+async def test_budgets_are_charged_as_by_the_eviction_api(pod_status, spec, status, want_evicted):
+    budget = budget_json()
+    budget["metadata"]["generation"] = 2
+    budget["spec"] |= spec
+    budget["status"] |= status
+    harness = await stage(NODES[0], JOB, budget, running("a", "n1", status=pod_status))
+    assert (outcome(await plan(harness, config=HARD)) == ["a"]) is want_evicted
+
+
+@pytest.mark.parametrize("nodes", [("n1", "n2"), ("n2", "n1")], ids=["first", "second"])
+@pytest.mark.parametrize(
+    "pods",
+    [
+        pytest.param(lambda a, b: [owned(running("a", a), "DaemonSet"), running("b", b)], id="DaemonSet"),
+        pytest.param(
+            lambda a, b: [running("a", a, nodeSelector={"kubernetes.io/hostname": a}), running("b", b)], id="selector"
+        ),
+        pytest.param(lambda a, b: [running("a", a, status=READY), running("b", b, status=UNREADY)], id="ready"),
+    ],
+)
+async def test_of_two_equal_victims_in_a_full_cluster_the_lesser_loss_goes(pods, nodes):
+    assert outcome(await plan(await stage(*NODES, JOB, *pods(*nodes)))) == ["b"]
+
+
+async def _cordon(h, node):
+    await h.change("Node", node, {"spec": {"unschedulable": True}}, "")
+
+
+async def _taint(h, node):
+    await h.change("Node", node, {"spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]}}, "")
+
+
+async def _shrink(h, node):
+    await h.set_status("Node", node, "", allocatable={"cpu": "1", "memory": "8Gi", "pods": "110"})
+
+
+async def _fill(h, node):
+    h.put(pod_json("intruder", on=node, priority=500))
+
+
+async def _repel(h, node):
+    term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {}}
+    away = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    h.put(pod_json("intruder", cpu="0", on=node, priority=500, affinity=away))
+
+
+@pytest.mark.parametrize("spoil", [_cordon, _taint, _shrink, _fill, _repel])
+@pytest.mark.parametrize(("preemptor", "members"), [([high()], ["high"]), (gang(), ["g0", "g1"])], ids=["Pod", "gang"])
+async def test_a_preemptor_plans_again_at_once_when_its_node_can_no_longer_take_it(preemptor, members, spoil):
+    h = await Preempting(*full(*range(len(members) + 1)), *preemptor).start()
+    await h.run_for(1)
+    spoiled = h.nominated(members[-1])
+    await spoil(h, spoiled)
+    await h.run_for(1)
+    assert len(h.evicted) == len(members) + 1
+    await h.terminate(*h.evicted)
+    assert not {"", spoiled} & {node_of(h, member) for member in members}
