@@ -54,6 +54,7 @@ from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Referring, Related
 from berth_server.objects.selectors import Operator, Requirement, Selector
 from berth_server.queue.key import KeyState, PendingRow, QueueKey, Rank
+from berth_server.state.holds import RetryHold
 from berth_server.state.journal import Table
 from berth_server.state.reservations import Reservation, State
 from berth_server.state.standing import Standing
@@ -129,6 +130,7 @@ RECORDS: Final = Registry(
     Record("ReservationState", State),
     Record("Assumption", Assumption),
     Record("StandingReservation", Standing),
+    Record("RetryHold", RetryHold),
     Record("QueueEntry", PendingRow),
     Record("QueueKey", QueueKey),
     Record("QueueState", KeyState),

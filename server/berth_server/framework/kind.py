@@ -217,6 +217,10 @@ class KindPreemption(Protocol):
         """Whether an assigned item exists only for its candidate, so that no new candidate would take it."""
         return False
 
+    def may_block(self, placed: Item, pending: Item) -> bool:
+        """Whether a placed item may keep a pending one away by anything but its requests."""
+        return False
+
     def blocking_keys(self, placed: Item, pending: Item) -> Sequence[str]:
         """Return the topology keys across whose domains a placed item may keep a pending one away."""
         return ()

@@ -263,9 +263,10 @@ class PendingQueue:
         return list(self._places.waiting.without_cure())
 
     def short_of_capacity(self) -> Iterator[QueueKey]:
-        """Yield the first key of each class that freed capacity would wake, and the keys that are already woken."""
+        """Yield the first key of each class that the end of an item would wake, and the keys that are already woken."""
+        freed = ChangeKind.CAPACITY_RELEASED, ChangeKind.TARGET_REMOVED
         for known in self._places.waiting.classes():
-            if any(hint.kind is ChangeKind.CAPACITY_RELEASED for hint in known.hints) and (first := known.line.head()):
+            if any(hint.kind in freed for hint in known.hints) and (first := known.line.head()):
                 yield self._places.entries[first[1]].key
         yield from (self._places.entries[uid].key for uid in self._places.precedence.uids())
 

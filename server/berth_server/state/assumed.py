@@ -1,6 +1,7 @@
 """Stores assumptions: the volumes and devices that reservations hold, and that writes in flight may have taken."""
 
 from collections.abc import Hashable, Mapping
+from collections.abc import Set as AbstractSet
 from types import MappingProxyType
 from typing import Final, Generic, TypeVar
 
@@ -35,15 +36,15 @@ class Assumed(Generic[H]):
         """Return a holder's assumptions."""
         return self.by_holder.get(holder, ())
 
-    def of_plugin(self, plugin: str, besides: H) -> Mapping[ClaimKey, Assumption]:
-        """Return a plugin's assumptions by claim, except those that only `besides` holds."""
+    def of_plugin(self, plugin: str, besides: AbstractSet[H]) -> Mapping[ClaimKey, Assumption]:
+        """Return a plugin's assumptions by claim, except those that only the holders `besides` hold."""
         every = self._by_plugin.get(plugin, _NONE)
-        own = [each.claim for each in self.of_holder(besides) if each.plugin == plugin]
+        own = [one.claim for holder in besides for one in self.of_holder(holder) if one.plugin == plugin]
         if not own:
             return every
         others = dict(every)
         for claim in own:
-            if len(self._holders[plugin, claim]) == 1:
+            if self._holders[plugin, claim].keys() <= besides:
                 others.pop(claim, None)
         return others
 

@@ -7,6 +7,7 @@ consistent. Objects are identified by UID, so a new UID under a known name is a 
 """
 
 from collections.abc import Set as AbstractSet
+from typing import Any
 
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.budget import Budget
@@ -19,10 +20,11 @@ from berth_server.objects.related import DEVICE_CLASS, Related, RelatedKey
 from berth_server.objects.resources import BaseNode
 from berth_server.objects.selectors import Selector
 from berth_server.state.assumed import Assumed
-from berth_server.state.events import StateEvent
+from berth_server.state.events import StateEvent, candidate_events, hold_ended
 from berth_server.state.freshness import Pulse
 from berth_server.state.groups import Groups
 from berth_server.state.heartbeats import Heartbeats
+from berth_server.state.holds import RETRY_HOLD
 from berth_server.state.indexes import Indexes
 from berth_server.state.journal import Journal, Table
 from berth_server.state.nominations import Nominations
@@ -64,8 +66,8 @@ class ClusterState:
         """Item UID -> candidate name, for reservations that move to a recreated candidate with the same name."""
         self.assumed: Assumed[str] = Assumed()
         """The volumes and devices that are held, by item UID or by the name of a batch of writes."""
-        self.nominations = Nominations(self.groups)
-        self.standings = Standings(self.groups.priority_of)
+        self.nominations = Nominations(self.groups, self.related)
+        self.standings = Standings(self.groups.priority_of, self.items)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
         self.indexes = Indexes(self.related)
@@ -143,7 +145,7 @@ class ClusterState:
         use = self.occupancy.ledger.use(candidate.uid)
         pool.put(candidate, now, use)
         self.overcommits.look(candidate, use)
-        self._tell_of(candidate, before, was, now)
+        self._events += candidate_events(candidate, before, was, now)
         if before is None:
             self._follow_name(key)
 
@@ -160,8 +162,7 @@ class ClusterState:
         before = self.related.get(related.key)
         self._changing(Table.RELATED, related.key, before)
         self.related[related.key] = related
-        if related.kind == STANDING:
-            self._events += self.standings.replace(related.uid, related.value, self.pools)
+        if self._follow_hold(related, related.value):
             return
         self.selectors.put(related)
         self.references.put(related)
@@ -181,8 +182,7 @@ class ClusterState:
         related = self.related.pop(key, None)
         if related is not None:
             self._changing(Table.RELATED, key, related)
-            if related.kind == STANDING:
-                self._events += self.standings.replace(related.uid, None, self.pools)
+            if self._follow_hold(related, None):
                 return
             self.selectors.remove(key)
             self.references.remove(key)
@@ -328,6 +328,14 @@ class ClusterState:
         for uid in (*self.occupancy.named(key), *held):
             self.occupancy.place(self.items[uid], self.reserved_on(uid))
 
+    def _follow_hold(self, related: Related, value: Any) -> bool:
+        """Index a related object that is a hold, and return whether it is one. `value` is None if it was removed."""
+        if related.kind == STANDING:
+            self._events += self.standings.replace(related.uid, value, self.pools)
+        elif related.kind == RETRY_HOLD and related.uid in self.items:
+            self._keep_room(self.items[related.uid])
+        return related.kind in (STANDING, RETRY_HOLD)
+
     def _stop_standing(self, item_uid: str) -> None:
         """End the standing reservation of an item that no longer waits."""
         if self.standings and (standing := self.standings.of_member(item_uid)):
@@ -346,10 +354,7 @@ class ClusterState:
     def _tell_of_room(self, name: Named | None) -> None:
         uid = None if name is None else self.candidate_uids.get(name)
         if uid is not None:
-            pool = self.candidates[uid].pool
-            self._events.append(StateEvent(ChangeKind.CAPACITY_RELEASED, pool, uid))
-            # A nomination also holds host ports, and counts in anti-affinity and topology spread.
-            self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, pool, uid))
+            self._events += hold_ended(self.candidates[uid].pool, uid)
 
     def _occupied(self, candidate_uid: str, item_uid: str, before: Presence | None, after: Presence | None) -> None:
         candidate = self.candidates.get(candidate_uid)
@@ -365,20 +370,6 @@ class ClusterState:
                 self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, candidate.pool, item_uid))
             if after is not None:
                 self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_ADDED, candidate.pool, item_uid))
-
-    def _tell_of(self, candidate: Candidate, before: Candidate | None, was: int | None, now: int) -> None:
-        kinds = []
-        if before is None:
-            kinds.append(ChangeKind.CANDIDATE_ADDED)
-        else:
-            # Emit one event for each aspect that changed, because a rejected item waits for only some of them.
-            if was != now:
-                kinds.append(ChangeKind.CANDIDATE_UNAVAILABLE if now else ChangeKind.CANDIDATE_AVAILABLE)
-            if before.capacity != candidate.capacity:
-                kinds.append(ChangeKind.CANDIDATE_CAPACITY)
-            if before.traits != candidate.traits:
-                kinds.append(ChangeKind.CANDIDATE_CHANGED)
-        self._events.extend(StateEvent(kind, candidate.pool, candidate.uid) for kind in kinds)
 
 
 def _name_of(candidate: Candidate) -> Named:

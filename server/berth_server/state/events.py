@@ -6,7 +6,7 @@ emits no event.
 
 from msgspec import Struct
 
-from berth_server.objects.candidate import PoolKey
+from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
 
 
@@ -24,3 +24,28 @@ class StateEvent(Struct, frozen=True):
     def of_namespace(change: ChangeKind, pool: PoolKey, subject: str) -> "StateEvent":
         """Return an event that affects every pool with the kind and namespace of `pool`."""
         return StateEvent(change, PoolKey(pool.kind, pool.namespace, ""), subject)
+
+
+def candidate_events(candidate: Candidate, before: Candidate | None, was: int | None, now: int) -> list[StateEvent]:
+    """Return the events of a candidate's update. `was` and `now` are its availability before and after."""
+    kinds = []
+    if before is None:
+        kinds.append(ChangeKind.CANDIDATE_ADDED)
+    else:
+        # Emit one event for each aspect that changed, because a rejected item waits for only some of them.
+        if was != now:
+            kinds.append(ChangeKind.CANDIDATE_UNAVAILABLE if now else ChangeKind.CANDIDATE_AVAILABLE)
+        if before.capacity != candidate.capacity:
+            kinds.append(ChangeKind.CANDIDATE_CAPACITY)
+        if before.traits != candidate.traits:
+            kinds.append(ChangeKind.CANDIDATE_CHANGED)
+    return [StateEvent(kind, candidate.pool, candidate.uid) for kind in kinds]
+
+
+def hold_ended(pool: PoolKey, subject: str = "") -> list[StateEvent]:
+    """Return the events for all that a hold has kept: capacity, then ports and domains, then volumes and devices."""
+    return [
+        StateEvent(ChangeKind.CAPACITY_RELEASED, pool, subject),
+        StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, pool, subject),
+        StateEvent.of_namespace(ChangeKind.RELATED_CHANGED, pool, subject),
+    ]

@@ -58,7 +58,7 @@ class Fork(ClusterState):
                 if item.pool.namespace in namespaces or not uids.isdisjoint(presences):
                     self._know(item)
                     self.occupancy.occupy(item.uid, presences)
-                    if item.nominated:
+                    if not item.assigned:
                         self._keep_room(item)
                 yield
             for candidate, availability in candidates:

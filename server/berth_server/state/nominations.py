@@ -1,14 +1,10 @@
-"""Holds capacity for pending items that are nominated to a candidate (`Item.nominated`), usually after preemption.
+"""Indexes the holds of single items: `Item.nominated`, usually after a preemption, or else a RetryHold.
 
-An item is a Pod or a Run, and a candidate is a Node or a Runtime Pod.
-
-As in kube-scheduler (RunFilterPluginsWithNominatedPods), the held capacity counts as used for items of equal or lower
-priority, and as free for the nominated item and for higher priorities. The same holds for its host ports, labels and
-affinity terms, in the filters of its own candidate only. Nominations are keyed by candidate name, so the candidate need
-not be known. Only `ClusterState` changes them.
+Both are called nominations here, because they count alike; see `state.holds`. They are keyed by candidate name, so the
+candidate need not be known. Only `ClusterState` changes them.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Final
 
@@ -17,13 +13,13 @@ import numpy as np
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.groups import Groups
+from berth_server.state.holds import Hold, retry_key
 from berth_server.state.occupancy import Named
 from berth_server.state.pool import Columns, Int64s
 
-Nominee = tuple[int, Item]
-"""A nominated item, with the row of its candidate."""
-Held = tuple[Sequence[Nominee], Int64s | None]
+Held = tuple[Sequence[Hold], Int64s | None]
 """Nominees, and the sum of their requests if there are any."""
 NO_NOMINEES: Final[Held] = (), None
 _MOST: Final = MAX_UNITS - 1
@@ -33,21 +29,23 @@ _MOST: Final = MAX_UNITS - 1
 class Nominations:
     """The nominated items of each candidate. It must not contain an item that is reserved or assigned."""
 
-    __slots__ = ("_by_name", "_groups", "_known", "_last")
+    __slots__ = ("_by_name", "_groups", "_known", "_last", "_related")
 
-    def __init__(self, groups: Groups) -> None:
+    def __init__(self, groups: Groups, related: Mapping[RelatedKey, Related]) -> None:
         self._groups = groups
+        self._related = related
         self._by_name: dict[Named, dict[str, Item]] = {}
         self._known: dict[str, Named] = {}
-        self._last: tuple[Columns, tuple[int, int], dict[str, Nominee], Int64s] | None = None
+        self._last: tuple[Columns, tuple[int, int], dict[str, Hold], Int64s] | None = None
 
     def follow(self, item: Item) -> Named | None:
         """Update an item's nomination. Return the candidate where this may have freed capacity, or None."""
         before = self._kept(item.uid)
         where = self.forget(item.uid)
-        if not _waits_for_room(item):
+        candidate = self._wanted_by(item)
+        if not candidate:
             return where
-        name = (item.kind, item.pool.namespace, item.nominated)
+        name = (item.kind, item.pool.namespace, candidate)
         self._by_name.setdefault(name, {})[item.uid] = item
         self._known[item.uid], self._last = name, None
         return None if before is not None and where == name and _held(before) == _held(item) else where
@@ -80,7 +78,7 @@ class Nominations:
         held.flags.writeable = False
         return list(others.values()), held
 
-    def _from_priority(self, columns: Columns, priority: int) -> tuple[dict[str, Nominee], Int64s]:
+    def _from_priority(self, columns: Columns, priority: int) -> tuple[dict[str, Hold], Int64s]:
         """Return the nominees of at least this priority by UID, and their requests. The last answer is cached."""
         key = (priority, self._groups.version)
         if self._last is None or self._last[0] is not columns or self._last[1] != key:
@@ -102,15 +100,25 @@ class Nominations:
         """Return the candidates that any of these items is nominated to."""
         return sorted({name for uid, name in self._known.items() if uid in uids})
 
+    def _wanted_by(self, item: Item) -> str:
+        """Return the name of the candidate that is held for an item, or ""."""
+        if item.stage is not Stage.PENDING or item.assigned or item.terminating:
+            return ""
+        retry = self._related.get(retry_key(item))
+        return item.nominated or ("" if retry is None else retry.value.candidate)
+
     def _kept(self, uid: str) -> Item | None:
         name = self._known.get(uid)
         return None if name is None else self._by_name[name][uid]
+
+    def __contains__(self, uid: str) -> bool:
+        return uid in self._known
 
     def __len__(self) -> int:
         return len(self._known)
 
 
-def _held_capacity(columns: Columns, nominees: Iterable[Nominee]) -> Int64s:
+def _held_capacity(columns: Columns, nominees: Iterable[Hold]) -> Int64s:
     """Return the sum of the nominees' requests, as int64[resources, candidates]."""
     found = np.zeros(columns.used.shape, np.int64)
     for row, item in nominees:
@@ -124,7 +132,3 @@ def _held_capacity(columns: Columns, nominees: Iterable[Nominee]) -> Int64s:
 def _held(item: Item) -> object:
     """Return the fields through which a nominated item affects other items."""
     return item.priority, item.requests, item.labels, item.terms
-
-
-def _waits_for_room(item: Item) -> bool:
-    return bool(item.nominated) and item.stage is Stage.PENDING and not item.assigned and not item.terminating

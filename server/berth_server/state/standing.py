@@ -1,19 +1,19 @@
-"""Standing reservations: capacity that is kept, as it is freed, for an item or a tree of groups that has waited long.
+"""Standing reservations: the holds of an item or a tree of groups that has waited long. See `state.holds`.
 
-An item is a Pod or a Run, and a candidate is a Node or a Runtime Pod. The state stores each standing reservation as a
-related object, so it is part of dumps, replays and simulations. Only `ClusterState` changes the index in this module.
+The state stores each as a related object, so it is part of dumps, replays and simulations. Only `ClusterState` changes
+the index in this module.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
 from berth_server.objects.candidate import PoolKey
-from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.related import Related
-from berth_server.state.events import StateEvent
-from berth_server.state.pool import Pool
+from berth_server.state.events import StateEvent, hold_ended
+from berth_server.state.holds import Hold
+from berth_server.state.pool import Columns, Pool
 
 STANDING: Final = "StandingReservation"
 """The `kind` of the related object."""
@@ -41,6 +41,8 @@ class Standing:
     """When declared maximum run times will have freed all of `kept`, or None if they do not."""
     window: float = 0.0
     """An item whose maximum run time is at most this many seconds may use the capacity (backfill)."""
+    assignments: tuple[tuple[str, str], ...] = ()
+    """The UID of each member that is to be placed, with that of its candidate."""
 
     @property
     def title(self) -> str:
@@ -56,11 +58,12 @@ class Standing:
 class Standings:
     """The standing reservations, of which there are only a few."""
 
-    __slots__ = ("_by_uid", "_priority")
+    __slots__ = ("_by_uid", "_items", "_priority")
 
-    def __init__(self, priority: Callable[[Item], int]) -> None:
+    def __init__(self, priority: Callable[[Item], int], items: Mapping[str, Item]) -> None:
         """`priority` returns an item's effective priority."""
         self._priority = priority
+        self._items = items
         self._by_uid: dict[str, Standing] = {}
 
     def replace(self, uid: str, new: Standing | None, pools: Mapping[PoolKey, Pool]) -> list[StateEvent]:
@@ -70,9 +73,10 @@ class Standings:
             self._by_uid[uid] = new
         for key in {key for each in (old, new) if each is not None for key in each.pools} & pools.keys():
             pools[key].standing_changed()
-        if old is None or (new is not None and new.kept == old.kept and new.window <= old.window):
+        is_same = old and new and (new.kept, new.assignments) == (old.kept, old.assignments)
+        if old is None or (new and is_same and new.window <= old.window):
             return []
-        return [StateEvent(ChangeKind.CAPACITY_RELEASED, key) for key in old.pools]
+        return [event for key in old.pools for event in hold_ended(key)]
 
     def get(self, uid: str) -> Standing | None:
         """Return the reservation of the owner with this UID, or None."""
@@ -97,6 +101,16 @@ class Standings:
             and (own is None or each.order < own.order)
             and not (item.max_run_time and item.max_run_time <= each.window)
         )
+
+    def holds(self, standings: Iterable[Standing], columns: Columns, besides: Container[str]) -> list[Hold]:
+        """Return the holds of these reservations on the rows of `columns`, except those of the members `besides`."""
+        items, row_of = self._items, columns.row_of_uid
+        return [
+            (row_of[candidate], items[uid])
+            for standing in standings
+            for uid, candidate in standing.assignments
+            if candidate in row_of and uid in items and uid not in besides
+        ]
 
     def __iter__(self) -> Iterator[Standing]:
         """Yield the reservations in queue order. They may change during the iteration."""

@@ -26,6 +26,7 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.objects.selectors import Selector
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
+from berth_server.state.holds import Hold
 from berth_server.state.indexes import RelatedIndex
 from berth_server.state.nominations import NO_NOMINEES
 from berth_server.state.occupancy import Occupancy, Place
@@ -59,8 +60,8 @@ class View:
     """One pool, as seen by one item. Arrays are int64[R, N], for R resources and N rows, as in `Columns`.
 
     `used` is the resource usage, without the item's own.
-    `nominees` are the other, nominated items that the filters must count, each with its row. Scores ignore them.
-    `nominated` is the capacity held for them, or None if there is none.
+    `nominees` are the holds of single items that count against the item. Filters read `holds`, which has them all.
+    `nominated` is the capacity held for the nominees, or None if there is none.
     `standings` are the standing reservations that apply to the item, and `is_owner` says whether it has one itself.
     """
 
@@ -70,6 +71,7 @@ class View:
         "_overlay",
         "_place",
         "_targets",
+        "_tried",
         "_uid",
         "columns",
         "generation",
@@ -88,7 +90,7 @@ class View:
         self.pool = pool
         self.columns = columns = pool.columns()
         self.generation = generation
-        self._around, self._uid = around, item.uid
+        self._around, self._uid, self._tried = around, item.uid, besides
         self._overlay: Overlay | None = None
         occupancy = around.occupancy
         self._place = place = (item.kind, item.namespace)
@@ -113,6 +115,13 @@ class View:
         They can if `used` is the pool's own, unmodified array and no nomination applies.
         """
         return self.used is self.columns.used and self.nominated is None and not self.is_owner
+
+    @property
+    def holds(self) -> Sequence[Hold]:
+        """The waiting items whose place this item must leave alone, each with its row. See `state.holds`."""
+        if not self.standings:
+            return self.nominees
+        return [*self.nominees, *self._around.standings.holds(self.standings, self.columns, self._tried)]
 
     @property
     def removed(self) -> Mapping[str, Item | Group]:
@@ -189,6 +198,11 @@ class View:
     def is_placed(self, uid: str) -> bool:
         """Whether an item is assigned or reserved, and has not finished. Ignores a trial's changes."""
         return bool(self._around.occupancy.where(uid))
+
+    def leaving(self, row: int) -> list[str]:
+        """Return the UIDs of the terminating items on a row."""
+        occupancy, candidate = self._around.occupancy, self.columns.uids[row]
+        return [uid for uid in occupancy.ledger.items_on(candidate) if occupancy.where(uid)[candidate].target.leaving]
 
     def placed_terms(self) -> PlacedTerms:
         """Return the terms of the other assigned or reserved items, row by row."""
@@ -276,8 +290,11 @@ class View:
 
     def assumed(self, plugin: str) -> Mapping[ClaimKey, Assumption]:
         """Return a plugin's assumptions by claim, except the item's own. `related` may already show some of them."""
-        found = self._around.assumed.of_plugin(plugin, self._uid)
-        tried = None if self._overlay is None else self._overlay.assumed.of_plugin(plugin, self._uid)
+        if self._overlay is None:
+            return self._around.assumed.of_plugin(plugin, {self._uid})
+        stored = self._around.assumed
+        found = stored.of_plugin(plugin, {self._uid, *(stored.by_holder.keys() & self._overlay.evicted.keys())})
+        tried = self._overlay.assumed.of_plugin(plugin, {self._uid})
         return {**found, **tried} if found and tried else tried or found
 
     def is_forbidden(self, kind: str) -> bool:

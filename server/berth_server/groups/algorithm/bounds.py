@@ -72,8 +72,7 @@ def passing(cycle: Cycle, *, is_monotone: bool) -> Mask:
 async def possible(context: PlacementContext, group: Tree, places: Sequence[Region]) -> list[Region]:
     """Return the places in which counting does not rule out the group's minimum. Raises PluginError."""
     members = [item for leaf in leaves(group) for item in leaf.pending]
-    if any(context.kinds.of(item).eligibility.nominated(item) for item in members):
-        # A member's nomination holds capacity against the others only until that member is placed.
+    if any(map(context.has_own_place, members)):
         return list(places)
     is_monotone = all(context.is_independent(item) for item in members)
     mask = await _Counter(context, places, is_monotone).possible(group)

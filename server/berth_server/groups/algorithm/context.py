@@ -99,6 +99,10 @@ class PlacementContext:
             and not self._engines[item.kind].profile.custom_reads_use
         )
 
+    def has_own_place(self, item: Item) -> bool:
+        """Whether a member has a hold. That counts against the other members only until this one is placed."""
+        return bool(self.kinds.of(item).eligibility.nominated(item)) or item.uid in self._state.nominations
+
     def rows(self, view: View, region: Region) -> Rows:
         """Return the rows of a pool that are in the region, ascending."""
         if not region:

@@ -80,10 +80,11 @@ def is_same(now: Item, then: Item) -> bool:
     )
 
 
-def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]]) -> bool:
+def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]], *, any_claims: bool = False) -> bool:
     """Whether the members, placed in order, still fit their candidates, and each candidate is still in its region.
 
-    `members` must not be empty. This modifies `context.trial`, so discard the trial afterwards. Raises PluginError.
+    Unless `any_claims`, they must also get the same volumes and devices. `members` must not be empty. This modifies
+    `context.trial`, so discard the trial afterwards. Raises PluginError.
     """
     (region, *others), placed = {region for region, _ in members}, [each for _, each in members]
     shapes = Shapes(context, placed[0].item)
@@ -101,9 +102,10 @@ def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]
         if recheck(context.kinds.of(each.item), cycle, each.candidate) is not None:
             return False
         row = cycle.view.columns.row_of_uid[each.candidate]
-        if row not in context.rows(cycle.view, region) or cycle.reserve(row) != each.assumed:
+        assumed = cycle.reserve(row)
+        if row not in context.rows(cycle.view, region) or not (any_claims or assumed == each.assumed):
             return False
-        context.trial.place(each.item, each.candidate, each.assumed)
+        context.trial.place(each.item, each.candidate, assumed)
     return True
 
 

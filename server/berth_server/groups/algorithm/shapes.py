@@ -196,7 +196,7 @@ class Shapes:
     def __init__(self, context: PlacementContext, first: Item) -> None:
         cycle = context.cycle(first)
         self._profile = cycle.profile
-        self._kind = context.kinds.of(first)
+        self._context = context
         self._by_requests: dict[Hashable, list[int]] = {}
         self.view = cycle.view.detached()
         self._base = self.view.used.copy()
@@ -208,7 +208,7 @@ class Shapes:
         """Classify more members. Return False if they must be tried one by one instead. Raises PluginError."""
         pool = self.view.pool.key
         for item in members:
-            index = None if item.pool != pool or self._kind.eligibility.nominated(item) else self._index(item)
+            index = None if item.pool != pool or self._context.has_own_place(item) else self._index(item)
             if index is None:
                 return False
             self.of_member.append(index)

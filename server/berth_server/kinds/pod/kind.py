@@ -44,7 +44,8 @@ class _PodDecoding(KindDecoding):
     @override
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         if isinstance(resource, Pod):
-            item = with_ownership(item_of(resource, before=before), self._ownership)
+            item = item_of(resource, before=before, schedulers=self._ownership.schedulers)
+            item = with_ownership(item, self._ownership)
             return self.kept.added_to(item, resource)
         if isinstance(resource, policies.PolicyResource):
             return policies.policy_of(resource)

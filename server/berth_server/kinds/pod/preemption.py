@@ -39,6 +39,15 @@ class PodPreemption(KindPreemption):
         return any(owner.startswith("DaemonSet/") for owner in item.owners)
 
     @override
+    def may_block(self, placed: Item, pending: Item) -> bool:
+        """Terms include host ports and volumes. A Pod that the pending one must be near is never in its way."""
+        own, theirs = needs_of(pending), needs_of(placed)
+        if any(term.selector.matches(placed.labels) for term in own.affinities.required):
+            return False
+        both_use_devices = (own.resource_claims or own.extended) and (theirs.resource_claims or theirs.extended)
+        return bool(both_use_devices or (placed.terms and pending.terms) or self.blocking_keys(placed, pending))
+
+    @override
     def blocking_keys(self, placed: Item, pending: Item) -> list[str]:
         """Return the topology keys of the anti-affinity terms and spread constraints between the two Pods.
 

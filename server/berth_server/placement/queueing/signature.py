@@ -22,7 +22,7 @@ def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
     Only a tree with no placed members has a signature. The members of each PodGroup must also be alike, because
     otherwise their order affects the result. Raises PluginError.
     """
-    if not 0 < len(waiting) <= MOST_MEMBERS or any(reader.kind(item).eligibility.nominated(item) for item in waiting):
+    if not 0 < len(waiting) <= MOST_MEMBERS or any(item.uid in reader.state.nominations for item in waiting):
         return None
     if len(waiting) < _size(reader, top):
         return None  # some members are placed or have finished

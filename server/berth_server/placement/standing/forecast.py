@@ -1,11 +1,11 @@
-"""Predicts how capacity is freed as the placed items (Pods or Runs) end.
+"""Predicts what is freed as the placed items (Pods or Runs) end.
 
 An item with a declared maximum run time ends at that time at the latest. For any other item the guess is that it runs
 about as long again as it has so far. A guess only chooses where to reserve; backfill relies on declared times alone.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
 
@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.kinds import Kinds
-from berth_server.groups.algorithm.context import Pause
+from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item, Requests
@@ -29,13 +29,19 @@ class OutdatedError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class _Ends:
-    """The items of one pool that will end. The last three arrays have one entry for each item."""
+    """The items of one pool that will end. The last four fields have one entry for each item."""
 
     columns: Columns
     used: Int64s
+    items: Sequence[Item]
     rows: NDArray[np.intp]
     amounts: Int64s
     seconds: NDArray[np.float64]
+
+
+Blockers = Mapping[PoolKey, NDArray[np.intp]]
+"""The positions in `_Ends` of the items that may keep an owner away by more than their requests."""
+Blocks = Callable[[Item], bool]
 
 
 class Forecast:
@@ -59,19 +65,40 @@ class Forecast:
         ).tolist()
         return seconds
 
-    def at(self, seconds: float) -> Trial:
-        """Return a trial in which the items that end within `seconds` use no capacity."""
-        used = {}
+    async def blockers(self, blocks: Blocks, pause: Pause) -> Blockers:
+        """Find the items for which `blocks` is true. Pools without any are left out."""
+        by_pool = {}
+        for key, ends in self._pools.items():
+            positions = []
+            for some in chunks(range(len(ends.items))):
+                await pause()
+                positions += [position for position in some if blocks(ends.items[position])]
+            if positions:
+                by_pool[key] = np.array(positions, np.intp)
+        return by_pool
+
+    async def at(self, seconds: float, blockers: Blockers, pause: Pause) -> Trial:
+        """Return a trial in which the items that end within `seconds` use no capacity, and such `blockers` are gone."""
+        used: dict[PoolKey, tuple[Columns, Int64s]] = {}
+        gone: list[str] = []
         for key, ends in self._pools.items():
             left, ended = ends.used.T.copy(), ends.seconds <= seconds
+            if key in blockers:
+                gone += [ends.items[position].uid for position in blockers[key][ended[blockers[key]]].tolist()]
+                ended[blockers[key]] = False  # their removal frees their capacity
             np.subtract.at(left, ends.rows[ended], ends.amounts[ended])
             used[key] = ends.columns, np.maximum(left.T, 0)
-        return _Later(self._state, used)
+        trial = _Later(self._state, used)
+        for some in chunks(gone):
+            await pause()
+            for uid in some:
+                trial.remove(uid)
+        return trial
 
     async def _read(self, columns: Columns, now: int, pause: Pause) -> _Ends:
         ledger, items, used = self._state.occupancy.ledger, self._state.items, columns.used.copy()
         shapes: dict[Requests, int] = {}
-        rows, of_item, seconds = [], [], []
+        ending, rows, of_item, seconds = [], [], [], []
         for row, candidate in enumerate(columns.uids):
             await pause()
             used[:, row] = columns.used[:, row]
@@ -79,16 +106,21 @@ class Forecast:
             for guess, item in _guesses(
                 (each for each in placed if not self._kinds.of(each).simulation.is_daemon(each)), now
             ):
+                ending.append(item)
                 rows.append(row)
                 of_item.append(shapes.setdefault(ledger.own(candidate, item.uid), len(shapes)))
                 seconds.append(guess)
         table = [[each.get(name, 0) for name in columns.resources] for each in map(dict, shapes)]
         amounts = np.array(table, np.int64).reshape(len(table), len(columns.resources))[np.array(of_item, np.intp)]
-        return _Ends(columns, used, np.array(rows, np.intp), amounts, np.array(seconds, np.float64))
+        return _Ends(columns, used, ending, np.array(rows, np.intp), amounts, np.array(seconds, np.float64))
 
 
 class _Later(Trial):
-    """A trial on top of a predicted usage. Ended items still count for affinity, which a reservation cannot keep."""
+    """A trial on top of a predicted usage.
+
+    Only blockers are removed one by one. For all items that would take seconds, and would remove the targets of the
+    owner's affinity.
+    """
 
     __slots__ = ("_later",)
 
@@ -130,10 +162,13 @@ def _guesses(items: Iterable[Item], now: int) -> Iterator[tuple[float, Item]]:
         yield factor * max(now - item.arrival, 0) / SECOND, item
 
 
-def prospect(state: ClusterState, kept: Mapping[str, Requests], now: int) -> tuple[float, float]:
+def prospect(
+    state: ClusterState, kept: Mapping[str, Requests], now: int, blocks: Blocks | None = None
+) -> tuple[float, float]:
     """Return the seconds until `kept` is free by declared times, or infinity, and the share of it that is in use.
 
-    The share is that of the scarcest resource. Every candidate of `kept` must be known.
+    The share is that of the scarcest resource. Every candidate of `kept` must be known. `blocks` is given if the owner
+    waits for more than capacity. Then the start is unknown, and each blocker on those candidates adds to the share.
     """
     ledger, wait, needed, missing = state.occupancy.ledger, 0.0, Counter[str](), Counter[str]()
     for uid, requests in kept.items():
@@ -149,4 +184,8 @@ def prospect(state: ClusterState, kept: Mapping[str, Requests], now: int) -> tup
             lack = {name: amount - freed.get(name, 0) for name, amount in lack.items()}
         if max(lack.values(), default=0) > 0:
             wait = inf
-    return wait, max((missing[name] / needed[name] for name in needed), default=0.0)
+    share = max((missing[name] / needed[name] for name in needed), default=0.0)
+    if blocks is None:
+        return wait, share
+    there = (state.items[other] for uid in kept for other in ledger.items_on(uid) if other in state.items)
+    return inf, share + 1 + sum(map(blocks, there))

@@ -11,11 +11,12 @@ from typing import Final
 
 from berth_server.config.queue import QueueConfig
 from berth_server.framework.contracts import PluginError
+from berth_server.groups.algorithm.bounds import classify
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.algorithm.recheck import placed_leaves, still_fit
 from berth_server.groups.model.assembly import ReadyTree
-from berth_server.groups.model.outcome import Outcome, Placed, Region
+from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
@@ -26,11 +27,10 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.standing.forecast import Forecast, OutdatedError, prospect
+from berth_server.placement.standing.forecast import Blockers, Blocks, Forecast, OutdatedError, prospect
 from berth_server.queue.key import QueueKey
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.standing import Standing
-from berth_server.state.trial import Trial
 
 PERIOD_SECONDS: Final = 5.0
 """How often `check` must be called. The backfill window is shortened by this much, since it is updated only then."""
@@ -42,11 +42,20 @@ TRIES_A_CHECK: Final = 8
 _BISECTIONS: Final = 10
 
 
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    """Where an owner is to go."""
+
+    placed: list[tuple[Region, Placed]]
+    blocks: Blocks | None
+    """Set if the owner waits for more than capacity: whether a placed item may be in its way."""
+
+
 @dataclass(slots=True)
 class _Progress:
     """The history of one reservation. Times are monotonic seconds."""
 
-    placed: list[tuple[Region, Placed]]
+    plan: _Plan
     review_at: float
     least_missing: float = inf
     advanced_at: float = -inf
@@ -122,16 +131,17 @@ class StandingKeeper:
         owner = None if key is None else await self._owner(key)
         if owner is None:
             return None
-        outcome, wall = await self._soonest(owner, forecast), self._reader.clock.wall()
-        is_valid = self._is_valid(progress, owner, forecast)
-        if outcome is None or not self._is_current(owner, outcome):
-            return standing if is_valid else None
-        new = _standing(owner, outcome, standing.created_at)
-        if is_valid and not _is_better(
-            prospect(self._state, new.kept, wall), prospect(self._state, standing.kept, wall)
+        plan = await self._soonest(owner, forecast)
+        valid = await self._validated(progress.plan, owner, forecast)
+        progress.plan = valid or progress.plan
+        if plan is None or not self._is_current(owner, plan):
+            return standing if valid else None
+        new, wall = _standing(owner, plan, standing.created_at), self._reader.clock.wall()
+        if valid and not _is_better(
+            prospect(self._state, new.kept, wall, plan.blocks), prospect(self._state, standing.kept, wall, valid.blocks)
         ):
             return replace(standing, members=new.members, order=new.order)
-        progress.placed, progress.promised = _placements(outcome), inf
+        progress.plan, progress.promised = plan, inf
         self._count("moved")
         return new
 
@@ -147,16 +157,16 @@ class StandingKeeper:
                 return
             owner = await self._owner(key)
             since = min(item.arrival for item in owner.members) if owner is not None else due
-            outcome = None if owner is None or since > due else await self._soonest(owner, forecast)
+            plan = None if owner is None or since > due else await self._soonest(owner, forecast)
             now = self._reader.clock.monotonic()
-            if owner is None or outcome is None:
+            if owner is None or plan is None:
                 self._hopeless[key.uid] = now + ((since - due) / SECOND if since > due else HOPELESS_SECONDS)
-            elif self._is_current(owner, outcome):
+            elif self._is_current(owner, plan):
                 if last is not None:
                     self._end(last, "displaced")
-                self._progress[key.uid] = _Progress(_placements(outcome), now + REVIEW_SECONDS)
+                self._progress[key.uid] = _Progress(plan, now + REVIEW_SECONDS)
                 self._count("created")
-                self._publish(_standing(owner, outcome, self._reader.clock.wall()))
+                self._publish(_standing(owner, plan, self._reader.clock.wall()))
                 # The owner must leave its class of equal keys, which may not use the reservation.
                 self._queue.activate(key.uid, now)
                 self._notifier.notify()
@@ -182,46 +192,65 @@ class StandingKeeper:
             return None
         return _Owner(key, subject, tree, members)
 
-    async def _soonest(self, owner: _Owner, forecast: Forecast) -> Outcome | None:
+    async def _soonest(self, owner: _Owner, forecast: Forecast) -> _Plan | None:
         """Return the placement that the forecast allows first, or None if the owner never fits."""
         pause = ShortSteps(self._reader.clock)
         await forecast.add({item.pool for item in owner.members}, self._reader.clock.wall(), pause)
+        blockers: Blockers = {}
+        best = await evaluate(await self._context(forecast, inf, blockers), owner.tree, skip=True)
+        if not best.placed and (blockers := await forecast.blockers(self._blocks(owner), pause)):
+            best = await evaluate(await self._context(forecast, inf, blockers), owner.tree, skip=True)
+        if not best.placed:
+            return None
         times = [-1.0, *forecast.times()]
-        best = await evaluate(self._context(forecast.at(inf), pause), owner.tree, skip=True)
         low, high = 0, len(times) - 1
-        for _ in range(_BISECTIONS if best.placed else 0):
+        for _ in range(_BISECTIONS):
             if low == high:
                 break
             middle = (low + high) // 2
-            outcome = await evaluate(
-                self._context(forecast.at(times[middle]), pause), owner.tree, search=False, skip=True
-            )
+            context = await self._context(forecast, times[middle], blockers)
+            outcome = await evaluate(context, owner.tree, search=False, skip=True)
             best, low, high = (outcome, low, middle) if outcome.placed else (best, middle + 1, high)
-        return best if best.placed else None
+        placed = [(leaf.region, member) for leaf in placed_leaves(best) for member in leaf.placed]
+        return _Plan(placed, self._blocks(owner) if blockers else None)
 
-    def _is_valid(self, progress: _Progress, owner: _Owner, forecast: Forecast) -> bool:
-        """Whether the reserved placement will pass all filters once its capacity is free."""
-        now = {item.uid: item for item in owner.members}
-        if any(each.item.uid not in now or now[each.item.uid].spec != each.item.spec for _, each in progress.placed):
-            return False
+    async def _validated(self, plan: _Plan, owner: _Owner, forecast: Forecast) -> _Plan | None:
+        """Return the plan with what it waits for now, or None if it would not pass the filters once that has ended."""
+        specs = {item.uid: item.spec for item in owner.members}
+        if any(member.item.uid not in specs or specs[member.item.uid] != member.item.spec for _, member in plan.placed):
+            return None
+        blocks = self._blocks(owner)
         try:
-            return still_fit(self._context(forecast.at(inf), ShortSteps(self._reader.clock)), progress.placed)
+            if still_fit(await self._context(forecast, inf, {}), plan.placed, any_claims=True):
+                return _Plan(plan.placed, None)
+            blockers = await forecast.blockers(blocks, ShortSteps(self._reader.clock))
+            fits = still_fit(await self._context(forecast, inf, blockers), plan.placed, any_claims=True)
         except PluginError:
-            return False
+            return None
+        return _Plan(plan.placed, blocks) if fits else None
 
-    def _is_current(self, owner: _Owner, outcome: Outcome) -> bool:
+    def _blocks(self, owner: _Owner) -> Blocks:
+        examples = [alike[0] for alike in classify(owner.members, by_labels=False)]
+        kinds = self._reader.kinds
+        return lambda placed: any(
+            placed.kind == member.kind and kinds.of(member).preemption.may_block(placed, member) for member in examples
+        )
+
+    def _is_current(self, owner: _Owner, plan: _Plan) -> bool:
         """Whether the members still wait and the candidates still exist, after the pauses of an evaluation."""
         items = (self._state.items.get(item.uid) for item in owner.members)
         waits = all(item is not None and not item.assigned and item.uid not in self._state.holds for item in items)
-        return waits and all(each.candidate in self._state.candidates for each in outcome.placed)
+        return waits and all(member.candidate in self._state.candidates for _, member in plan.placed)
 
-    def _context(self, trial: Trial, pause: ShortSteps) -> PlacementContext:
+    async def _context(self, forecast: Forecast, seconds: float, blockers: Blockers) -> PlacementContext:
+        pause = ShortSteps(self._reader.clock)
+        trial = await forecast.at(seconds, blockers, pause)
         return PlacementContext(self._state, self._reader.engines_of(""), self._reader.kinds, trial, pause)
 
     def _publish(self, standing: Standing) -> None:
         """Store a reservation with its current expected start, and note its progress."""
         progress, now, wall = self._progress[standing.uid], self._reader.clock.monotonic(), self._reader.clock.wall()
-        wait, missing = prospect(self._state, standing.kept, wall)
+        wait, missing = prospect(self._state, standing.kept, wall, progress.plan.blocks)
         progress.promised = min(progress.promised, now + wait)
         if missing < progress.least_missing:
             progress.least_missing, progress.advanced_at = missing, now
@@ -249,14 +278,10 @@ def _is_better(new: tuple[float, float], old: tuple[float, float]) -> bool:
     return new[0] < old[0] if old[0] < inf else new[1] < old[1]
 
 
-def _placements(outcome: Outcome) -> list[tuple[Region, Placed]]:
-    return [(leaf.region, each) for leaf in placed_leaves(outcome) for each in leaf.placed]
-
-
-def _standing(owner: _Owner, outcome: Outcome, created_at: int) -> Standing:
+def _standing(owner: _Owner, plan: _Plan, created_at: int) -> Standing:
     sums: dict[str, Counter[str]] = {}
-    for each in outcome.placed:
-        sums.setdefault(each.candidate, Counter()).update(dict(each.item.requests))
+    for _, placed in plan.placed:
+        sums.setdefault(placed.candidate, Counter()).update(dict(placed.item.requests))
     kept = {uid: tuple(sorted(amounts.items())) for uid, amounts in sums.items()}
     key, subject = owner.key, owner.subject
     pools, members = sorted({item.pool for item in owner.members}), frozenset(item.uid for item in owner.members)
@@ -271,4 +296,5 @@ def _standing(owner: _Owner, outcome: Outcome, created_at: int) -> Standing:
         members,
         kept,
         created_at,
+        assignments=tuple((placed.item.uid, placed.candidate) for _, placed in plan.placed),
     )

@@ -1,6 +1,6 @@
 """What one Pod needs from the devices of each Node, on one view. This is the plugin's PreFilter result."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -21,7 +21,7 @@ from berth_server.kinds.pod.devices.allocator import (
 from berth_server.kinds.pod.devices.claims import Claim, Option, allocation_of
 from berth_server.kinds.pod.devices.conditions import failed_condition
 from berth_server.kinds.pod.devices.index import DeviceIndex
-from berth_server.kinds.pod.devices.inventory import INCOMPLETE
+from berth_server.kinds.pod.devices.inventory import INCOMPLETE, DeviceId
 from berth_server.kinds.pod.devices.layout import UNKNOWN, Layout, SiteResults, selected
 from berth_server.kinds.pod.devices.objects import Allocation
 from berth_server.kinds.pod.devices.pod_claims import is_hypothetical, released_claims, unused_name
@@ -145,8 +145,11 @@ class Demand:
 
     def reserve(self, row: int) -> Assumptions:
         """Return an assumption for each of the Pod's claims on a feasible row."""
+        return self.assumptions(row, self.solve(row).picks if self.variant(row).pending else ())
+
+    def assumptions(self, row: int, picks: Sequence[Pick]) -> Assumptions:
+        """Return an assumption for each of the Pod's claims, if the pending ones get these devices."""
         variant, node = self.variant(row), self.view.columns.names[row]
-        picks = self.solve(row).picks if variant.pending else ()
         chosen = [
             (claim, allocation_for(claim, [each for each in picks if each.claim == number], node))
             for number, claim in enumerate(variant.pending)
@@ -179,9 +182,16 @@ class Demand:
             claims, site = self.variant(row).pending, layout.site(row)
             yield claims, site, DeviceSearch([each.requests for each in claims], classes, site, uses, NODE_STEPS)
 
-    def solve(self, row: int) -> DeviceSolution:
-        """Search one Node without the cache."""
-        ((claims, site, search),) = self.searches([row])
+    def solve(
+        self, row: int, *, last: Collection[DeviceId] = (), released: frozenset[ClaimKey] = frozenset()
+    ) -> DeviceSolution:
+        """Search one Node without the cache. The devices `last` are tried last, and the claims `released` are free."""
+        index, claims = self.index, self.variant(row).pending
+        index.usage.show(self._assumed, self._released | released)
+        site = index.layout(self.view).site(row)
+        if last:
+            site = replace(site, devices=tuple(sorted(site.devices, key=lambda device: device.id in last)))
+        search = DeviceSearch([claim.requests for claim in claims], index.classes, site, index.usage.uses, NODE_STEPS)
         return _solved(search, claims, site)
 
     def _show(self) -> None:

@@ -1,6 +1,6 @@
 """Finds the ResourceClaims of a Pod. For a Pod that does not exist yet, it imagines the claims of its templates."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from itertools import count
 
@@ -61,7 +61,11 @@ def pod_claims(item: Item, view: View) -> list[PodClaim] | DeviceRefusal:
 
 def released_claims(view: View) -> frozenset[ClaimKey]:
     """Return the claims that a what-if frees, because it removes all their consumers."""
-    index, removed = view.index(DeviceIndex), view.removed
+    return freed_by(view.index(DeviceIndex), view.removed)
+
+
+def freed_by(index: DeviceIndex, removed: Collection[str]) -> frozenset[ClaimKey]:
+    """Return the claims that have consumers, all of which are among these UIDs."""
     return frozenset(
         claim.key
         for uid in removed

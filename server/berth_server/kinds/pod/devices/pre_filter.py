@@ -1,24 +1,22 @@
 """Builds a Pod's Demand: its claims, and the devices that are held for others."""
 
-from collections.abc import Mapping
-
-import numpy as np
-
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.caveats import unevaluable
 from berth_server.kinds.pod.devices.demand import Demand
+from berth_server.kinds.pod.devices.holding import held_devices
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.resources import unlisted
+from berth_server.kinds.pod.holds import Assumed, with_held_claims
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
-from berth_server.objects.assumptions import Assumption, ClaimKey
+from berth_server.objects.assumptions import Assumptions, ClaimKey
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
 
-def demand_of(item: Item, view: View, assumed: Mapping[ClaimKey, Assumption] | None = None) -> Demand | None:
+def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand | None:
     """Return None if the Pod needs no devices. Claims that Berth cannot evaluate are skipped, and get a caveat."""
     index, classes, routing = view.index(DeviceIndex), extended.delegated(item, view), routing_of(item)
     own = pod_claims(item, view) if needs_of(item).resource_claims and not unlisted(view) else []
@@ -35,13 +33,12 @@ def demand_of(item: Item, view: View, assumed: Mapping[ClaimKey, Assumption] | N
     return demand
 
 
-def _held(item: Item, view: View, own: set[ClaimKey]) -> Mapping[ClaimKey, Assumption]:
-    """Return the view's assumptions, and the devices that Berth's nominated Pods would get on their Nodes."""
-    held = view.assumed(DYNAMIC_RESOURCES)
-    for row, other in view.nominees:
-        needs, is_peer = needs_of(other), item.group and (other.namespace, other.group) == (item.namespace, item.group)
-        if routing_of(other).holds_devices and (needs.resource_claims or needs.extended) and not is_peer:
-            demand = demand_of(other, view, held)
-            if demand is not None and not demand.filter(np.array([row]))[0]:
-                held = {each.claim: each for each in demand.reserve(row) if each.claim not in own} | dict(held)
-    return held
+def _held(item: Item, view: View, own: set[ClaimKey]) -> Assumed:
+    """Return the view's assumptions, and the devices of the holds. The claims `own` are left for the Pod to decide."""
+
+    def choose(owner: Item, row: int, assumed: Assumed) -> Assumptions:
+        demand = demand_of(owner, view, assumed) if routing_of(owner).holds_devices else None
+        chosen = () if demand is None else held_devices(demand, row)
+        return tuple(assumption for assumption in chosen if assumption.claim not in own)
+
+    return with_held_claims(item, view, DYNAMIC_RESOURCES, choose)

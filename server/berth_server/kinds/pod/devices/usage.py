@@ -1,6 +1,6 @@
 """Tracks which devices are in use: by stored allocations, and by those that reservations and trials assume."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import dataclass
@@ -42,6 +42,7 @@ class Usage:
         self._claims = claims
         self._changed = changed
         self._counted: dict[ClaimKey, list[_Use]] = {}
+        self._users: dict[DeviceId, set[ClaimKey]] = {}
         self._assumed: dict[ClaimKey, Assumption] = {}
         self._released: AbstractSet[ClaimKey] = frozenset()
 
@@ -61,6 +62,10 @@ class Usage:
         """Return the claim's stored allocation, unless it is released."""
         return None if claim.key in self._released else claim.allocation
 
+    def claims_on(self, devices: Iterable[DeviceId]) -> frozenset[ClaimKey]:
+        """Return the claims that use any of these devices."""
+        return frozenset(key for device in devices for key in self._users.get(device, ()))
+
     def recount(self, key: ClaimKey) -> None:
         """Update the uses of one claim. A stored allocation overrides an assumption about the same claim."""
         claim, assumption = self._claims.get(key), self._assumed.get(key)
@@ -77,10 +82,12 @@ class Usage:
             return
         for device, share in before:
             self.uses[device].remove(share)
+            self._users[device].discard(key)
             if not self.uses[device]:
-                del self.uses[device]
+                del self.uses[device], self._users[device]
         for device, share in now:
             self.uses.setdefault(device, []).append(share)
+            self._users.setdefault(device, set()).add(key)
         for pool in {device[:2] for device, _ in (*before, *now)}:
             self._changed(pool)
 

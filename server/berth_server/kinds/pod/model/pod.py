@@ -1,7 +1,7 @@
 """Translates a Pod to an Item, so that the rest of the scheduler does not depend on the Pod API."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Final
@@ -46,7 +46,9 @@ class Routing:
     allocates: bool = True
     """False if the Pod is this server's, and the server may not allocate devices."""
     holds_devices: bool = False
-    """Whether this server allocates the Pod's devices, and so holds them while the Pod is nominated."""
+    """Whether this server allocates the Pod's devices, so that a hold of the Pod covers them."""
+    is_ours: bool = False
+    """Whether the Pod names this server. If not, its nomination counts as in kube-scheduler: on its Node alone."""
 
 
 def routing_of(item: Item) -> Routing:
@@ -55,8 +57,8 @@ def routing_of(item: Item) -> Routing:
     return routing
 
 
-def item_of(pod: Pod, *, before: Item | None = None) -> Item:
-    """Translate a Pod. `before` is the previous version of the item with the same UID, if any."""
+def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] = ()) -> Item:
+    """Translate a Pod. `before` is its previous version, if any, and `schedulers` are the names of this server."""
     metadata, spec, status = pod.metadata, pod.spec or PodSpec(), pod.status or PodStatus()
     needs = parse_pod(spec, metadata, status)
     node, phase = spec.node_name or "", status.phase or ""
@@ -75,7 +77,7 @@ def item_of(pod: Pod, *, before: Item | None = None) -> Item:
         labels=_shared_labels(tuple(sorted((metadata.labels or {}).items()))),
         stage=stage,
         spec=before.spec if before is not None and before.spec == needs else needs,
-        status=_routing(needs, metadata, status),
+        status=_routing(needs, metadata, status, schedulers),
         phase=_shared_text(phase),
         priority=needs.priority,
         arrival=micros(metadata.creation_timestamp) or 0,
@@ -124,9 +126,9 @@ def _is_unready(conditions: Iterable[PodCondition]) -> bool:
     return False
 
 
-def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus) -> Routing:
+def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, schedulers: Container[str]) -> Routing:
     is_runtime = bool((metadata.labels or {}).get(RUNTIME_LABEL))
-    routing = _shared_routing(needs.scheduler_name, needs.gates, is_runtime)
+    routing = _shared_routing(needs.scheduler_name, needs.gates, is_runtime, needs.scheduler_name in schedulers)
     made, extended = status.resource_claim_statuses, status.extended_resource_claim_status
     if not made and extended is None:
         return routing
@@ -156,8 +158,8 @@ def _shared_labels(labels: tuple[tuple[str, str], ...]) -> dict[str, str]:
 
 
 @lru_cache(maxsize=1024)
-def _shared_routing(scheduler: str, gates: tuple[str, ...], is_runtime: bool) -> Routing:  # noqa: FBT001
-    return Routing(scheduler, gates, is_runtime)
+def _shared_routing(scheduler: str, gates: tuple[str, ...], is_runtime: bool, is_ours: bool) -> Routing:  # noqa: FBT001
+    return Routing(scheduler, gates, is_runtime, is_ours=is_ours)
 
 
 def _eviction_mark(conditions: Iterable[PodCondition]) -> str:

@@ -5,7 +5,7 @@ The rules are those of kube-scheduler's InterPodAffinity:
 - An existing Pod counts toward the new Pod's required affinity only if it matches all the required terms.
 - If no existing Pod matches those terms but the new Pod does, the new Pod may go to any Node with the topology keys.
 - The required anti-affinity of existing Pods is enforced like the new Pod's own.
-- A nominated Pod counts in anti-affinity on its own Node only, not in the rest of the topology domain.
+- The owner of a hold counts in anti-affinity, but not in affinity. See `held_domains` for where.
 """
 
 from collections.abc import Hashable, Iterable, Mapping
@@ -17,6 +17,7 @@ from typing import Any, ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted
+from berth_server.kinds.pod.holds import held_domains
 from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
@@ -25,6 +26,7 @@ from berth_server.kinds.pod.related import NAMESPACE, namespace_labels
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import EVERYTHING
 from berth_server.queue.events import QueueingHints
+from berth_server.state.holds import Hold
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -65,23 +67,23 @@ class InterPodAffinity(Flat):
         """Find the Pods that match this Pod's terms, and the terms of existing Pods that match this Pod."""
         own = needs_of(item).affinities
         bearing = _bearing(item, view) if view.bears_anywhere else []
-        repelling = _repelling_nominees(item, view)
+        repelling = _repelling_holds(item, view)
         if own == _NONE and not bearing and not repelling:
             return None
         codes = np.zeros(len(view.columns), np.uint8)
-        if repelling:
-            codes[repelling] = _EXISTING
+        for key, holds in repelling.items():
+            codes[held_domains(view, key, holds)] = _EXISTING
         for bears, counts in bearing:
             if bears.role is TermRole.REPELS:
                 codes[_in_domains(bears.term.topology_key, counts, view)] = _EXISTING
         for term in own.repelled:
             codes[_in_domains(term.topology_key, _count((term,), view), view)] = _ANTI_AFFINITY
-            if view.nominees:
-                codes[_nominated((term,), view)] = _ANTI_AFFINITY
+            if holds := _matching_holds((term,), view):
+                codes[held_domains(view, term.topology_key, holds)] = _ANTI_AFFINITY
         if own.required:
             far = ~_near(own.required, item, view)
             # A nominated Pod cannot satisfy the terms, but kube-scheduler then reports a conflict on its Node first.
-            far[[row for row in _nominated(own.required, view) if codes[row]]] = False
+            far[[row for row, _ in _matching_holds(own.required, view) if codes[row]]] = False
             codes[far] = _AFFINITY
         return _Prepared(codes, _sums(own, bearing, view))
 
@@ -92,7 +94,7 @@ class InterPodAffinity(Flat):
     def signature(self, item: Item, view: View) -> Hashable:
         """Return the class key, or None if the Pod has no terms and no other Pod's term selects it."""
         moot = needs_of(item).affinities == _NONE and not (view.bears_anywhere and _bearing(item, view))
-        return None if moot and not _repelling_nominees(item, view) else self.class_key(item)
+        return None if moot and not _repelling_holds(item, view) else self.class_key(item)
 
     def exclusions(self, item: Item, view: View) -> list[tuple[Term, str]]:
         """See Excluding. These are the required anti-affinity terms that match the Pod itself."""
@@ -103,7 +105,8 @@ class InterPodAffinity(Flat):
         own = needs_of(item).affinities
         selecting = tuple(_selects(each.term, item, view) for each in own.bearings)
         bearing = frozenset(bears for bears, _ in _bearing(item, view))
-        return own, item.namespace, selecting, bearing, tuple(_repelling_nominees(item, view))
+        held = tuple((key, row) for key, holds in _repelling_holds(item, view).items() for row, _ in holds)
+        return own, item.namespace, selecting, bearing, held
 
     def repulsion(self, prepared: _Prepared, item: Item, view: View) -> tuple[Codes, Codes] | None:
         """See Repeatable. The Pod may match its own terms only if they repel it from domains of one Node each."""
@@ -154,22 +157,21 @@ def _bearing(item: Item, view: View) -> list[tuple[PlacedTerm, Int64s]]:
     return view.terms(bears, (namespace, frozenset(labels.items()), frozenset(around.items())))
 
 
-def _repelling_nominees(item: Item, view: View) -> list[int]:
-    """Return the rows with a nominated Pod whose required anti-affinity matches this Pod."""
-    return [
-        row
-        for row, other in view.nominees
-        if other.terms
-        for term in needs_of(other).affinities.repelled
-        if _selects(term, item, view) and view.domains(term.topology_key).present[row]
-    ]
+def _repelling_holds(item: Item, view: View) -> dict[str, list[Hold]]:
+    """Return the holds whose owner's required anti-affinity matches this Pod, by topology key."""
+    by_key: dict[str, list[Hold]] = {}
+    for row, owner in view.holds:
+        for term in needs_of(owner).affinities.repelled if owner.terms else ():
+            if _selects(term, item, view) and view.domains(term.topology_key).present[row]:
+                by_key.setdefault(term.topology_key, []).append((row, owner))
+    return by_key
 
 
-def _nominated(terms: tuple[Term, ...], view: View) -> list[int]:
-    """Return the rows that have the topology keys, and a nominated Pod that matches all of the terms."""
+def _matching_holds(terms: tuple[Term, ...], view: View) -> list[Hold]:
+    """Return the holds whose owner matches all of the terms, on rows that have the topology keys."""
     return [
-        row
-        for row, other in view.nominees
+        (row, other)
+        for row, other in view.holds
         if all(_selects(term, other, view) and view.domains(term.topology_key).present[row] for term in terms)
     ]
 

@@ -12,6 +12,7 @@ import numpy as np
 
 from berth_server.framework.contracts import Codes, Lifted, Nearest
 from berth_server.kinds.pod.model.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
+from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import VOLUMES
@@ -138,9 +139,11 @@ class NodeVolumes(Flat):
 
 
 def _in_use(view: View, use: ClaimUse) -> Mask:
-    """Return the rows that a ReadWriteOncePod claim rules out: all if a Pod uses it, or else those of its nominees."""
-    rows = np.full(len(view.columns), bool(view.terms(lambda term: term == use, use)))
-    rows[[row for row, other in view.nominees if use in other.terms]] = True
+    """Return the rows that a ReadWriteOncePod claim rules out: all, if a Pod uses it or Berth holds it for one."""
+    holds = [(row, owner) for row, owner in view.holds if use in owner.terms]
+    is_taken = view.terms(lambda term: term == use, use) or any(routing_of(owner).is_ours for _, owner in holds)
+    rows = np.full(len(view.columns), bool(is_taken))
+    rows[[row for row, _ in holds]] = True
     return rows
 
 

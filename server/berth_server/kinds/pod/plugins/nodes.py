@@ -72,11 +72,11 @@ def selected(view: View, needs: PodNeeds) -> Mask:
 
 
 def conflicting(view: View, conflicts: Callable[[Hashable], bool], asker: Hashable) -> Mask:
-    """Return the rows on which a placed or nominated Pod has a conflicting term. See `View.terms` for `asker`."""
+    """Return the rows on which a placed Pod or a hold has a conflicting term. See `View.terms` for `asker`."""
     taken = np.zeros(len(view.columns), np.bool_)
     for _, counts in view.terms(conflicts, asker):
         taken |= counts > 0
-    for row, other in view.nominees:
+    for row, other in view.holds:
         taken[row] |= any(map(conflicts, other.terms))
     return taken
 

@@ -177,9 +177,9 @@ def _filter_codes(needs: PodNeeds, item: Item, view: View) -> Codes:
         has_enough = len(scope.domains) >= spread.min_domains
         least = _least(sums, scope) if has_enough else 0
         found = domains.spread(sums)
-        for row, count in _nominated(spread, item, view).items() if view.nominees else ():
+        for row, count in _held(spread, item, view).items():
             if scope.included[row]:
-                # Nominated Pods count only while their own Node is filtered. They can also raise the minimum.
+                # The owners of holds count only while their own Node is filtered. They can also raise the minimum.
                 raised = sums.copy()
                 raised[domains.codes[row]] += count
                 found[row] += count - (_least(raised, scope) - least if has_enough else 0)
@@ -204,13 +204,12 @@ def _least(sums: Int64s, scope: _Scope) -> int:
     return counted.item(counted.argmin())
 
 
-def _nominated(spread: Spread, item: Item, view: View) -> Counter[int]:
-    """Count the matching nominated Pods by row."""
-    return Counter(
-        row
-        for row, other in view.nominees
-        if other.namespace == item.namespace and spread.selector.matches(other.labels)
-    )
+def _held(spread: Spread, item: Item, view: View) -> Mapping[int, int]:
+    """Count the matching owners of holds by row."""
+    rows = [
+        row for row, other in view.holds if other.namespace == item.namespace and spread.selector.matches(other.labels)
+    ]
+    return Counter(rows) if rows else {}
 
 
 def _count(spread: Spread, item: Item, view: View) -> Int64s:

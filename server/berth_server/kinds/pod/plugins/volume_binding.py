@@ -16,7 +16,7 @@ from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import STORAGE
 from berth_server.kinds.pod.volumes.choices import next_step
 from berth_server.kinds.pod.volumes.facts import VOLUME
-from berth_server.kinds.pod.volumes.planning import VolumePlan, waiting_claims
+from berth_server.kinds.pod.volumes.planning import VolumePlan, plan_volumes
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
@@ -44,8 +44,7 @@ class VolumeBinding(Flat):
         needs = needs_of(item)
         if not (needs.claims or needs.claim_templates) or view.is_forbidden(VOLUME):
             return None
-        waiting = list(waiting_claims(item, view))
-        return VolumePlan(view, waiting) if waiting else None
+        return plan_volumes(item, view)
 
     def class_key(self, item: Item) -> Hashable:
         """Return the claims and their templates."""

@@ -70,15 +70,15 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Iterator[int]:
     if not limits or (lowest := np.minimum.reduce(list(limits.values()))).min(initial=_NO_LIMIT) == _NO_LIMIT:
         return
     placed, names = view.placed_terms(), view.columns.names
-    nominated: dict[int, list[Hashable]] = {}
+    held: dict[int, list[Hashable]] = {}
     most = placed.at_most((ClaimUse, NewClaim, InlineDisk)) + _attachments(view) + len(wanted)
-    for row, other in view.nominees:
-        nominated.setdefault(row, []).extend(other.terms)
+    for row, other in view.holds:
+        held.setdefault(row, []).extend(other.terms)
         most[row] += len(other.terms)
     near_limit = np.flatnonzero(most > lowest).tolist()
     released = _terms_of_removed(view) if near_limit else {}
     for row in near_limit:
-        used = slots_of(view, (*placed.on(row), *nominated.get(row, ()))).keys()
+        used = slots_of(view, (*placed.on(row), *held.get(row, ()))).keys()
         if new := [each.driver for each in wanted if each not in used]:
             # A removed Pod's volumes are detached, unless another Pod uses them.
             attached = set(_attached(view, names[row])).difference(slots_of(view, released.get(names[row], ())))

@@ -13,6 +13,7 @@ import numpy as np
 
 from berth.amounts import amount
 from berth_server.framework.contracts import MAX_NODE_SCORE
+from berth_server.kinds.pod.holds import Assumed, with_held_claims
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING, ClaimUse
 from berth_server.kinds.pod.volumes.capacity import ClassCapacity
@@ -68,6 +69,21 @@ class WaitingClaim:
         return f"claim {self.name} ({amount(self.facts.request.size)} of class {self.facts.storage_class})"
 
 
+def plan_volumes(item: Item, view: View) -> "VolumePlan | None":
+    """Plan a Pod's waiting claims beside the volumes of the holds. Return None if it has no such claim."""
+    waiting = list(waiting_claims(item, view))
+    if not waiting:
+        return None
+    own = {claim.key for claim in waiting}
+
+    def choose(owner: Item, row: int, assumed: Assumed) -> Assumptions:
+        claims = [claim for claim in waiting_claims(owner, view) if claim.key not in own]
+        # A claim that finds no volume yet is to be provisioned. So the owner's other claims keep theirs meanwhile.
+        return VolumePlan(view, claims, assumed).choices(row) if claims else ()
+
+    return VolumePlan(view, waiting, with_held_claims(item, view, VOLUME_BINDING, choose))
+
+
 def waiting_claims(item: Item, view: View) -> Iterator[WaitingClaim]:
     """Yield a Pod's claims that wait for their first consumer, including those that would be created for it."""
     for use in existing_claims(item):
@@ -86,9 +102,9 @@ def waiting_claims(item: Item, view: View) -> Iterator[WaitingClaim]:
 class VolumePlan:
     """The result for one Pod. `codes` has each row's first rejection."""
 
-    def __init__(self, view: View, claims: Sequence[WaitingClaim]) -> None:
+    def __init__(self, view: View, claims: Sequence[WaitingClaim], assumed: Assumed) -> None:
         self._view, self._index = view, view.index(StorageIndex)
-        self._assumed: Mapping[ClaimKey, Any] = view.assumed(VOLUME_BINDING)
+        self._assumed: Mapping[ClaimKey, Any] = assumed
         self._claims = sorted(claims, key=lambda claim: claim.facts.request.size)
         self._capacities: dict[str, ClassCapacity] = {}
         self._provisioned: dict[str, Int64s] = {}
