@@ -1,7 +1,7 @@
 """Wires the custom plugins that profiles name into the kinds, the engines, the metrics and the log."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from berth.plugins import Reads
 from berth_server.config.file import Config, ProfileConfig
@@ -33,7 +33,21 @@ def _of_kinds(config: ProfileConfig, kinds: Sequence[Kind]) -> dict[str, Profile
     # A custom plugin is valid, but unused, if it is disabled or if its kinds are off.
     used = {*_built_in(kinds), *(each.NAME for of_kind in custom.values() for each in of_kind)}
     choices = [choice for choice in config.plugins if choice.name in used]
-    return build_all(config.name, choices, {kind.name: kind.plugins for kind in kinds}, custom)
+    profiles = build_all(config.name, choices, {kind.name: kind.plugins for kind in kinds}, custom)
+    return {
+        kind: replace(profile, scheduler_names=config.scheduler_names, preempts=config.preemption)
+        for kind, profile in profiles.items()
+    }
+
+
+def filter_warnings(engines: Engines) -> list[str]:
+    """Return a warning for each profile that turns a built-in filter off."""
+    return [
+        f"profile {profile.name} does not filter by {', '.join(profile.disabled_filters)},"
+        " so it can choose a place that they would reject"
+        for profile in _profiles(engines)
+        if profile.disabled_filters
+    ]
 
 
 def keep_metadata(config: Config, kinds: Sequence[Kind]) -> None:

@@ -21,7 +21,7 @@ from berth_server.app.demo.kubelet import Kubelet
 from berth_server.app.demo.play import Play
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.leadership import Candidacy
-from berth_server.app.plugins import keep_metadata, names_in, observe_plugins, profiles_of
+from berth_server.app.plugins import filter_warnings, keep_metadata, names_in, observe_plugins, profiles_of
 from berth_server.app.traced import TracedEngine
 from berth_server.app.upkeep import upkeep
 from berth_server.auth.access import AccessControl, Authenticator, Authorizer
@@ -116,7 +116,9 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
     if mode != "off":
         schedulers = frozenset(pods.scheduler_names if mode == "schedule" else ())
         allocates = pods.allocate_devices or settings.cluster != KUBERNETES
-        kinds.append(pod_kind(Ownership(schedulers, pods.runtime_pods, frozenset(pods.extended_schedulers), allocates)))
+        unsupported = {name: profile.unsupported for profile in config.profiles for name in profile.scheduler_names}
+        extended = frozenset(pods.extended_schedulers)
+        kinds.append(pod_kind(Ownership(schedulers, pods.runtime_pods, extended, allocates, unsupported)))
     if not kinds:
         raise StartError("kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule")
     try:
@@ -171,6 +173,8 @@ def build_parts(
     tracer = _tracer(settings)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     engines = engines_of(config, kinds, tracer)
+    for warning in filter_warnings(engines):
+        log.warning(warning)
     registry = CollectorRegistry()
     metrics = metrics_of(registry, kinds, engines)
     observe_plugins(engines, metrics, log)

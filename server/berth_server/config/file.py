@@ -12,7 +12,7 @@ from msgspec import Meta
 from berth.manifests.schema import SchemaError, Text, convert
 from berth_server.config.faults import ConfigError
 from berth_server.config.groups import OFF, GroupsConfig
-from berth_server.config.kinds import PodsConfig, RunMode
+from berth_server.config.kinds import PodsConfig, RunMode, SchedulerName
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.queue import QueueConfig
 from berth_server.config.settings import FILE_SETTINGS
@@ -39,6 +39,15 @@ class PluginConfig:
     arguments: Mapping[str, object] = field(default_factory=dict)
     path: str = ""
     """The location of this entry in the file, for error messages."""
+    filter: bool = True
+    score: bool = True
+    """`filter` and `score` each turn off one extension point of an enabled plugin."""
+    arguments_path: str = ""
+    """The location of the arguments, if it is not below `path`."""
+
+    def path_of(self, argument: str) -> str:
+        """Return the location of an argument in the file."""
+        return f"{self.arguments_path or f'{self.path}.arguments'}.{argument}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +56,12 @@ class ProfileConfig:
 
     name: str
     plugins: tuple[PluginConfig, ...] = ()
+    scheduler_names: tuple[str, ...] = ()
+    """The Pods with one of these schedulerNames get this profile, unless a call names another."""
+    preemption: bool = True
+    """Whether the items of this profile may preempt."""
+    unsupported: tuple[str, ...] = ()
+    """The parts of a kube-scheduler profile that Berth cannot run. Each is a caveat in the answers about its Pods."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +96,8 @@ class Config:
 @dataclass(frozen=True, slots=True)
 class _PluginEntry:
     enabled: bool = True
+    filter: bool = True
+    score: bool = True
     weight: Count | None = None
     arguments: Mapping[str, Any] = field(default_factory=dict)
 
@@ -89,6 +106,8 @@ class _PluginEntry:
 class _ProfileEntry:
     name: Annotated[str, Meta(min_length=1, max_length=253, description="a string of 1 to 253 characters")]
     plugins: Mapping[str, _PluginEntry] = field(default_factory=dict)
+    scheduler_names: tuple[SchedulerName, ...] = ()
+    preemption: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,6 +180,11 @@ def _contradictions(sections: _Sections) -> Iterator[str]:
     for index, name in enumerate(names):
         if name in names[:index]:
             yield f"profiles[{index}].name: {name!r} is already the name of profiles[{names.index(name)}]"
+    owners: dict[str, int] = {}
+    for index, profile in enumerate(sections.profiles):
+        for name in profile.scheduler_names:
+            if owners.setdefault(name, index) != index:
+                yield f"profiles[{index}].schedulerNames: {name!r} already belongs to profiles[{owners[name]}]"
     pods, groups = sections.kinds.pod, sections.groups
     if both := set(pods.scheduler_names) & set(pods.extended_schedulers):
         yield f"kinds.pod.extendedSchedulers: must not name {min(both)}, which is in schedulerNames"
@@ -170,7 +194,9 @@ def _contradictions(sections: _Sections) -> Iterator[str]:
 
 def _profile(entry: _ProfileEntry, path: str) -> ProfileConfig:
     plugins = (
-        PluginConfig(name, plugin.enabled, plugin.weight, plugin.arguments, f"{path}.plugins.{name}")
+        PluginConfig(
+            name, plugin.enabled, plugin.weight, plugin.arguments, f"{path}.plugins.{name}", plugin.filter, plugin.score
+        )
         for name, plugin in entry.plugins.items()
     )
-    return ProfileConfig(entry.name, tuple(plugins))
+    return ProfileConfig(entry.name, tuple(plugins), entry.scheduler_names, entry.preemption)

@@ -30,6 +30,8 @@ Prepared = Any
 Codes = NDArray[np.uint8]
 """One code per row: 0 if the row is feasible, else 1 + the index of the reason in the plugin's REASONS."""
 MAX_NODE_SCORE = 100
+AN_OBJECT = "an object"
+"""Among the accepted values of an argument, it stands for any mapping."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +64,8 @@ class Plugin(Protocol):
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]]
     """The arguments that a profile may set, each with its accepted values. The first value is the default.
 
-    An argument without listed values is optional, and the plugin validates it and raises ArgumentError.
+    An argument without listed values is optional. The plugin validates such an argument, and one that is AN_OBJECT,
+    and raises ArgumentError.
     """
 
     def prepare(self, item: Item, view: View) -> Prepared | None:
@@ -126,6 +129,21 @@ class CapacityFilter(Protocol):
     def lacks(self, prepared: Prepared, view: View, row: int, code: int) -> tuple[Lack, ...]:
         """Return the resources that a rejected row has too little of."""
         ...
+
+
+@runtime_checkable
+class Configurable(Protocol):
+    """A filter whose arguments can change what the rest of the scheduler may assume about it."""
+
+    disabled_checks: Sequence[str] = ()
+    """The parts of the filter that are turned off."""
+    couples_items: bool = False
+    """Whether a later item can invalidate the placement of an item that has no constraints of its own."""
+
+    def ignores(self, resource: str) -> bool:
+        """Whether the filter lets a request for this resource exceed the capacity."""
+        del resource
+        return False
 
 
 @runtime_checkable

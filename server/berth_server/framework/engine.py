@@ -5,10 +5,11 @@ cached path re-evaluates only the rows that changed since the last item of the s
 scheduling inputs. A property test checks that both paths give the same result.
 """
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 
 import numpy as np
 from msgspec import Struct
+from typing_extensions import override
 
 from berth_server.framework.classes import ClassCache
 from berth_server.framework.cycle import Cycle
@@ -37,6 +38,15 @@ class Engine:
         # isinstance with a Protocol is slow, so it runs only once.
         self._alike = [(plugin, plugin if isinstance(plugin, Alike) else None) for plugin in profile.filters]
 
+    def profile_of(self, item: Item) -> Profile:
+        """Return the profile that evaluates `item`."""
+        del item
+        return self.profile
+
+    def fresh(self) -> "Engine":
+        """Return an untraced engine with the same profile and an empty cache."""
+        return Engine(self.profile)
+
     def cycle(self, item: Item, view: View) -> Cycle:
         """Create a cycle for `item` on `view`."""
         return Cycle(self.profile, item, view)
@@ -60,6 +70,47 @@ class Engine:
         codes = cycle.filter()
         counts = np.bincount(codes).tolist() if np.count_nonzero(codes) else [len(codes)]
         return Choice(cycle.choose(codes), counts)
+
+
+class RoutingEngine(Engine):
+    """Hands each item to the engine of its scheduler name, and all other items to the default engine."""
+
+    def __init__(self, engines: Sequence[Engine], scheduler_of: Callable[[Item], str]) -> None:
+        """The first of `engines` is the default."""
+        super().__init__(engines[0].profile)
+        self._engines = engines
+        self._scheduler_of = scheduler_of
+        self._by_scheduler = {name: engine for engine in engines for name in engine.profile.scheduler_names}
+
+    def _engine_of(self, item: Item) -> Engine:
+        return self._by_scheduler.get(self._scheduler_of(item), self._engines[0])
+
+    @override
+    def profile_of(self, item: Item) -> Profile:
+        return self._engine_of(item).profile
+
+    @override
+    def fresh(self) -> Engine:
+        return RoutingEngine([engine.fresh() for engine in self._engines], self._scheduler_of)
+
+    @override
+    def cycle(self, item: Item, view: View) -> Cycle:
+        return self._engine_of(item).cycle(item, view)
+
+    @override
+    def signature(self, item: Item, view: View) -> tuple[Hashable, ...]:
+        engine = self._engine_of(item)
+        return engine.profile.name, *engine.signature(item, view)
+
+    @override
+    def decide(self, cycle: Cycle) -> Choice:
+        return self._engine_of(cycle.item).decide(cycle)
+
+
+def routed(engines: Sequence[Engine], scheduler_of: Callable[[Item], str]) -> Engine:
+    """Return the engine for calls that name no profile. `engines` has those of one kind, the default first."""
+    is_needed = any(engine.profile.scheduler_names for engine in engines[1:])
+    return RoutingEngine(engines, scheduler_of) if is_needed else engines[0]
 
 
 Engines = Mapping[str, Mapping[str, Engine]]

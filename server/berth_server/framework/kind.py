@@ -121,6 +121,10 @@ class KindEligibility(Protocol):
         """Whether this server is the item's scheduler, whether or not the item is assigned."""
         return True
 
+    def scheduler(self, item: Item) -> str:
+        """Return the name of the scheduler that the item asks for, or "" if its kind has no such field."""
+        return ""
+
     def declined(self, item: Item) -> tuple[str, str] | None:
         """Return a reason and a message if the pending item names this scheduler, which will not schedule it."""
         return None

@@ -12,8 +12,10 @@ from typing import Final
 from berth_server.config.file import PluginConfig
 from berth_server.framework.binding import Reserve
 from berth_server.framework.contracts import (
+    AN_OBJECT,
     ArgumentError,
     CapacityFilter,
+    Configurable,
     Custom,
     CustomFilter,
     Filter,
@@ -33,7 +35,7 @@ from berth_server.framework.fast_paths import (
     RowScore,
     Skippable,
 )
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, Requests
 from berth_server.queue.events import QueueingHint, QueueingHints
 
 _MAX_REASONS: Final = 254
@@ -83,6 +85,25 @@ class Profile:
     """The plugins that users wrote, by name."""
     custom_filters: Mapping[str, CustomFilter] = field(default_factory=dict)
     queue_order: QueueOrder | None = None
+    disabled_filters: tuple[str, ...] = ()
+    """The built-in filters, and parts of them, that the configuration turns off."""
+    scheduler_names: tuple[str, ...] = ()
+    """The schedulers whose items get this profile, unless a call names another."""
+    preempts: bool = True
+
+    def checked_requests(self, item: Item) -> Requests:
+        """Return the requests that must fit on a candidate. Code that counts capacity by itself must use only these."""
+        if not self.capacity_filters:
+            return ()
+        return tuple(
+            (resource, amount)
+            for resource, amount in item.requests
+            if not any(plugin.ignores(resource) for plugin in self._configurable)
+        )
+
+    @cached_property
+    def _configurable(self) -> list[Configurable]:
+        return [plugin for plugin in self.filters if isinstance(plugin, Configurable)]
 
     def sort_key(self, item: Item) -> int:
         """Return the item's place in the queue among those of its priority. Smaller goes first."""
@@ -91,7 +112,10 @@ class Profile:
     def only_custom(self) -> "Profile":
         """Return a profile without the built-in plugins."""
         weights = {plugin.NAME: weight for plugin, weight in self.scores}
-        choices = [PluginConfig(name, weight=weights.get(name)) for name in self.custom]
+        choices = [
+            PluginConfig(name, weight=weights.get(name), filter=name in self.custom_filters, score=name in weights)
+            for name in self.custom
+        ]
         return build(self.name, choices, (), list(self.custom.values()))
 
     @cached_property
@@ -99,10 +123,11 @@ class Profile:
         """The filters, then the other scores, by name."""
         return {plugin.NAME: plugin for plugin in (*self.filters, *(score for score, _ in self.scores))}
 
-    @property
-    def custom_reads_use(self) -> bool:
-        """Whether a custom filter reads use. Placing an item may then make a candidate feasible, or infeasible."""
-        return not all(plugin.ROW_LOCAL for plugin in self.custom_filters.values())
+    @cached_property
+    def couples_items(self) -> bool:
+        """Whether placing one item can change which candidates another can use, whatever their specs say."""
+        custom_reads_use = not all(plugin.ROW_LOCAL for plugin in self.custom_filters.values())
+        return custom_reads_use or any(plugin.couples_items for plugin in self._configurable)
 
     @cached_property
     def reasons(self) -> tuple[tuple[str, str], ...]:
@@ -154,24 +179,32 @@ def build(
     scores: list[tuple[Score, int]] = []
     arguments: dict[str, Mapping[str, object]] = {}
 
+    disabled_filters: list[str] = []
+
     def add(plugin: object, choice: PluginConfig, given: Mapping[str, object]) -> None:
-        arguments[choice.name] = given
-        if isinstance(plugin, Filter):
-            filters.append(plugin)
-        if isinstance(plugin, Score):
-            scores.append((plugin, _weight(plugin, choice)))
-        elif choice.weight is not None:
+        if choice.weight is not None and not isinstance(plugin, Score):
             raise ProfileError(f"{choice.path}.weight: plugin {choice.name!r} does not score, so it has no weight")
+        arguments[choice.name] = given
+        if isinstance(plugin, Filter) and choice.filter:
+            filters.append(plugin)
+        # A Reserve plugin scores what its filter has chosen on each row, so it cannot score without that filter.
+        if isinstance(plugin, Score) and choice.score and (choice.filter or not isinstance(plugin, Reserve)):
+            scores.append((plugin, _weight(plugin, choice)))
 
     for plugin_name, factory in known.items():
         choice = chosen.get(plugin_name, PluginConfig(plugin_name))
         given = _arguments(factory, choice)
+        if hasattr(factory, "REASONS") and not (choice.enabled and choice.filter):
+            disabled_filters.append(plugin_name)
         if not choice.enabled:
             continue
         try:
-            add(factory(**given), choice, given)
+            plugin = factory(**given)
         except ArgumentError as error:
-            raise ProfileError(f"{choice.path}.arguments.{error}") from None
+            raise ProfileError(choice.path_of(str(error))) from None
+        add(plugin, choice, given)
+        if isinstance(plugin, Configurable):
+            disabled_filters += plugin.disabled_checks
     for each in custom:
         if isinstance(each, CustomFilter):
             _check_reasons(each, chosen[each.NAME].path, filters)
@@ -202,6 +235,7 @@ def build(
         custom=customs,
         custom_filters={each.NAME: each for each in filters if isinstance(each, CustomFilter)},
         queue_order=_queue_order(custom, chosen),
+        disabled_filters=tuple(disabled_filters),
     )
 
 
@@ -253,11 +287,11 @@ def _arguments(factory: Factory, choice: PluginConfig) -> dict[str, object]:
     accepted: Mapping[str, Sequence[object]] = factory.ARGUMENTS  # type: ignore[attr-defined]  # see _name_of
     given = {argument: values[0] for argument, values in accepted.items() if values}
     for argument, value in choice.arguments.items():
-        path = f"{choice.path}.arguments.{argument}"
+        path = choice.path_of(argument)
         if argument not in accepted:
             known = ", ".join(accepted) or "none"
             raise ProfileError(f"{path}: unknown argument of {choice.name}; known arguments: {known}")
-        if accepted[argument] and value not in accepted[argument]:
+        if accepted[argument] and (AN_OBJECT if isinstance(value, dict) else value) not in accepted[argument]:
             raise ProfileError(f"{path}: must be one of {', '.join(map(str, accepted[argument]))}, not {value!r}")
         given[argument] = value
     return given

@@ -137,7 +137,7 @@ def _plugin(text: str) -> str:
         ),
         pytest.param(
             _plugin("{enable: true}"),
-            "profiles[0].plugins.LeastLoaded.enable: is not known; known are enabled, weight, arguments",
+            "profiles[0].plugins.LeastLoaded.enable: is not known; known are enabled, filter, score, weight, arguments",
             id="unknown-key-of-a-plugin",
         ),
         pytest.param(
@@ -171,7 +171,7 @@ def _plugin(text: str) -> str:
         ),
         pytest.param(
             "profiles: [{name: a, weights: {}}]",
-            "profiles[0].weights: is not known; known are name, plugins",
+            "profiles[0].weights: is not known; known are name, plugins, schedulerNames, preemption",
             id="unknown-key-of-a-profile",
         ),
         pytest.param("profiles: {}", "profiles: must be a list", id="profiles-object"),

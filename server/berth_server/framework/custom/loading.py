@@ -105,7 +105,7 @@ def _arguments(choice: PluginConfig, cls: Any) -> dict[str, object]:
     """Return the profile's arguments by field name, converted to the fields' types."""
     fields, types, found = _fields(cls), get_type_hints(cls), {}
     for key, value in choice.arguments.items():
-        path = f"{choice.path}.arguments.{key}"
+        path = choice.path_of(key)
         if key not in fields:
             known = ", ".join(fields) or "none"
             raise ProfileError(f"{path}: unknown argument of {choice.name}; known arguments: {known}")

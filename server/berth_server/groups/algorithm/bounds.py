@@ -42,10 +42,11 @@ def classify(members: Sequence[Item], *, by_labels: bool) -> list[list[Item]]:
     return [each for known in found.values() for each in known]
 
 
-def copies(view: View, item: Item, most: int) -> Int64s:
-    """Return for each row an upper bound on the copies of `item` that its free capacity takes, up to `most`."""
+def copies(cycle: Cycle, most: int) -> Int64s:
+    """Return for each row an upper bound on the copies of the item that its free capacity takes, up to `most`."""
+    view = cycle.view
     capacity, found = view.columns.capacity, np.full(len(view.columns), most, np.int64)
-    for resource, amount in item.requests:
+    for resource, amount in cycle.profile.checked_requests(cycle.item):
         if amount and (index := view.columns.resources.get(resource)) is not None:
             fitting = np.maximum(capacity[index] - view.used[index], 0) // amount
             # Devices can provide a resource that the candidate does not list. If none do, a filter rejects the row.
@@ -115,7 +116,7 @@ class _Counter:
             layout = _layout(cycle.view)
             if layout not in lines:
                 lines[layout] = self._lines(cycle.view)
-            room = copies(cycle.view, cycle.item, len(members)) * passing(cycle, is_monotone=self._is_monotone)
+            room = copies(cycle, len(members)) * passing(cycle, is_monotone=self._is_monotone)
             fitting = np.minimum(self._sums(lines[layout], room), len(members))
             total += fitting
             for rule, key in _exclusions(cycle):

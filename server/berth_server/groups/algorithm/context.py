@@ -90,14 +90,11 @@ class PlacementContext:
 
     def profile_of(self, item: Item) -> Profile:
         """Return the plugins for an item."""
-        return self._engines[item.kind].profile
+        return self._engines[item.kind].profile_of(item)
 
     def is_independent(self, item: Item) -> bool:
         """Whether a member's placement stays valid no matter where later members are placed."""
-        return (
-            self.kinds.of(item).eligibility.is_independent(item)
-            and not self._engines[item.kind].profile.custom_reads_use
-        )
+        return self.kinds.of(item).eligibility.is_independent(item) and not self.profile_of(item).couples_items
 
     def has_own_place(self, item: Item) -> bool:
         """Whether a member has a hold. That counts against the other members only until this one is placed."""

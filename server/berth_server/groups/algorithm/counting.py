@@ -81,7 +81,7 @@ def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
     The first guesses are the number that capacity allows, and one member. Bisection finds any other number.
     """
     shapes.reset()
-    likely = copies(shapes.view, shapes.distinct[0].cycle.item, len(shapes.of_member))[rows]
+    likely = copies(shapes.distinct[0].cycle, len(shapes.of_member))[rows]
     low, high = np.zeros(len(likely), np.int64), np.full(len(likely), len(shapes.of_member), np.int64)
     probes = iter((likely, likely + 1, 2))
     while (unsettled := low < high).any():

@@ -171,7 +171,7 @@ class _Searcher:
             rows = self._context.rows(cycle.view, each.region)
             feasible = rows[cycle.filter(rows) == 0]
             usable = feasible if self._is_monotone else rows[passing(cycle, is_monotone=False)[rows]]
-            slack[each.leaf.name] += min(left, int(copies(cycle.view, cycle.item, left)[usable].sum()))
+            slack[each.leaf.name] += min(left, int(copies(cycle, left)[usable].sum()))
             if len(feasible):
                 uids, size = cycle.view.columns.uids, sum(amount for _, amount in cycle.item.requests)
                 best_first = [uids[row] for row in feasible[cycle.score(feasible).order()].tolist()]

@@ -208,7 +208,8 @@ class Shapes:
         """Classify more members. Return False if they must be tried one by one instead. Raises PluginError."""
         pool = self.view.pool.key
         for item in members:
-            index = None if item.pool != pool or self._context.has_own_place(item) else self._index(item)
+            is_comparable = item.pool == pool and self._context.profile_of(item) is self._profile
+            index = self._index(item) if is_comparable and not self._context.has_own_place(item) else None
             if index is None:
                 return False
             self.of_member.append(index)

@@ -99,7 +99,7 @@ class CauseFinder:
     def _rejected(self, evaluation: Evaluation) -> WaitCause | None:
         item = evaluation.item
         engine = self._reader.engine(self._read.profile, item.kind)
-        scored = [plugin.class_key(item) for plugin in engine.profile.custom.values()]
+        scored = [plugin.class_key(item) for plugin in engine.profile_of(item).custom.values()]
         key = item.pool, engine.signature(item, evaluation.cycle.view), *scored
         if key not in self._classes:
             try:

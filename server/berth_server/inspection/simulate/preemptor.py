@@ -44,7 +44,7 @@ class Preemptor:
         flight = planner.in_flight()
         self._spent = Counter(flight.spent)
         self._reader = reader = copy(reader)
-        reader.engines = {"": engines}
+        reader.default_engines = engines
         self._planner = replace(planner, reader=reader, in_flight=lambda: replace(flight, spent=self._spent))
         self._fork = fork
         self._engines = engines

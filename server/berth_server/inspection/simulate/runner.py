@@ -7,7 +7,6 @@ from dataclasses import replace
 from berth_server.api.requests import ExistingItem, InlineGroup, ReadOptions
 from berth_server.api.results import SnapshotInfo
 from berth_server.api.simulation import SimulateRequest, SimulateResult, Step, StepName, StepResult
-from berth_server.framework.engine import Engine
 from berth_server.groups.model.assembly import IncompleteTree
 from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.changes import Editor
@@ -40,7 +39,7 @@ class Runner:
         """`reader` must read the fork. With a `planner`, a copy that does not fit preempts."""
         # Use new engines. The server's engines would trace these cycles, and simulated items would evict the results
         # that they have cached for real items.
-        engines = {kind: Engine(each.profile) for kind, each in reader.engines_of(read.profile).items()}
+        engines = {kind: engine.fresh() for kind, engine in reader.engines_of(read.profile).items()}
         creator = Creator(reader, fork.is_running)
         self._preemptor = preemptor = None if planner is None else Preemptor(planner, reader, fork, engines, budget)
         self._items = Placer(reader, fork, engines, creator, budget, preemptor)

@@ -3,8 +3,8 @@
 The checks run in this order: permanent conditions, the Pod's scheduler, temporary conditions.
 """
 
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from typing_extensions import override
@@ -50,12 +50,14 @@ class Ownership:
         runtime_pods: Whether the server also schedules kruntimes' Runtime Pods, which have the label `runtime`.
         extended: Other schedulers that apply rules unknown to Berth. Results for their Pods include a caveat.
         allocates_devices: Whether the server allocates devices to its Pods.
+        unsupported: For each scheduler name, the parts of its profile that Berth cannot run. They are caveats.
     """
 
     schedulers: frozenset[str] = frozenset()
     runtime_pods: bool = False
     extended: frozenset[str] = frozenset()
     allocates_devices: bool = True
+    unsupported: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
 
 class PodEligibility(KindEligibility):
@@ -102,6 +104,10 @@ class PodEligibility(KindEligibility):
     @override
     def is_ours(self, item: Item) -> bool:
         return _not_ours(item, self._ownership) is None
+
+    @override
+    def scheduler(self, item: Item) -> str:
+        return needs_of(item).scheduler_name
 
     @override
     def declined(self, item: Item) -> tuple[str, str] | None:
@@ -158,8 +164,11 @@ class PodEligibility(KindEligibility):
 
     @override
     def caveats(self, item: Item, view: View) -> Sequence[str]:
-        found, scheduler = (*caveats(item, view), *spread_caveats(item, view)), needs_of(item).scheduler_name
-        return (*found, f"Extenders (of {scheduler})") if scheduler in self._ownership.extended else found
+        scheduler = self.scheduler(item)
+        of_profile = [*self._ownership.unsupported.get(scheduler, ())]
+        if scheduler in self._ownership.extended:
+            of_profile.append("Extenders")
+        return *caveats(item, view), *spread_caveats(item, view), *(f"{part} (of {scheduler})" for part in of_profile)
 
     @override
     def failure_caveats(self, item: Item, view: View, reasons: Sequence[str]) -> Sequence[str]:

@@ -37,6 +37,7 @@ REMEDIES: Final = {
     "NodeUnschedulable": "a cordoned Node uncordoned",
     "UntoleratedTaint": "a toleration for a Node's taint, or that taint removed",
     "NodeAffinity": "a Node that matches its node selector and node affinity",
+    "AddedNodeAffinity": "a Node that matches the addedAffinity of its profile",
     "PortsTaken": "its host port free on a Node",
     "TooManyVolumes": "fewer volumes attached to a Node",
     "ClaimNotFound": "its PersistentVolumeClaim created",
@@ -88,6 +89,6 @@ MESSAGES: Final = Messages(
         ChangeKind.RELATED_CHANGED: "volume_or_namespace",
     },
     remedies=REMEDIES,
-    selectors=frozenset({"OtherNode", "NodeAffinity", "VolumeNodeAffinity", "VolumeZone"}),
+    selectors=frozenset({"OtherNode", "NodeAffinity", "AddedNodeAffinity", "VolumeNodeAffinity", "VolumeZone"}),
     culprit=lambda item, view, rows, reason: culprit(needs_of(item), view, rows, reason),
 )

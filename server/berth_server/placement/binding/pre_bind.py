@@ -199,7 +199,7 @@ class PreBinder:
                 yield Fail(f"plugin {error.plugin} failed with an internal error")
 
     def _plugins(self, reservation: Reservation, assumed: Assumptions) -> Iterator[tuple[Reserve, Assumptions]]:
-        for plugin in self._reader.engine(reservation.profile, reservation.item.kind).profile.reservers:
+        for plugin in self._reader.profile_of(reservation.item, reservation.profile).reservers:
             if own := tuple(each for each in assumed if each.plugin == plugin.NAME):
                 yield plugin, own
 

@@ -22,9 +22,10 @@ from berth_server.api.requests import (
 )
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligibility, Member
-from berth_server.framework.engine import Engine, Engines
+from berth_server.framework.engine import Engine, Engines, routed
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
+from berth_server.framework.profile import Profile
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.item import Item
@@ -62,6 +63,12 @@ class Reader:
         self.state = ingest.state
         self.kinds = kinds
         self.engines = engines
+        self.default_engines: Mapping[str, Engine] = {
+            kind: routed([of_kinds[kind] for of_kinds in engines.values()], kinds[kind].eligibility.scheduler)
+            for kind in next(iter(engines.values()))
+            if kind in kinds
+        }
+        """By kind, for calls that name no profile."""
         self.clock = clock
         self.replica = replica
         self._ingest = ingest
@@ -178,15 +185,19 @@ class Reader:
             raise _not_leader(self.replica)
 
     def engine(self, profile: str, kind: str) -> Engine:
-        """Return a profile's engine for one kind of item. An empty name selects the default profile.
+        """Return a profile's engine for one kind of item. With an empty name, each item gets its own profile.
 
         Raises PlacementError INVALID_FIELD.
         """
         return self.engines_of(profile)[kind]
 
+    def profile_of(self, item: Item, profile: str = "") -> Profile:
+        """Return the named profile, or else that of the item's scheduler name, or else the first."""
+        return self.engine(profile, item.kind).profile_of(item)
+
     def engines_of(self, profile: str) -> Mapping[str, Engine]:
-        """Return a profile's engines by kind; "" is the default profile. Raises PlacementError INVALID_FIELD."""
-        engines = self.engines.get(profile or next(iter(self.engines)))
+        """Return a profile's engines by kind; see `engine`. Raises PlacementError INVALID_FIELD."""
+        engines = self.engines.get(profile) if profile else self.default_engines
         if engines is None:
             raise invalid_field("read.profile", f"no profile {profile!r}; this server has {', '.join(self.engines)}")
         return engines

@@ -29,7 +29,7 @@ def diagnose(cycle: Cycle, codes: Codes, summary: Diagnosis, kind: Kind, now: in
     stale heartbeat is.
     """
     caveats = tuple(kind.eligibility.caveats(cycle.item, cycle.view))
-    if not summary.feasible:
+    if not summary.feasible and cycle.profile.preempts:
         reasons = [counted.reason for counted in summary.reasons]
         caveats += tuple(kind.eligibility.failure_caveats(cycle.item, cycle.view, reasons))
     misses = _nearest_misses(cycle, np.arange(len(codes)), codes, summary, kind, now)

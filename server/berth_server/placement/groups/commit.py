@@ -15,6 +15,7 @@ from berth_server.groups.algorithm.context import chunks
 from berth_server.groups.algorithm.recheck import is_same, placed_leaves, still_fit, tree_holds
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome, Placed, Region
+from berth_server.groups.model.tree import leaves
 from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.decision_ring import DecisionRing
@@ -56,7 +57,9 @@ class GroupCommitter:
         request, ready = decision.request, decision.ready
         basis = Basis.INTERLEAVED if self._reader.state.journal.changed_since(decision.generation) else Basis.SNAPSHOT
         root, result = ready.objects[ready.tree.uid], decision_results.of_group(self._reader.state, decision.outcome)
-        profile = request.read.profile or next(iter(self._reader.engines))
+        members = (item for leaf in leaves(ready.tree) for item in leaf.pending)
+        profiles = {self._reader.profile_of(item, request.read.profile).name for item in members}
+        profile = profiles.pop() if len(profiles) == 1 else request.read.profile
         return self._decisions.record(root, result, request.owner, profile, basis, decision.began)
 
     async def commit(self, decision: GroupDecision) -> list[Reservation] | None:

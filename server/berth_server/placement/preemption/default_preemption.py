@@ -30,7 +30,7 @@ from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.evictor import EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.nominator import Nominator, is_waiting
-from berth_server.placement.preemption.planner import PreemptionPlanner
+from berth_server.placement.preemption.planner import POLICY_NEVER, PreemptionPlanner
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.search.units import InFlight
@@ -113,7 +113,7 @@ class DefaultPreemption:
         """See PostFilter. The signature of a tree has its priority already."""
         state, kind = self._reader.state, self._reader.kind
         if (item := state.items.get(uid)) is not None:
-            return item.priority, kind(item).preemption.preempts(item)
+            return item.priority, kind(item).preemption.preempts(item) and self._reader.profile_of(item).preempts
         root = state.groups.by_uid(uid)
         members = map(state.items.__getitem__, members_below(state, root))
         return root.preemption_policy or all(kind(each).preemption.preempts(each) for each in members)
@@ -231,7 +231,7 @@ class DefaultPreemption:
 
     def _no_plan(self, request: PostFilterRequest, plan: NoPreemption) -> _Ending:
         if plan.reason is Obstacle.NEVER:
-            return _Ending(_NEVER)
+            return _Ending(_NEVER if plan is POLICY_NEVER else plan.message)
         if plan.reason is Obstacle.CLUSTER_CHANGED:
             return self._again(request, SOON_SECONDS, plan.message, own=True)
         state, priority = self._reader.state, subject_of(request.preemptor).priority

@@ -69,7 +69,7 @@ class PreemptionPlanner:
     async def for_item(self, item: Item, *, profile: str = "", pause: Pause | None = None) -> Preemption | NoPreemption:
         """Plan for a pending item that is in no group. The item needs a UID."""
         if not self.reader.kind(item).preemption.preempts(item):
-            return _NEVER
+            return POLICY_NEVER
         return await self._plan(
             _Request(Leaf(item.name, 1, (item,)), item.priority, profile, self._steps(pause), alone=True)
         )
@@ -90,7 +90,7 @@ class PreemptionPlanner:
                 self.reader.kind(item).preemption.preempts(item) for leaf in leaves(ready.tree) for item in leaf.pending
             )
         if not preempts:
-            return _NEVER
+            return POLICY_NEVER
         tree, fitting = (ready.tree, ()) if after is None else (remainder(after), after.placed)
         return await self._plan(_Request(tree, root.priority, profile, self._steps(pause), fitting))
 
@@ -99,7 +99,11 @@ class PreemptionPlanner:
         return (kind, FORBIDDEN, "", BUDGET) not in self.reader.state.related
 
     async def _plan(self, request: _Request) -> Preemption | NoPreemption:
-        kinds = {item.kind for leaf in leaves(request.tree) for item in leaf.pending}
+        pending = [item for leaf in leaves(request.tree) for item in leaf.pending]
+        for item in pending:
+            if not (profile := self.reader.profile_of(item, request.profile)).preempts:
+                return NoPreemption(Obstacle.NEVER, f"its profile {profile.name} does not preempt")
+        kinds = {item.kind for item in pending}
         if self.config.hard_budgets and not all(map(self.knows_budgets, kinds)):
             message = "budgets are a hard limit, and Berth may not list poddisruptionbudgets"
             return NoPreemption(Obstacle.BUDGETS_UNKNOWN, message)
@@ -217,4 +221,4 @@ class PreemptionPlanner:
         return NoPreemption(Obstacle.NOT_HELPFUL, f"{message} ({'; '.join(limits)})" if limits else message)
 
 
-_NEVER: Final = NoPreemption(Obstacle.NEVER, "its preemptionPolicy is Never")
+POLICY_NEVER: Final = NoPreemption(Obstacle.NEVER, "its preemptionPolicy is Never")

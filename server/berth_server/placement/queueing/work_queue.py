@@ -80,8 +80,8 @@ class WorkQueue:
             return results.PoppedItem(attempt.id, named, 1, attempt.lease_until, is_group=True)
         item = self._reader.state.items[uid]
         named = ExistingItem(item.kind, item.namespace, item.name, uid)
-        reads_use = self._reader.engine("", item.kind).profile.custom_reads_use
-        independent = not reads_use and self._reader.kind(item).eligibility.is_independent(item)
+        is_coupled = self._reader.profile_of(item).couples_items
+        independent = not is_coupled and self._reader.kind(item).eligibility.is_independent(item)
         return results.PoppedItem(attempt.id, named, item.attempt, attempt.lease_until, is_independent=independent)
 
     def _has_ready_keys(self) -> bool:

@@ -100,7 +100,7 @@ def test_a_profile_replaces_the_defaults(constraints, want):
 
 @pytest.mark.parametrize(
     "bad",
-    ["zone", [SOFT | {"maxSkew": 0}], [SOFT | {"labelSelector": {}}], [SOFT | {"whenUnsatisfiable": "DoNotSchedule"}]],
+    ["zone", [SOFT | {"maxSkew": 0}], [SOFT | {"labelSelector": {}}], [SOFT | {"whenUnsatisfiable": "Never"}]],
 )
 def test_bad_default_constraints_are_named(bad):
     with pytest.raises(ProfileError, match=r"^p\.arguments\.defaultConstraints"):

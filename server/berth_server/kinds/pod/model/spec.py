@@ -209,7 +209,7 @@ def _parse(manifest: _Manifest) -> PodNeeds:
             f"{path}.requiredDuringSchedulingIgnoredDuringExecution",
             faults,
         ),
-        preferred_nodes=_preferred_nodes(node_affinity, path, faults),
+        preferred_nodes=preferred_nodes(node_affinity, path, faults),
         tolerations=parse_tolerations(spec.tolerations, faults),
         affinities=parse_affinities(affinity, owner, faults),
         spreads=hard,
@@ -252,7 +252,8 @@ def _node_selector(raw: Any, faults: Faults) -> tuple[tuple[str, str], ...]:
     return tuple(sorted(found.items()))
 
 
-def _preferred_nodes(affinity: Mapping[str, Any], path: str, faults: Faults) -> tuple[tuple[int, NodeTerm], ...]:
+def preferred_nodes(affinity: Mapping[str, Any], path: str, faults: Faults) -> tuple[tuple[int, NodeTerm], ...]:
+    """Parse the preferred terms of a node affinity, with their weights."""
     name = "preferredDuringSchedulingIgnoredDuringExecution"
     raw = affinity.get(name)
     if raw is None:

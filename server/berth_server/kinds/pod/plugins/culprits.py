@@ -31,10 +31,10 @@ def culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | N
         case "PortsTaken":
             text = _listed(_ports_in_use(needs.host_ports, view, row))
             text = text and f"host port {text} is in use"
-        case "MissingTopologyLabel":
+        case "MissingTopologyLabel" if needs.spreads:  # otherwise a default constraint of the profile rejects it
             keys = (each.topology_key for each in needs.spreads if not view.domains(each.topology_key).present[row])
             text = f"lacks the topology label {_listed(keys)}"
-        case "TopologySpread":
+        case "TopologySpread" if needs.spreads:
             limits = (f"maxSkew {each.max_skew} over {each.topology_key}" for each in needs.spreads)
             text = f"would exceed {_listed(limits, ' or ')}"
         case "PodAffinity":

@@ -30,6 +30,8 @@ TARGETS: Final = frozenset(
     }
 )
 """Matching Pods or topology domains were added or removed, or a namespace's labels changed."""
-STORAGE: Final = CHANGED | {QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE)}
+SELECTORS: Final = CHANGED | {QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE)}
+"""A Node changed, or a Service or controller, whose selector decides whether default constraints apply."""
+STORAGE: Final = SELECTORS
 """A Node or a storage object changed, or a reservation gave up its volumes."""
 VOLUMES: Final = STORAGE | GONE

@@ -8,7 +8,7 @@ The rules are those of kube-scheduler's InterPodAffinity:
 - The owner of a hold counts in anti-affinity, but not in affinity. See `held_domains` for where.
 """
 
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import reduce
 from operator import and_, iadd
@@ -20,6 +20,7 @@ from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted
 from berth_server.kinds.pod.holds import held_domains
 from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
 from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.plugins.arguments import Percent, argument
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import TARGETS
 from berth_server.kinds.pod.related import NAMESPACE, namespace_labels
@@ -31,8 +32,6 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 _AFFINITY, _ANTI_AFFINITY, _EXISTING = 1, 2, 3
-_HARD_WEIGHT = 1
-"""The score weight of an existing Pod's required affinity term (hardPodAffinityWeight)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +61,22 @@ class InterPodAffinity(Flat):
         "ExistingPodAntiAffinity": Lifted.AT_ONCE,
     }
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, TARGETS)
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {
+        "hardPodAffinityWeight": (),
+        "ignorePreferredTermsOfExistingPods": (),
+    }
+
+    def __init__(
+        self,
+        *,
+        hardPodAffinityWeight: object = 1,  # noqa: N803 -- the names in kube-scheduler's profiles
+        ignorePreferredTermsOfExistingPods: object = False,  # noqa: N803
+    ) -> None:
+        """The first is the score weight of an existing Pod's required affinity term."""
+        self._hard_weight = argument("hardPodAffinityWeight", hardPodAffinityWeight, Percent)
+        self._ignores_existing = argument(
+            "ignorePreferredTermsOfExistingPods", ignorePreferredTermsOfExistingPods, bool
+        )
 
     def prepare(self, item: Item, view: View) -> _Prepared | None:
         """Find the Pods that match this Pod's terms, and the terms of existing Pods that match this Pod."""
@@ -85,7 +100,9 @@ class InterPodAffinity(Flat):
             # A nominated Pod cannot satisfy the terms, but kube-scheduler then reports a conflict on its Node first.
             far[[row for row, _ in _matching_holds(own.required, view) if codes[row]]] = False
             codes[far] = _AFFINITY
-        return _Prepared(codes, _sums(own, bearing, view))
+        # Despite its name, kube-scheduler's argument applies only to a Pod without preferred terms of its own.
+        scoring = [] if self._ignores_existing and not own.preferred else bearing
+        return _Prepared(codes, _sums(own, scoring, self._hard_weight, view))
 
     def class_key(self, item: Item) -> Hashable:
         """Return the Pod's terms, and the namespace and labels that other Pods' terms can select."""
@@ -180,11 +197,11 @@ def _selects(term: Term, item: Item, view: View) -> bool:
     return term.matches(item.namespace, namespace_labels(view, item.namespace), item.labels)
 
 
-def _sums(own: Affinities, bearing: Iterable[tuple[PlacedTerm, Int64s]], view: View) -> Int64s:
+def _sums(own: Affinities, bearing: Iterable[tuple[PlacedTerm, Int64s]], hard_weight: int, view: View) -> Int64s:
     sums = np.zeros(len(view.columns), np.int64)
     weighted = [(term, weight, _count((term,), view)) for weight, term in own.preferred]
     weighted += [
-        (bears.term, _HARD_WEIGHT if bears.role is TermRole.REQUIRES else bears.weight, counts)
+        (bears.term, hard_weight if bears.role is TermRole.REQUIRES else bears.weight, counts)
         for bears, counts in bearing
         if bears.role is not TermRole.REPELS
     ]

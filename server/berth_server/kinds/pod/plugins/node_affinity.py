@@ -1,26 +1,38 @@
 """Filters and scores Nodes by a Pod's nodeSelector and node affinity."""
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import numpy as np
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
-from berth_server.kinds.pod.model.node_masks import term_rows
-from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes
+from berth_server.kinds.pod.model.node_masks import any_term, term_rows
+from berth_server.kinds.pod.model.node_selectors import compile_node_selector
+from berth_server.kinds.pod.model.spec import needs_of, preferred_nodes
+from berth_server.kinds.pod.plugins.arguments import argument
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED
-from berth_server.kinds.pod.plugins.nodes import Mask, selected
+from berth_server.kinds.pod.plugins.nodes import selected
+from berth_server.objects.faults import Faults
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
+_ADDED = 2
+_REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+
+
+@dataclass(frozen=True, slots=True)
+class _AddedAffinity:
+    required_during_scheduling_ignored_during_execution: Any = None
+    preferred_during_scheduling_ignored_during_execution: Any = None
+
 
 @dataclass(frozen=True, slots=True)
 class _Prepared:
-    chosen: Mask
+    codes: Codes
     weights: Int64s
 
 
@@ -32,19 +44,36 @@ class NodeAffinity(Flat):
     FIXED: ClassVar[bool] = True
     SCALED: ClassVar[bool] = True
     DEFAULT_WEIGHT: ClassVar[int] = 2
-    REASONS: ClassVar[tuple[str, ...]] = ("NodeAffinity",)
-    MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't match Pod's node affinity/selector",)
-    HINTS: ClassVar[QueueingHints] = {"NodeAffinity": CHANGED}
+    REASONS: ClassVar[tuple[str, ...]] = ("NodeAffinity", "AddedNodeAffinity")
+    MESSAGES: ClassVar[tuple[str, ...]] = (
+        "node(s) didn't match Pod's node affinity/selector",
+        "node(s) didn't match scheduler-enforced node affinity",
+    )
+    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, CHANGED)
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"addedAffinity": ()}
+
+    def __init__(self, addedAffinity: Any = None) -> None:  # noqa: N803 -- the name in kube-scheduler's profiles
+        """`addedAffinity` is a node affinity that applies to every Pod, on top of its own."""
+        argument("addedAffinity", addedAffinity, _AddedAffinity)
+        added, faults = addedAffinity or {}, Faults()
+        self._required = compile_node_selector(added.get(_REQUIRED), f"addedAffinity.{_REQUIRED}", faults)
+        self._preferred = preferred_nodes(added, "addedAffinity", faults)
+        if fault := faults.first():
+            raise ArgumentError(fault.message)
 
     def prepare(self, item: Item, view: View) -> _Prepared | None:
         """Match every term."""
         needs = needs_of(item)
-        if not needs.selector and needs.nodes is None and not needs.preferred_nodes:
+        preferred = needs.preferred_nodes + self._preferred
+        if not needs.selector and needs.nodes is None and not preferred and self._required is None:
             return None
         weights = np.zeros(len(view.columns), np.int64)
-        for weight, term in needs.preferred_nodes:
+        for weight, term in preferred:
             weights += weight * term_rows(view, term)
-        return _Prepared(selected(view, needs), weights)
+        codes = (~selected(view, needs)).astype(np.uint8)
+        if self._required is not None:
+            codes[~any_term(view, self._required)] = _ADDED  # kube-scheduler checks it first
+        return _Prepared(codes, weights)
 
     def class_key(self, item: Item) -> Hashable:
         """Return the node selector and all node affinity terms."""
@@ -54,7 +83,7 @@ class NodeAffinity(Flat):
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
         del view
-        return (~prepared.chosen[rows]).astype(np.uint8)
+        return prepared.codes[rows].copy()
 
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
         """Return the sum of weights."""

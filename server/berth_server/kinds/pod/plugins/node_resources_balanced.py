@@ -1,13 +1,24 @@
-"""Prefers Nodes on which the Pod brings cpu and memory utilization closer together, so that more Pods fit later."""
+"""Prefers Nodes on which the Pod brings the utilizations of resources closer together, so that more Pods fit later."""
 
 from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
 
 import numpy as np
 
-from berth_server.framework.contracts import MAX_NODE_SCORE
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError
 from berth_server.kinds.pod.model.requests import CPU, MEMORY
-from berth_server.kinds.pod.plugins.shares import Capacities, Float64s, by_use, capacities, used, used_of
+from berth_server.kinds.pod.plugins.arguments import WeightedResource, argument
+from berth_server.kinds.pod.plugins.shares import (
+    CPU_AND_MEMORY,
+    Capacities,
+    Float64s,
+    ScoredResources,
+    by_use,
+    capacities,
+    scored_resources,
+    used,
+    used_of,
+)
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s, of_rows
 from berth_server.state.view import Rows, View
@@ -16,18 +27,27 @@ _HALF = MAX_NODE_SCORE // 2
 
 
 class NodeResourcesBalancedAllocation:
-    """Score: 75 if the Pod does not change the balance between cpu and memory, and more if it improves the balance."""
+    """Score: 75 if the Pod does not change the balance between the resources, and more if it improves the balance."""
 
     NAME: ClassVar[str] = "NodeResourcesBalancedAllocation"
-    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"resources": ()}
     DEFAULT_WEIGHT: ClassVar[int] = 1
     FIXED: ClassVar[bool] = False
     SCALED: ClassVar[bool] = False
 
-    def prepare(self, item: Item, view: View) -> Int64s | None:
-        """Return the cpu and memory requests, or None if the Pod requests neither."""
-        del view
+    def __init__(self, resources: object = None) -> None:
+        self._resources = argument("resources", resources or [], tuple[WeightedResource, ...]) or CPU_AND_MEMORY
+        if any(resource.weight > 1 for resource in self._resources):
+            raise ArgumentError("resources: all resources weigh the same here; remove the weights")
+        if len({resource.name for resource in self._resources}) < len(self._resources):
+            raise ArgumentError("resources: names a resource twice; remove one")
+
+    def prepare(self, item: Item, view: View) -> Int64s | ScoredResources | None:
+        """Return the requests of the resources, or None if the Pod requests none of them."""
         amounts = dict(item.requests)
+        if self._resources != CPU_AND_MEMORY:
+            scored = scored_resources(self._resources, amounts, view, {})
+            return scored if scored.requested.any() else None
         cpu, memory = amounts.get(CPU, 0), amounts.get(MEMORY, 0)
         return np.array([[cpu], [memory]], np.int64) if cpu or memory else None
 
@@ -35,8 +55,12 @@ class NodeResourcesBalancedAllocation:
         """Return the requests."""
         return item.requests
 
-    def score(self, prepared: Int64s, view: View, rows: Rows | slice) -> Int64s:
+    def score(self, prepared: Int64s | ScoredResources, view: View, rows: Rows | slice) -> Int64s:
         """Return the score."""
+        if isinstance(prepared, ScoredResources):
+            capacity, before = prepared.capacity(view, rows), prepared.used(view, rows)
+            gain = _balance_of_many(before + prepared.requested, capacity) - _balance_of_many(before, capacity)
+            return _HALF + (_HALF + gain) // 2
         have = capacities(view)
         # float64 represents any usage up to the capacity exactly. Higher usage may be rounded, which is harmless
         # because utilization is capped at 1.
@@ -47,8 +71,10 @@ class NodeResourcesBalancedAllocation:
         score >>= 1
         return score
 
-    def score_row(self, prepared: Int64s, view: View, row: int) -> int:
+    def score_row(self, prepared: Int64s | ScoredResources, view: View, row: int) -> int:
         """See RowScore."""
+        if isinstance(prepared, ScoredResources):
+            return self.raw(prepared, view, row)
         have = capacities(view)
         cpu, memory = (used_of(view, index, row) for index in have.indexes)
         asked_cpu, asked_memory = prepared[:, 0].tolist()
@@ -64,9 +90,22 @@ class NodeResourcesBalancedAllocation:
         del low, high
         return keys
 
-    def raw(self, prepared: Int64s, view: View, row: int) -> int:
+    def raw(self, prepared: Int64s | ScoredResources, view: View, row: int) -> int:
         """Return the score."""
         return int(self.score(prepared, view, slice(row, row + 1))[0])
+
+
+def _balance_of_many(taken: Int64s, capacity: Int64s) -> Int64s:
+    """Compute `_balance` for any resources. Those that a Node lacks do not count."""
+    present = capacity > 0
+    count = np.maximum(present.sum(axis=0), 1)
+    shares = np.minimum(np.divide(taken, capacity, out=np.zeros(taken.shape), where=present), 1.0)
+    mean = shares.sum(axis=0) / count
+    deviation = np.sqrt((np.square(shares - mean) * present).sum(axis=0) / count)
+    # kube-scheduler has its own formula for two resources, which can round differently.
+    of_two = (shares.max(axis=0) - shares.min(axis=0, initial=1.0, where=present)) / 2
+    score: Int64s = ((1.0 - np.where(count == 2, of_two, deviation)) * MAX_NODE_SCORE).astype(np.int64)
+    return score
 
 
 def _balance_of(cpu: int, memory: int, have: Capacities, row: int) -> int:

@@ -2,22 +2,37 @@
 
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import ClassVar, Final
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lack, Lifted, Nearest
+from berth.manifests.schema import Text
+from berth_server.framework.contracts import (
+    AN_OBJECT,
+    MAX_NODE_SCORE,
+    ArgumentError,
+    Codes,
+    Configurable,
+    Lack,
+    Lifted,
+    Nearest,
+)
 from berth_server.kinds.pod.devices.extended import delegated, lacking
-from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
+from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.plugins.arguments import ScoringStrategy, ShapePoint, argument
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import ROOM
 from berth_server.kinds.pod.plugins.shares import (
+    CPU_AND_MEMORY,
     Float64s,
+    ScoredResources,
     by_use,
     capacities,
-    mean_score,
     quotient,
+    scored_resources,
     used,
     used_of,
 )
@@ -31,6 +46,8 @@ MOST: Final = "MostAllocated"
 RATIO: Final = "RequestedToCapacityRatio"
 _ORDER: Final = {PODS: 1, CPU: 2, MEMORY: 3, EPHEMERAL_STORAGE: 4}
 _OTHER: Final = 5
+_TALLIED_AS: Final = {CPU: ASSUMED_CPU, MEMORY: ASSUMED_MEMORY}
+_LINEAR: Final = (ShapePoint(0, 0), ShapePoint(100, 10))
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,13 +64,19 @@ class _Wanted:
     assumed: Int64s
     delegated: Collection[str]
     """The resources that DynamicResources checks on the Nodes that do not advertise them."""
+    scored: ScoredResources | None
+    """None for the default strategy, which needs it only on unusual Nodes."""
 
 
-class NodeResourcesFit(Flat):
-    """Filter: every request must fit. Score: the projected utilization of cpu and memory."""
+class NodeResourcesFit(Flat, Configurable):
+    """Filter: every request must fit. Score: the projected utilization of the strategy's resources."""
 
     NAME: ClassVar[str] = "NodeResourcesFit"
-    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"scoringStrategy": (LEAST, MOST, RATIO)}
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {
+        "scoringStrategy": (LEAST, MOST, RATIO, AN_OBJECT),
+        "ignoredResources": (),
+        "ignoredResourceGroups": (),
+    }
     ROW_LOCAL: ClassVar[bool] = True
     FIXED: ClassVar[bool] = False
     SCALED: ClassVar[bool] = False
@@ -68,16 +91,41 @@ class NodeResourcesFit(Flat):
     RESOLVABLE: ClassVar[Mapping[str, Lifted]] = dict.fromkeys(REASONS, Lifted.AT_ONCE)
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, ROOM)
 
-    def __init__(self, scoringStrategy: str = LEAST) -> None:  # noqa: N803 -- an argument's name in a profile
-        """`scoringStrategy` is as in kube-scheduler's NodeResourcesFitArgs, with cpu and memory at weight 1 each.
+    def __init__(
+        self,
+        scoringStrategy: object = LEAST,  # noqa: N803 -- the names in kube-scheduler's profiles
+        ignoredResources: object = None,  # noqa: N803
+        ignoredResourceGroups: object = None,  # noqa: N803
+    ) -> None:
+        """The name of a strategy is short for `{type: NAME}`."""
+        given = {"type": scoringStrategy} if scoringStrategy in (LEAST, MOST, RATIO) else scoringStrategy
+        strategy: ScoringStrategy = argument("scoringStrategy", given, ScoringStrategy)
+        ratio = strategy.requested_to_capacity_ratio
+        if ratio is not None and strategy.type != RATIO:
+            raise ArgumentError(f"scoringStrategy.requestedToCapacityRatio: remove it, or set type to {RATIO}")
+        self._strategy = strategy.type
+        self._resources = strategy.resources or CPU_AND_MEMORY
+        self._is_default = strategy.type == LEAST and self._resources == CPU_AND_MEMORY
+        self._score_by_utilization = _interpolated(_LINEAR if ratio is None else ratio.shape)
+        self._ignored = frozenset(argument("ignoredResources", ignoredResources or [], tuple[Text, ...]))
+        self._ignored_groups = frozenset(
+            argument("ignoredResourceGroups", ignoredResourceGroups or [], tuple[Text, ...])
+        )
+        if any("/" in group for group in self._ignored_groups):
+            raise ArgumentError("ignoredResourceGroups: a group is the part of a name before the slash, as example.com")
 
-        RequestedToCapacityRatio is linear, from 0 for an empty Node to 100 for a full one.
-        """
-        self._strategy = scoringStrategy
+    @override
+    def ignores(self, resource: str) -> bool:
+        """As in kube-scheduler, only extended resources can be ignored."""
+        if resource not in self._ignored and resource.partition("/")[0] not in self._ignored_groups:
+            return False
+        return "/" in resource and "kubernetes.io/" not in resource
 
     def prepare(self, item: Item, view: View) -> _Wanted:
         """Look up the array index of each requested resource."""
         requests = sorted(item.requests, key=lambda request: (_ORDER.get(request[0], _OTHER), request[0]))
+        if self._ignored or self._ignored_groups:
+            requests = [request for request in requests if not self.ignores(request[0])]
         known = view.columns.resources
         indexes = [known.get(name, -1) for name, _ in requests]
         codes = [_ORDER.get(name, _OTHER) for name, _ in requests]
@@ -88,7 +136,12 @@ class NodeResourcesFit(Flat):
             list(zip(requests, indexes, codes, strict=True)),
             np.array([[units] for units in needs_of(item).asked.assumed], np.int64),
             delegated(item, view),
+            None if self._is_default else self._scored(item.requests, needs_of(item).asked.assumed, view),
         )
+
+    def _scored(self, requests: Requests, assumed: Sequence[int], view: View) -> ScoredResources:
+        cpu, memory = assumed
+        return scored_resources(self._resources, dict(requests) | {CPU: cpu, MEMORY: memory}, view, _TALLIED_AS)
 
     def class_key(self, item: Item) -> Hashable:
         """Return the requests, and the amounts that are assumed for scoring."""
@@ -150,9 +203,9 @@ class NodeResourcesFit(Flat):
         return Nearest(row, lacks=tuple(self._lacks(prepared, view, row)))
 
     def score(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Int64s:
-        """Return the mean of the cpu and memory scores, from 0 to 100."""
+        """Return the weighted mean of the scores of the resources, from 0 to 100."""
         have = capacities(view)
-        if self._strategy == LEAST and have.exact and have.complete:
+        if self._is_default and have.exact and have.complete:
             amounts = of_rows(have.amounts, rows)
             # An overcommitted row scores 0, not a negative number.
             scores = by_use(view, "left as assumed", _left_now, rows) - prepared.assumed.astype(np.float64)
@@ -162,15 +215,27 @@ class NodeResourcesFit(Flat):
             each: Int64s = scores.astype(np.int64)
             mean: Int64s = (each[0] + each[1]) >> 1
             return mean
-        asked, whole = used(view, have.assumed, rows) + prepared.assumed, have.whole[:, rows]
+        scored = prepared.scored or self._scored((), prepared.assumed[:, 0].tolist(), view)
+        return self._weighted_mean(scored, view, rows)
+
+    def _weighted_mean(self, scored: ScoredResources, view: View, rows: Rows | slice) -> Int64s:
+        capacity = scored.capacity(view, rows)
+        weights = scored.weights * (capacity > 0)  # a resource that the Node lacks does not count
+        capacity = np.maximum(capacity, 1)
+        taken = np.minimum(scored.used(view, rows) + scored.requested, capacity)
+        scores = quotient(capacity - taken if self._strategy == LEAST else taken, capacity)
         if self._strategy == RATIO:
-            return _ratio(asked, whole)
-        return mean_score(_least if self._strategy == LEAST else _most, asked, whole)
+            scores = self._score_by_utilization[scores]
+            weights *= scores > 0  # kube-scheduler leaves out the resources that score 0
+        total, divisor = (scores * weights).sum(axis=0), np.maximum(weights.sum(axis=0), 1)
+        # kube-scheduler rounds this one strategy to the nearest integer, and the others down.
+        mean: Int64s = (2 * total + divisor) // (2 * divisor) if self._strategy == RATIO else total // divisor
+        return mean
 
     def score_row(self, prepared: _Wanted, view: View, row: int) -> int:
         """See RowScore. Uses the same float64 operations as `score`, so that both round alike."""
         have = capacities(view)
-        if self._strategy != LEAST or not (have.exact and have.complete):
+        if not self._is_default or not (have.exact and have.complete):
             return self.raw(prepared, view, row)
         each = [
             int(max(amount - (used_of(view, index, row) + asked), 0.0) * MAX_NODE_SCORE / amount)
@@ -229,17 +294,14 @@ def _left_now(view: View, rows: Rows | slice) -> Float64s:
     return have.amounts[:, rows] - used(view, have.assumed, rows)
 
 
-def _least(asked: Int64s, whole: Int64s) -> Int64s:
-    return quotient(np.maximum(whole - asked, 0), whole)
-
-
-def _most(asked: Int64s, whole: Int64s) -> Int64s:
-    return quotient(np.minimum(asked, whole), whole)
-
-
-def _ratio(asked: Int64s, whole: Int64s) -> Int64s:
-    """Return the mean of the nonzero resource scores, rounded half up. kube-scheduler also omits zeros."""
-    present = whole > 0
-    scores = np.where(present, quotient(np.minimum(asked, whole), np.where(present, whole, 1)), 0)
-    count = (scores > 0).sum(axis=0)
-    return np.where(count > 0, np.floor(scores.sum(axis=0) / np.maximum(count, 1) + 0.5), 0).astype(np.int64)
+def _interpolated(shape: Sequence[ShapePoint]) -> Int64s:
+    """Return the score, 0 to 100, of each utilization from 0 to 100 percent. Raises ArgumentError."""
+    if not shape or any(left.utilization >= right.utilization for left, right in pairwise(shape)):
+        raise ArgumentError("scoringStrategy.requestedToCapacityRatio.shape: needs points with rising utilization")
+    scores = np.full(MAX_NODE_SCORE + 1, 10 * shape[0].score, np.int64)
+    for left, right in pairwise(shape):
+        width, rise = right.utilization - left.utilization, 10 * (right.score - left.score)
+        for step in range(1, width + 1):
+            scores[left.utilization + step] = 10 * left.score + int(rise * step / width)  # Go rounds toward zero
+    scores[shape[-1].utilization :] = 10 * shape[-1].score
+    return scores

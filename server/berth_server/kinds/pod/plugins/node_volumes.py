@@ -6,14 +6,15 @@ in that order. The VolumeBinding plugin handles the claims that wait for their f
 
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import ClassVar, Final
+from typing import ClassVar, Final, Literal
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes, Lifted, Nearest
+from berth_server.framework.contracts import Codes, Configurable, Lifted, Nearest
 from berth_server.kinds.pod.model.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
+from berth_server.kinds.pod.plugins.arguments import argument
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import VOLUMES
 from berth_server.kinds.pod.plugins.nodes import Mask, conflicting
@@ -44,6 +45,16 @@ _MESSAGES: Final = {
     "DriverNotInstalled": "CSI driver is not installed on the node",
 }
 _CODES: Final = {reason: code for code, reason in enumerate(_MESSAGES, 1)}
+_Check = Literal["VolumeRestrictions", "NodeVolumeLimits", "VolumeBinding", "VolumeZone"]
+_CHECK_OF: Final = {
+    "DiskConflict": "VolumeRestrictions",
+    "ClaimInUse": "VolumeRestrictions",
+    "TooManyVolumes": "NodeVolumeLimits",
+    "DriverNotInstalled": "NodeVolumeLimits",
+    "VolumeNodeAffinity": "VolumeBinding",
+    "VolumeZone": "VolumeZone",
+}
+"""The reasons that a profile can turn off. A claim that no Node can use always rejects the Pod."""
 _GA_LABELS: Final = {BETA_ZONE: ZONE, BETA_REGION: REGION}
 
 
@@ -63,7 +74,7 @@ class _Filtered:
         return next(found, "") if self.refusal is None else self.refusal.note
 
 
-class NodeVolumes(Flat):
+class NodeVolumes(Flat, Configurable):
     """Filter: Nodes on which all volumes of the Pod can be attached."""
 
     NAME: ClassVar[str] = "NodeVolumes"
@@ -76,6 +87,11 @@ class NodeVolumes(Flat):
         "DiskConflict": Lifted.AT_ONCE,
     }
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, VOLUMES)
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"disabledChecks": ()}
+
+    def __init__(self, disabledChecks: object = None) -> None:  # noqa: N803 -- an argument's name in a profile
+        """`disabledChecks` names plugins of kube-scheduler that this one combines."""
+        self.disabled_checks = argument("disabledChecks", disabledChecks or [], tuple[_Check, ...])
 
     def prepare(self, item: Item, view: View) -> _Filtered | None:
         """Compute the filter result for all Nodes. The checks run backwards, so that the first failure remains."""
@@ -91,8 +107,9 @@ class NodeVolumes(Flat):
         causes: list[tuple[int, Mask, str]] = []
 
         def reject(reason: str, rows: Mask, cause: str) -> None:
-            codes[rows] = _CODES[reason]
-            causes.append((_CODES[reason], rows, cause))
+            if _CHECK_OF[reason] not in self.disabled_checks:
+                codes[rows] = _CODES[reason]
+                causes.append((_CODES[reason], rows, cause))
 
         for use, volume in volumes.items():
             if volume.zones and use not in needs.ephemeral:  # kube-scheduler's VolumeZone skips ephemeral volumes
@@ -100,14 +117,15 @@ class NodeVolumes(Flat):
         for use, volume in volumes.items():
             reject("VolumeNodeAffinity", ~_reachable(view, volume), f"claim {use.name}")
         wanted = slots_of(view, (*uses, *needs.disks)) | planned_slots(item, view)
-        codes[list(crowded(view, wanted))] = _CODES["TooManyVolumes"]
+        if "NodeVolumeLimits" not in self.disabled_checks:
+            codes[list(crowded(view, wanted))] = _CODES["TooManyVolumes"]
         for driver, rows in missing_drivers(view, wanted).items():
             reject("DriverNotInstalled", rows, driver)
         for use in uses:
             if (claim := claim_of(view, use)) and claim.is_once_pod:
                 reject("ClaimInUse", _in_use(view, use), f"claim {use.name}")
         if needs.disks:
-            codes[_conflicting(view, needs.disks)] = _CODES["DiskConflict"]
+            reject("DiskConflict", _conflicting(view, needs.disks), "")
         return _Filtered(codes, causes)
 
     def class_key(self, item: Item) -> Hashable:

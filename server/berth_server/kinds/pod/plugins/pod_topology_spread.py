@@ -13,12 +13,12 @@ from typing import Any, ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Lifted
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, Lifted
 from berth_server.kinds.pod.model.affinity import HOSTNAME, Spread, TermOwner, parse_spreads
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
 from berth_server.kinds.pod.plugins.default_spread import SYSTEM_DEFAULTS, default_selector
 from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import CHANGED, TARGETS
+from berth_server.kinds.pod.plugins.hints import SELECTORS, TARGETS
 from berth_server.kinds.pod.plugins.nodes import Mask, selected, tolerated
 from berth_server.objects.faults import Faults
 from berth_server.objects.item import Item
@@ -67,7 +67,7 @@ class _ScoredDomains:
     """The Nodes that have the label, or None if all have it."""
 
 
-class PodTopologySpread(Flat):
+class PodTopologySpread(Flat, Configurable):
     """Filter: rejects Nodes that would violate a constraint. Score: domains with fewer matching Pods are better."""
 
     NAME: ClassVar[str] = "PodTopologySpread"
@@ -76,12 +76,15 @@ class PodTopologySpread(Flat):
     REASONS: ClassVar[tuple[str, ...]] = ("MissingTopologyLabel", "TopologySpread")
     MESSAGES: ClassVar[tuple[str, ...]] = (f"{_WORDS} (missing required label)", _WORDS)
     RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {"TopologySpread": Lifted.AT_ONCE}
-    HINTS: ClassVar[QueueingHints] = {"MissingTopologyLabel": CHANGED, "TopologySpread": TARGETS}
+    HINTS: ClassVar[QueueingHints] = {"MissingTopologyLabel": SELECTORS, "TopologySpread": TARGETS}
 
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"defaultConstraints": ()}
 
     def __init__(self, defaultConstraints: object = None) -> None:  # noqa: N803 -- the name in kube-scheduler's profiles
-        self._defaults = SYSTEM_DEFAULTS if defaultConstraints is None else _configured(defaultConstraints)
+        self._hard, self._soft = (
+            ((), SYSTEM_DEFAULTS) if defaultConstraints is None else _configured(defaultConstraints)
+        )
+        self.couples_items = bool(self._hard)
 
     def prepare(self, item: Item, view: View) -> _Spreading | None:
         """Count the matching Pods of every constraint."""
@@ -89,23 +92,25 @@ class PodTopologySpread(Flat):
         if needs.spreads or needs.preferred_spreads:
             counts = tuple(_count(spread, item, view) for spread in needs.preferred_spreads)
             return _Spreading(_filter_codes(needs, item, view), needs, needs.preferred_spreads, True, counts)
-        selector = default_selector(item, view) if self._defaults else None
+        selector = default_selector(item, view) if self._hard or self._soft else None
         if selector is None:
             return None
-        soft = tuple(replace(each, selector=selector) for each in self._defaults)
-        codes, counts = np.zeros(len(view.columns), np.uint8), (_count(soft[0], item, view),) * len(soft)
-        return _Spreading(codes, needs, soft, self._defaults is not SYSTEM_DEFAULTS, counts)
+        soft = tuple(replace(spread, selector=selector) for spread in self._soft)
+        if self._hard:
+            needs = replace(needs, spreads=tuple(replace(spread, selector=selector) for spread in self._hard))
+        counts = (_count(soft[0], item, view),) * len(soft) if soft else ()
+        return _Spreading(_filter_codes(needs, item, view), needs, soft, self._soft is not SYSTEM_DEFAULTS, counts)
 
     def class_key(self, item: Item) -> Hashable:
         """Return the constraints and the Pod fields that affect their counts, or None if it has no constraints.
 
-        The key omits the default constraints: they reject no Node, and this plugin's scores are never cached.
+        Default ScheduleAnyway constraints do not count: they reject no Node, and this plugin's scores are never cached.
         """
         needs = needs_of(item)
-        if not needs.spreads and not needs.preferred_spreads:
+        if not needs.spreads and not needs.preferred_spreads and not self._hard:
             return None
         own = (needs.spreads, needs.preferred_spreads, item.namespace, frozenset(item.labels.items()))
-        return own, needs.selector, needs.nodes, needs.tolerations
+        return own, needs.selector, needs.nodes, needs.tolerations, needs.controller if self._hard else None
 
     def can_reject(self, prepared: _Spreading) -> bool:
         """See Skippable."""
@@ -255,16 +260,12 @@ def _by_domain(
     return (sums * weight + (spread.max_skew - 1))[here]
 
 
-def _configured(raw: object) -> tuple[Spread, ...]:
-    """Parse the argument `defaultConstraints`. Raises ArgumentError."""
+def _configured(raw: object) -> tuple[tuple[Spread, ...], tuple[Spread, ...]]:
+    """Parse the argument `defaultConstraints` as `parse_spreads` does. Raises ArgumentError."""
     faults = Faults()
     hard, soft = parse_spreads(raw, TermOwner("", {}), faults, "defaultConstraints")
     if fault := faults.first():
         raise ArgumentError(f"{fault.path}: not a valid topology spread constraint ({fault.message})")
-    if hard:
-        raise ArgumentError(
-            "defaultConstraints: whenUnsatisfiable must be ScheduleAnyway; set DoNotSchedule in the Pods"
-        )
-    if any(each.selector.requirements is not None for each in soft):
+    if any(each.selector.requirements is not None for each in (*hard, *soft)):
         raise ArgumentError("defaultConstraints: remove labelSelector; each Pod's Services and controller provide it")
-    return soft
+    return hard, soft

@@ -4,7 +4,7 @@ A row is one Node, and the pool is the set of all Nodes. As in kube-scheduler, a
 the Node does not have. Capacities rarely change, so values derived from them are cached in `Pool.derived`.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -12,12 +12,15 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.framework.contracts import MAX_NODE_SCORE
-from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
+from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, EPHEMERAL_STORAGE, MEMORY, PODS
+from berth_server.kinds.pod.plugins.arguments import WeightedResource
 from berth_server.state.pool import Int64s, of_rows
 from berth_server.state.view import Rows, View
 
 Float64s = NDArray[np.float64]
 
+CPU_AND_MEMORY: Final = (WeightedResource(CPU), WeightedResource(MEMORY))
+"""The resources that count in scores by default. Scores have a faster path for them."""
 _EXACT: Final = 2**44
 """Up to this amount (16 TiB in bytes), `floor(a * 100 / b)` in float64 equals the integer quotient. The true
 quotient is at least 1 / 2^44 below the next integer, and the rounding error is smaller than that.
@@ -99,16 +102,53 @@ def used_of(view: View, index: int, row: int) -> int:
     return view.used.item(index, row) if index >= 0 else 0
 
 
-def mean_score(of: Callable[[Int64s, Int64s], Int64s], asked: Int64s, have: Int64s) -> Int64s:
-    """Return each row's mean score over cpu and memory, rounded down.
+@dataclass(frozen=True, slots=True)
+class ScoredResources:
+    """The resources that count in a score of one Pod, in the order of the profile."""
 
-    A resource that the row lacks is left out, and a row that lacks both scores 0. `of` computes the scores from the
-    projected usage and the capacity. The capacity that it receives is always positive.
-    """
-    present = have > 0
-    scores = np.where(present, of(asked, np.where(present, have, 1)), 0)
-    count = present.sum(axis=0)
-    return np.where(count > 0, scores.sum(axis=0) // np.maximum(count, 1), 0).astype(np.int64)
+    capacity_indexes: list[int]
+    used_indexes: list[int]
+    """The indexes in `Columns`, or -1 for a resource that has no column."""
+    requested: Int64s
+    """int64[resources, 1]."""
+    weights: Int64s
+    """int64[resources, 1]."""
+
+    def capacity(self, view: View, rows: Rows | slice) -> Int64s:
+        """Return int64[resources, rows]. It is 0 where a Node lacks the resource."""
+        return np.maximum(_lines(view.columns.capacity, self.capacity_indexes, rows), 0)
+
+    def used(self, view: View, rows: Rows | slice) -> Int64s:
+        """Return int64[resources, rows], without the Pod."""
+        return _lines(view.used, self.used_indexes, rows)
+
+
+def scored_resources(
+    resources: Sequence[WeightedResource], requests: Mapping[str, int], view: View, tallied_as: Mapping[str, str]
+) -> ScoredResources:
+    """Select the resources that count for a Pod. `tallied_as` names the columns that replace the usage of some."""
+    # As in kube-scheduler, a Pod without GPUs is not drawn to, or kept from, the Nodes whose GPUs are in use.
+    counted = [
+        resource
+        for resource in resources
+        if resource.name in (CPU, MEMORY, EPHEMERAL_STORAGE) or (resource.name != PODS and resource.name in requests)
+    ]
+    names, indexes = [resource.name for resource in counted], view.columns.resources
+    return ScoredResources(
+        [indexes.get(name, -1) for name in names],
+        [indexes.get(tallied_as.get(name, name), -1) for name in names],
+        np.array([requests.get(name, 0) for name in names], np.int64).reshape(-1, 1),
+        np.array([resource.weight or 1 for resource in counted], np.int64).reshape(-1, 1),
+    )
+
+
+def _lines(matrix: Int64s, indexes: Sequence[int], rows: Rows | slice) -> Int64s:
+    some = of_rows(matrix, rows)
+    lines = np.zeros((len(indexes), some.shape[-1]), np.int64)
+    for line, index in zip(lines, indexes, strict=True):
+        if index >= 0:
+            line[:] = some[index]
+    return lines
 
 
 def quotient(amounts: Int64s, whole: Int64s) -> Int64s:

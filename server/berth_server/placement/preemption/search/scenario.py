@@ -199,7 +199,7 @@ class _Slack:
         for each in placed:
             (view, amounts), left = free[each.item.pool], self._left.setdefault(each.candidate, {})
             row = view.columns.row_of_uid.get(each.candidate)
-            for resource, amount in each.item.requests:
+            for resource, amount in scenario.context.profile_of(each.item).checked_requests(each.item):
                 if row is not None and (index := view.columns.resources.get(resource)) is not None:
                     left[resource] = left.get(resource, amounts.item(index, row)) - amount
 

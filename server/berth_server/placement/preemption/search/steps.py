@@ -127,6 +127,6 @@ def _shape(cycle: Cycle, *, has_siblings: bool) -> MemberShape:
     local = {plugin.NAME for plugin in profile.filters if plugin.ROW_LOCAL}
     codes = frozenset(code for code, (plugin, _) in enumerate(profile.reasons, 1) if plugin in local)
     simple = cycle.cycle_state.row_local and not item.terms
-    if simple and any(resource not in cycle.view.columns.resources for resource, _ in item.requests):
+    if simple and any(resource not in cycle.view.columns.resources for resource, _ in profile.checked_requests(item)):
         possible[:] = False
     return MemberShape(possible, simple, codes)
