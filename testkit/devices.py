@@ -37,6 +37,12 @@ def device_slice(pool: str, count: int = 1, *, where: Json | None = None, **devi
     return _resource("ResourceSlice", pool, "", spec | (where or {"nodeName": pool}))
 
 
+def taint_rule(effect: str = "NoSchedule", **selector: str) -> Json:
+    """Build a rule that puts the taint `broken` on the selected devices."""
+    spec = {"deviceSelector": selector, "taint": {"key": "broken", "effect": effect}}
+    return _resource("DeviceTaintRule", "rule", "", spec)
+
+
 def labelled(key: str, value: str) -> Json:
     """Return the `where` of a pool that the Nodes with a label reach."""
     term = {"matchExpressions": [{"key": key, "operator": "In", "values": [value]}]}

@@ -183,7 +183,7 @@ ResourceSliceSpec:
   perDeviceNodeSelection: *reach
   pool: {evaluated: Only the devices of a complete pool are allocated.}
   sharedCounters: &counters {evaluated: Partitionable devices.}
-  skipNodeOperations: &skipped {caveat: The devices that it concerns are skipped.}
+  skipNodeOperations: &skips {evaluated: The Node must declare the feature DRAOptionalNodeOperations.}
 
 ResourcePool:
   generation: {evaluated: Only the newest generation counts.}
@@ -195,7 +195,7 @@ CounterSet:
   name: *name
 
 Counter:
-  consumptionPolicy: *skipped
+  consumptionPolicy: &skipped {caveat: The devices that it concerns are skipped.}
   value: *counters
 
 Device:
@@ -215,13 +215,13 @@ Device:
 
 DeviceAttribute:
   bool: *attributes
-  bools: *skipped
+  bools: *attributes
   int: *attributes
-  ints: *skipped
+  ints: *attributes
   string: *attributes
-  strings: *skipped
+  strings: *attributes
   version: *attributes
-  versions: *skipped
+  versions: *attributes
 
 DeviceCapacity:
   requestPolicy: *capacity
@@ -315,7 +315,7 @@ DeviceRequestAllocationResult:
   pool: *device
   request: {evaluated: The entry of a prioritized list that was chosen.}
   shareID: *capacity
-  skipNodeOperations: *driver
+  skipNodeOperations: *skips
   tolerations: {irrelevant: They only prevent the eviction of a running Pod.}
 
 ResourceClaimConsumerReference: {apiGroup: *consumer, name: *consumer, resource: *consumer, uid: *consumer}

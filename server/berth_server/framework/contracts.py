@@ -55,6 +55,8 @@ class Nearest:
     """The missing capacity. `placement.cycle.nearest_miss` formats it."""
     missing_kind: str = ""
     """The kind of object that does not exist, if the reason does not say it."""
+    error: str = ""
+    """A mistake in what the item asks for. All items with the same signature get it, so it must not name one."""
 
 
 class Plugin(Protocol):

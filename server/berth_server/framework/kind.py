@@ -51,6 +51,8 @@ class Messages:
     """The reason for each value of `Candidate.unavailable`. Index 0 means available and is empty."""
     phrases: Mapping[str, str] = field(default_factory=dict)
     """The text that replaces a reason in messages. A reason without an entry is printed as it is."""
+    errors: frozenset[str] = frozenset()
+    """The reasons whose `Nearest.error` is added to the status message."""
     wakeups: Mapping[ChangeKind, str] = field(default_factory=dict)
     """The wake-up metric's label value for each type of change that can add free capacity."""
     causes: Mapping[ChangeKind, str] = field(default_factory=dict)

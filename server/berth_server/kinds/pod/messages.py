@@ -5,6 +5,7 @@ from typing import Final
 from berth_server.framework import standing
 from berth_server.framework.kind import Messages
 from berth_server.kinds.pod.devices import reasons as device_reasons
+from berth_server.kinds.pod.devices.reasons import INVALID_REQUEST
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins import PLUGINS
@@ -74,6 +75,7 @@ MESSAGES: Final = Messages(
     scheduled="Successfully assigned {namespace}/{name} to {candidate}",
     unavailable=("", INVALID_NODE),
     phrases=PHRASES,
+    errors=frozenset({INVALID_REQUEST}),
     wakeups={
         ChangeKind.CANDIDATE_ADDED: "node",
         ChangeKind.CANDIDATE_AVAILABLE: "node",

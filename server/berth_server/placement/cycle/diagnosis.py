@@ -1,7 +1,8 @@
 """Counts a pool's rejections by reason, and builds the status message of a pending item.
 
 The message contains only reasons and counts. So its length does not depend on users' data, and it reveals nothing about
-other tenants. Names and amounts are in separate fields.
+other tenants. Names and amounts are in separate fields. The exception is a mistake in the item's own request, whose
+text is cut to a fixed length.
 
 A row is the index of a candidate (a Node or Runtime Pod) in the item's pool, and a code is the number of a rejection
 reason. A nearest miss says how close the best rejected candidate comes to fitting.
@@ -20,6 +21,7 @@ from berth_server.placement.cycle.nearest_miss import with_nearest_miss
 from berth_server.state.view import Rows
 
 EMPTY_DIAGNOSIS = Diagnosis(0, 0, (), "")
+_MAX_ERROR = 600
 
 
 def diagnose(cycle: Cycle, codes: Codes, summary: Diagnosis, kind: Kind, now: int | None = None) -> Diagnosis:
@@ -45,7 +47,11 @@ def diagnose_rows(cycle: Cycle, rows: Rows, codes: Codes, kind: Kind) -> Diagnos
 def summarize(cycle: Cycle, counts: Sequence[int], kind: Kind) -> Diagnosis:
     """Return a diagnosis without nearest misses. `counts[code]` is the number of rows with that code."""
     reasons = [ReasonCount(*cycle.profile.reasons[code - 1], counts[code]) for code in _ranked(counts)]
-    return _diagnosis(sum(counts), reasons, kind)
+    diagnosis = _diagnosis(sum(counts), reasons, kind)
+    for counted in reasons if diagnosis.message else ():
+        if counted.reason in kind.messages.errors and (error := _error(cycle, counted)):
+            return replace(diagnosis, message=f"{diagnosis.message}; {error[:_MAX_ERROR]}")
+    return diagnosis
 
 
 def invalid_spec_diagnosis(reason: str, detail: str) -> Diagnosis:
@@ -58,6 +64,13 @@ def _nearest_misses(
 ) -> tuple[ReasonCount, ...]:
     ranked = (cycle.profile.reasons.index((counted.plugin, counted.reason)) + 1 for counted in summary.reasons)
     return tuple(with_nearest_miss(kind, cycle, rows[codes == code], code, now) for code in ranked)
+
+
+def _error(cycle: Cycle, counted: ReasonCount) -> str:
+    code = cycle.profile.reasons.index((counted.plugin, counted.reason)) + 1
+    rows = np.flatnonzero(cycle.filter() == code)
+    nearest = cycle.nearest(rows, code) if len(rows) else None
+    return "" if nearest is None else nearest.error
 
 
 def _ranked(counts: Sequence[int]) -> list[int]:

@@ -174,9 +174,8 @@ ALSO_DECODED = {
     devices.AllocatedDevice: {"tolerations"},
     devices.DeviceSpec: {"nodeAllocatableResourceMappings"},
 }
-# These fields get their caveat from another one: an attribute without a known value, or the device's `valueFrom`.
+# This field gets its caveat from the device's `valueFrom`.
 NOT_DECODED = {
-    devices.Attribute: {"bools", "ints", "strings", "versions"},
     devices.AllocatedDevice: {"consumedCounters"},
 }
 
@@ -217,13 +216,8 @@ CONSUMER = allocated(device_claim("other"), "n1")
 results_of(CONSUMER)[0]["consumedCounters"] = [{"counterSet": "card", "counters": {"memory": "1"}}]
 # For each field of a slice or claim that is a caveat: the claim `c` and a pool, one of which has the field.
 DEVICE_CAVEATS = {
-    "ResourceSliceSpec.skipNodeOperations": [CLAIM, *gpu(slice_spec={"skipNodeOperations": ["*"]})],
     "Counter.consumptionPolicy": [CLAIM, *gpu(counter={"consumptionPolicy": {"default": "1"}})],
     "Device.nodeAllocatableResources": [CLAIM, *gpu(nodeAllocatableResources={"cpu": {"mapping": {}}})],
-    "DeviceAttribute.bools": [CLAIM, *gpu(attributes={"a": {"bools": [True]}})],
-    "DeviceAttribute.ints": [CLAIM, *gpu(attributes={"a": {"ints": [1]}})],
-    "DeviceAttribute.strings": [CLAIM, *gpu(attributes={"a": {"strings": ["x"]}})],
-    "DeviceAttribute.versions": [CLAIM, *gpu(attributes={"a": {"versions": ["1.0.0"]}})],
     "DeviceCounterConsumption.compatibilityGroups": [CLAIM, *gpu(use={"compatibilityGroups": ["a"]})],
     "CounterRequirement.valueFrom": FROM_CAPACITY,
     "DeviceRequestAllocationResult.consumedCounters": [*FROM_CAPACITY, CONSUMER],

@@ -49,6 +49,7 @@ def _result(claim: Claim, pick: Pick) -> AllocatedDevice:
         binding_failure_conditions=device.spec.binding_failure_conditions,
         share_id=str(uuid5(NAMESPACE_OID, share)) if pick.share is not None else None,
         consumed_capacity={**consumed} or None,
+        skip_node_operations=list(device.skipped_operations) or None,
     )
 
 

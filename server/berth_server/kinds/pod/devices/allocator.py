@@ -1,23 +1,29 @@
 """Searches the devices of one Node for an allocation of a Pod's claims.
 
 The search is depth first, in kube-scheduler's order, and the first solution wins. It therefore picks the same devices
-and reaches the same selector errors. Unlike kube-scheduler, it skips a device that is interchangeable with one that has
-already failed, and it limits the number of backtracking steps instead of the time.
+and reaches the same selector errors. It only leaves out branches that have neither a solution nor an error: those of a
+device that is interchangeable with one that has already failed, and those that `counting` rules out. It limits the
+number of steps instead of the time, so that every replica and every replay gets the same result.
 """
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property
+from typing import Final
 
 from berth_server.kinds.pod.devices.amounts import Amount, qualified
 from berth_server.kinds.pod.devices.claims import MAX_DEVICES, Class, Option, Requests
-from berth_server.kinds.pod.devices.inventory import Counters, Device, DeviceId, DevicePool, PoolId
+from berth_server.kinds.pod.devices.counters import CounterLedger
+from berth_server.kinds.pod.devices.counting import Need, Stock
+from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Device, DevicePool
+from berth_server.kinds.pod.devices.objects import DeviceConstraint
 from berth_server.kinds.pod.devices.selectors import first_objection
+from berth_server.kinds.pod.devices.uses import Share, Uses
 
-Share = Mapping[str, Amount]
-"""The consumed amount of each capacity of a shareable device, by full name."""
-Uses = Mapping[DeviceId, Sequence[Share | None]]
-"""The allocations of each device that has any. None is an exclusive allocation."""
+_PLAIN_STEPS: Final = 8
+"""Counting starts after this many steps. Most searches end sooner, and counting looks at every device."""
+_LOOKS_PER_STEP: Final = 50
+"""Counting looks at this many devices in about the time of one step."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -26,6 +32,8 @@ class Site:
 
     pools: tuple[DevicePool, ...]
     devices: tuple[Device, ...]
+    skips_operations: bool = False
+    """Whether the kubelet can do without a driver's plugin. It is False where no device asks for that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +63,7 @@ class SearchLimitError(Exception):
 
 
 class DeviceSearch:
-    """One search on one Site. `steps` is the number of backtracking steps that are left."""
+    """One search on one Site. It may backtrack `steps` times, and spend as much again on counting."""
 
     def __init__(
         self, claims: Sequence[Requests], classes: Mapping[str, Class], site: Site, uses: Uses, steps: int
@@ -63,19 +71,26 @@ class DeviceSearch:
         self._claims, self._classes, self._site, self._uses = claims, classes, site, uses
         self._requests = [(index, options) for index, claim in enumerate(claims) for options in claim.options]
         self._all: dict[Option, list[Device]] = {}
+        """The devices of each option with `allocationMode: All`."""
         self._traits: dict[Device, Hashable] = {}
-        self._counters: dict[PoolId, Counters] = {}
-        """What the earlier allocations leave of each pool's counters."""
+        self._counters = CounterLedger(site.pools, uses)
         self._picks: list[Pick] = []
         self._picked: dict[Device, list[Pick]] = {}
+        self._backtracks = self._looks = 0
         self.steps = steps
+
+    @property
+    def spent(self) -> int:
+        """The work so far, in steps."""
+        return self._backtracks + self._looks // _LOOKS_PER_STEP
 
     def run(self) -> list[Pick] | None:
         """Return the chosen devices, or None if there is no solution. Raises AllocationError or SearchLimitError."""
         for index, claim in enumerate(self._claims):
             total = 0
             for options in claim.options:
-                total += min([each.count or len(self._every_match(index, each)) for each in options])
+                # A list, not a generator: every option for all devices needs its entry in `_all`.
+                total += min([option.count or len(self._every_match(index, option)) for option in options])
                 if total > MAX_DEVICES:
                     name = options[0].name.partition("/")[0]
                     problem = f"it needs {total} devices in all, and the limit of a claim is {MAX_DEVICES}"
@@ -83,70 +98,76 @@ class DeviceSearch:
         try:
             return self._picks if self._satisfy(0) else None
         except RecursionError:
+            # Each device is a level of recursion, and a Pod may have any number of claims.
             raise SearchLimitError from None
 
     def selects(self, option: Option, device: Device) -> bool | str:
         """Return whether the selectors of the class and the request accept a device, or the first error."""
-        own = self._classes[option.device_class].selectors
-        objection = first_objection(own + option.selectors, device.properties)
+        of_class = self._classes[option.device_class].selectors
+        objection = first_objection(of_class + option.selectors, device.properties)
         if isinstance(objection, bool):
             return objection
         number, error = objection
-        return f"{option.selector_title(number, len(own))} on device {device.title}: {error}"
+        return f"{option.selector_title(number, len(of_class))} on device {device.title}: {error}"
 
     def obstacle(self, option: Option, device: Device) -> str:
         """Return why a device that the selectors accept cannot serve the option now, or "" if it can."""
         if device.unsupported:
             return "with fields that are not GA"
-        if not option.admin and (
-            self._is_taken(device) or (device.id in self._uses and not device.properties.shareable)
-        ):
+        if device.skipped_operations and not self._site.skips_operations:
+            return f"in need of the Node feature {SKIPS_OPERATIONS}"
+        # A device keeps its shares when its driver makes it exclusive.
+        is_in_use = self._is_taken(device) or (device.id in self._uses and not device.properties.shareable)
+        if is_in_use and not option.admin:
             return "in use"
         if device.taints and not all(map(option.tolerates, device.taints)):
             return "tainted"
         if (option.capacity or device.capacity) and self._share(option, device, self._shares(device)) is None:
             return "short of capacity"
-        if device.counters and not option.admin and not self._has_counters(device):
-            return "short of shared counters"
-        return ""
+        return self._counters.obstacle(device) if device.counters and not option.admin else ""
 
-    def _satisfy(self, position: int) -> bool:
-        """Find devices for the request at `position` and for all later requests."""
-        if position == len(self._requests):
+    # --- the search -----------------------------------------------------------------------------------------------
+
+    def _satisfy(self, request: int) -> bool:
+        """Find devices for the request with this index, and for all later requests."""
+        if request == len(self._requests):
             return True
-        claim, options = self._requests[position]
-        rest = partial(self._satisfy, position + 1)
-        room = MAX_DEVICES - sum(pick.claim == claim for pick in self._picks)
+        claim, options = self._requests[request]
+        allowed = MAX_DEVICES - sum(pick.claim == claim for pick in self._picks)
         for option in options:
-            if 0 < (option.count or len(self._all[option])) <= room and (
-                self._some(claim, option, option.count, 0, rest) if option.count else self._every(claim, option, rest)
-            ):
+            if not 0 < self._count(option) <= allowed:
+                continue  # a later entry of a prioritized list may still do
+            is_solved = self._pick_some(request, option) if option.count else self._pick_all(request, option)
+            if is_solved:
                 return True
         return False
 
-    def _some(self, claim: int, option: Option, count: int, start: int, rest: Callable[[], bool]) -> bool:
-        if not count:
-            return rest()
-        devices = self._site.devices
+    def _pick_some(self, request: int, option: Option, picked: int = 0, start: int = 0) -> bool:
+        """Pick the option's remaining devices from `start` on, because their order makes no difference."""
+        if picked == option.count:
+            return self._satisfy(request + 1)
+        claim, devices = self._requests[request][0], self._site.devices
         failed: set[Hashable] = set()
         for position in range(start, len(devices)):
             device = devices[position]
+            # These come before the selectors: kube-scheduler does not see an error on a device that is taken.
             if (not option.admin and self._is_taken(device)) or self._is_in_claim(claim, device):
                 continue
             if failed and self._traits_of(device) in failed:
                 continue
-            if not self._matches(claim, option, device) or not self._meets_constraints(claim, option, device):
+            if not self._matches(claim, option, device) or not self._can_take(claim, option, device):
                 continue
-            if not self.obstacle(option, device):
-                self._take(claim, option, device)
-                if self._some(claim, option, count - 1, position + 1, rest):
-                    return True
-                self._put_back(1)
-                failed.add(self._traits_of(device))
+            if self._is_ruled_out(request, option, option.count - picked, position):
+                return False
+            self._take(claim, option, device)
+            if self._pick_some(request, option, picked + 1, position + 1):
+                return True
+            self._put_back(1)
+            failed.add(self._traits_of(device))
         return False
 
-    def _every(self, claim: int, option: Option, rest: Callable[[], bool]) -> bool:
-        before = len(self._picks)
+    def _pick_all(self, request: int, option: Option) -> bool:
+        claim, before = self._requests[request][0], len(self._picks)
         for device in self._all[option]:
             if self._is_in_claim(claim, device) or self.obstacle(option, device):
                 break
@@ -155,121 +176,167 @@ class DeviceSearch:
                 raise AllocationError(claim, f"request {option.name}: {problem}")
             self._take(claim, option, device)
         else:
-            if rest():
+            if self._satisfy(request + 1):
                 return True
         self._put_back(len(self._picks) - before)
         return False
 
+    def _take(self, claim: int, option: Option, device: Device) -> None:
+        is_shared = device.properties.shareable and not option.admin
+        pick = Pick(claim, option, device, self._share(option, device, ()) if is_shared else None)
+        self._picks.append(pick)
+        self._picked.setdefault(device, []).append(pick)
+        if device.counters and not option.admin:
+            self._counters.take(device)
+
+    def _put_back(self, count: int) -> None:
+        self._backtracks += 1
+        if self._backtracks > self.steps:
+            raise SearchLimitError
+        for _ in range(count):
+            pick = self._picks.pop()
+            self._picked[pick.device].pop()
+            if pick.device.counters and not pick.option.admin:
+                self._counters.put_back(pick.device)
+
+    # --- what a request can get -----------------------------------------------------------------------------------
+
+    def _count(self, option: Option) -> int:
+        return option.count or len(self._all[option])
+
     def _every_match(self, claim: int, option: Option) -> list[Device]:
         for pool in self._site.pools:
+            # Nobody knows what "all" means until every pool is complete, whatever its driver is.
             if pool.problem:
                 problem = f"asks for all devices, but resource pool {'/'.join(pool.id)} is {pool.problem}"
                 raise UnusablePoolError(claim, f"request {option.name}: {problem}")
-        found = self._all[option] = [
+        self._all[option] = [
             device
             for device in self._site.devices
             if self._matches(claim, option, device) and self._share(option, device, ()) is not None
         ]
-        return found
+        return self._all[option]
 
     def _matches(self, claim: int, option: Option, device: Device) -> bool:
-        found = self.selects(option, device)
-        if isinstance(found, str):
-            raise AllocationError(claim, found)
-        return found
+        verdict = self.selects(option, device)
+        if isinstance(verdict, str):
+            raise AllocationError(claim, verdict)
+        return verdict
 
-    def _take(self, claim: int, option: Option, device: Device) -> None:
-        shared = device.properties.shareable and not option.admin
-        pick = Pick(claim, option, device, self._share(option, device, ()) if shared else None)
-        self._picks.append(pick)
-        self._picked.setdefault(device, []).append(pick)
-
-    def _put_back(self, count: int) -> None:
-        self.steps -= 1
-        if self.steps < 0:
-            raise SearchLimitError
-        for _ in range(count):
-            self._picked[self._picks.pop().device].pop()
+    def _can_take(self, claim: int, option: Option, device: Device) -> bool:
+        return self._meets_constraints(claim, option, device) and not self.obstacle(option, device)
 
     def _is_taken(self, device: Device) -> bool:
         """Whether a device is allocated exclusively. As in kube-scheduler, admin access counts within one search."""
-        return None in self._uses.get(device.id, ()) or (
-            bool(self._picked.get(device)) and not device.properties.shareable
-        )
+        if None in self._uses.get(device.id, ()):
+            return True
+        return bool(self._picked.get(device)) and not device.properties.shareable
 
     def _is_in_claim(self, claim: int, device: Device) -> bool:
+        """Whether the claim has this exclusive device already. Not even admin access gets it a second time."""
         picks = self._picked.get(device)
-        return bool(picks) and not device.properties.shareable and any(each.claim == claim for each in picks or ())
+        return bool(picks) and not device.properties.shareable and any(pick.claim == claim for pick in picks or ())
 
     def _shares(self, device: Device) -> list[Share]:
-        every = (*self._uses.get(device.id, ()), *(each.share for each in self._picked.get(device, ())))
-        return [each for each in every if each is not None]
+        shares = (*self._uses.get(device.id, ()), *(pick.share for pick in self._picked.get(device, ())))
+        return [share for share in shares if share is not None]
 
     def _share(self, option: Option, device: Device, others: Sequence[Share]) -> Share | None:
         """Return what the option would consume of each capacity, or None if that does not fit beside `others`."""
         wanted = {qualified(name, device.id[0]): amount for name, amount in option.capacity}
-        if any(name not in device.capacity or device.capacity[name].total < each for name, each in wanted.items()):
+        if any(name not in device.capacity or device.capacity[name].total < least for name, least in wanted.items()):
             return None
+        if not device.properties.shareable or option.admin:
+            return {}  # the request is only a minimum
         share: dict[str, Amount] = {}
-        for name, capacity in device.capacity.items() if device.properties.shareable and not option.admin else ():
+        # A share consumes some of every capacity, also of those that the request does not name.
+        for name, capacity in device.capacity.items():
             amount = capacity.share(wanted.get(name))
-            if amount is None or amount + sum(each.get(name, 0) for each in others) > capacity.total:
+            if amount is None or amount + sum(other.get(name, 0) for other in others) > capacity.total:
                 return None
             share[name] = amount
         return share
 
-    def _has_counters(self, device: Device) -> bool:
-        """Whether the pool's counters suffice for the device. A shareable device consumes them only once."""
-        if self._shares(device):
-            return True
-        pool = device.id[:2]
-        if pool not in self._counters:
-            whole = next(each for each in self._site.pools if each.id == pool)
-            self._counters[pool] = _left(whole.counters, (each for each in whole.devices() if each.id in self._uses))
-        picked = {pick.device for pick in self._picks if not pick.option.admin and pick.device.id[:2] == pool}
-        left = _left(self._counters[pool], (each for each in picked | {device} if each.id not in self._uses))
-        return min(left.values()) >= 0
+    def _constraints(self, claim: int, option: Option) -> Iterator[DeviceConstraint]:
+        constraints = self._claims[claim].spec.constraints or ()
+        return (constraint for constraint in constraints if constraint.attribute and option.is_in(constraint.requests))
 
     def _meets_constraints(self, claim: int, option: Option, device: Device) -> bool:
-        for constraint in self._claims[claim].spec.constraints or ():
-            name = constraint.match_attribute or constraint.distinct_attribute
-            if name is None or not option.is_in(constraint.requests):
-                continue
-            value = device.properties.attribute(name)
-            if value is None or any(
-                (pick.device.properties.attribute(name) == value) != bool(constraint.match_attribute)
+        """An attribute is a set of values. Matching devices all share one of them, and distinct devices share none."""
+        for constraint in self._constraints(claim, option):
+            own = device.properties.values(constraint.attribute)
+            others = [
+                pick.device.properties.values(constraint.attribute)
                 for pick in self._picks
                 if pick.claim == claim and pick.option.is_in(constraint.requests)
-            ):
+            ]
+            is_met = own.intersection(*others) if constraint.match_attribute else all(map(own.isdisjoint, others))
+            if not own or not is_met:
                 return False
         return True
+
+    # --- branches to leave out ------------------------------------------------------------------------------------
 
     def _traits_of(self, device: Device) -> Hashable:
         """Return a value that is equal for devices that this search cannot tell apart."""
         if device.properties.shareable or self._picked.get(device):
-            return device
-        found = self._traits.get(device)
-        if found is None:
-            options = [option for _, each in self._requests for option in each]
-            constraints = [each for claim in self._claims for each in claim.spec.constraints or ()]
+            return device  # what is left of it changes during the search
+        if device not in self._traits:
+            options = [option for _, options in self._requests for option in options]
+            constraints = [constraint for claim in self._claims for constraint in claim.spec.constraints or ()]
             verdicts = [self.selects(option, device) for option in options]
-            found = self._traits[device] = (
-                tuple(each if isinstance(each, bool) else None for each in verdicts),
+            self._traits[device] = (
+                # The text of an error names its device, so it would tell equal devices apart.
+                tuple(verdict if isinstance(verdict, bool) else None for verdict in verdicts),
                 tuple(self._share(option, device, ()) is None for option in options),
-                tuple(
-                    device.properties.attribute(each.match_attribute or each.distinct_attribute or "")
-                    for each in constraints
-                ),
+                tuple(device.properties.values(constraint.attribute) for constraint in constraints),
                 (device.id[:2], *device.counters.items()) if device.counters else None,
-                (device.taints, device.unsupported, device.id in self._uses),
+                (device.taints, device.unsupported, device.skipped_operations, device.id in self._uses),
             )
-        return found
+        return self._traits[device]
 
+    def _is_ruled_out(self, request: int, option: Option, count: int, start: int) -> bool:
+        """Whether too few devices are left for `count` more of the option from `start` on, and the later requests.
 
-def _left(counters: Counters, devices: Iterable[Device]) -> Counters:
-    """Return the counters less what the devices consume."""
-    left = dict(counters)
-    for device in devices:
-        for name, amount in device.counters.items():
-            left[name] -= amount
-    return left
+        A pick never makes another device available, so what is too few now stays too few.
+        """
+        if self._backtracks < _PLAIN_STEPS or self._looks > self.steps * _LOOKS_PER_STEP or not self._is_countable:
+            return False
+        own = self._need(self._requests[request][0], option, count, self._site.devices[start:])
+        # Admin access consumes nothing, so it competes with no other request.
+        needs = [] if option.admin else [own]
+        for claim, options in self._requests[request + 1 :]:
+            wanted = [self._need(claim, other, self._count(other), self._site.devices) for other in options]
+            possible = [need for need in wanted if 0 < need.count <= len(need.devices)]
+            if not possible:
+                return True
+            if not options[0].admin:
+                needs.append(Need.of_any(possible))
+        return len(own.devices) < count or Stock(self._capacity_left, self._counters.left).lacks(needs)
+
+    @cached_property
+    def _is_countable(self) -> bool:
+        """Whether the search can meet no error, which it would have to report even in a branch without a solution."""
+        free = [device for device in self._site.devices if None not in self._uses.get(device.id, ())]
+        for claim, options in self._requests:
+            for option in options:
+                if not option.count and any(self._constraints(claim, option)):
+                    return False
+                reachable = self._site.devices if option.admin else free
+                if any(isinstance(self.selects(option, device), str) for device in reachable):
+                    return False
+        return True
+
+    def _need(self, claim: int, option: Option, count: int, devices: Iterable[Device]) -> Need:
+        shares: dict[Device, Share] = {}
+        for device in devices:
+            self._looks += 1
+            if self.selects(option, device) is True and self._can_take(claim, option, device):
+                shares[device] = self._share(option, device, ()) or {}
+        distinct = (constraint for constraint in self._constraints(claim, option) if not constraint.match_attribute)
+        return Need(count, shares, frozenset((claim, constraint.attribute) for constraint in distinct))
+
+    def _capacity_left(self, device: Device) -> Share:
+        shares = self._shares(device)
+        used = {name: sum(share.get(name, 0) for share in shares) for name in device.capacity}
+        return {name: capacity.total - used[name] for name, capacity in device.capacity.items()}

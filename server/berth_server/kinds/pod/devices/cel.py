@@ -5,6 +5,7 @@ protobuf messages as custom types, and cannot tell two message types apart in ov
 therefore share one message with two strings: the type, and the value in a canonical form that makes `==` work.
 """
 
+import json
 import re
 from collections.abc import Callable, Iterable, Iterator
 from fractions import Fraction
@@ -16,23 +17,27 @@ from cel_expr_python import cel
 from google.protobuf.api_pb2 import Mixin as _Boxed
 
 from berth_server.kinds.pod.devices.cel_cost import CHARACTER_CLASS, TooExpensiveError, steps_of
-from berth_server.kinds.pod.devices.cel_syntax import tree_of
-from berth_server.kinds.pod.devices.inventory import Extent, Properties
+from berth_server.kinds.pod.devices.cel_syntax import tree_of, with_lenient_domains
+from berth_server.kinds.pod.devices.inventory import AttributeValue, Extent, Properties, items_of
 from berth_server.kinds.pod.devices.semver import Version, parse_version
 from berth_server.objects.quantity import parse_quantity
 
-_CONFIG: Final = """
-extensions: [name: bindings, name: optional, name: strings, name: lists, name: sets, name: regex,
-             name: two-var-comprehensions]
-"""
-_TOKENS: Final = re.compile(
-    r"""//[^\n]*|(?P<quote>"{3}|'{3}|["'])(?P<text>(?:\\.|[^\\])*?)(?:(?P=quote)|\\?\Z)"""
-    r"|\bdevice\s*\.\s*(?P<map>attributes|capacity)(?=\s*\[)",
-    re.DOTALL,
-)
+_EXTENSIONS: Final = ("bindings", "optional", "strings", "lists", "sets", "regex")
 _STATUS: Final = re.compile(r"^[A-Z_]+: (ERROR: <input>:)?| \[[A-Z_]+\]$")
 _MISSING_KEY: Final = re.compile(r'Key not found in map : "?(.*?)"?$')
-_UNDECLARED: Final = re.compile(r"undeclared reference to '(?:\w+\.)*(\w+)'")
+_PROBLEM: Final = re.compile(r"ERROR: <input>:(.*)")
+_UNKNOWN_CALL: Final = re.compile(r"(?:undeclared reference to|no matching overload for) '(?:\w+\.)*([a-zA-Z]\w*)'")
+_ONLY_UNCHECKED: Final = re.compile(
+    r"overload for '_[<>]=?_' applied to '\((u?int|double), (u?int|double)\)"
+    r"|overload for '(indexOf|lastIndexOf)' applied to '\((list|dyn)"
+)
+"""What the checker refuses although it runs: the order of numbers of different types, and a search in a list."""
+_TIMES: Final = re.compile(r"\b(duration|timestamp)\s*\(")
+_RETURNS_ITEMS: Final = re.compile(r"\b(sum|min|max|transformMap|transformMapEntry)\s*\(")
+_INSERT: Final = "cel.@mapInsert"
+_BOX: Final = cel.Type(_Boxed.DESCRIPTOR.full_name)
+_Overload = tuple[str, list[cel.Type], cel.Type, Callable[..., Any]]
+"""A function's name, parameters, result type and implementation. A method's name starts with a dot."""
 _QUANTITY, _VERSION = "quantity", "version"
 _START_STEPS, _ENTRY_STEPS = 200, 10
 """The steps that it takes to pass a device to the library: once, and for each entry of its maps."""
@@ -41,33 +46,31 @@ _MAX_MESSAGE: Final = 400
 
 
 class UnsupportedError(Exception):
-    """The expression calls a function that this module does not provide. Kubernetes may provide it."""
+    """The expression needs something that this module does not provide. Kubernetes may provide it."""
 
 
 class Program:
     """A compiled selector.
 
-    In Kubernetes, `device.attributes[domain]` is an empty map for an unknown domain. The library has no such maps, so
-    lookups are redirected to copies that have an entry for every string literal of the expression.
+    The library's type checker refuses some of what Kubernetes accepts, and its declarations cannot be amended. So the
+    checker only finds mistakes, and the program runs unchecked, in an environment that has the missing functions.
     """
 
     def __init__(self, expression: str) -> None:
         """Raises ValueError, UnsupportedError or TooExpensiveError."""
-        self._domains = {token["text"] for token in _TOKENS.finditer(expression) if token["quote"]}
-        redirected = _TOKENS.sub(
-            lambda token: f"device.padded_{token['map']}" if token["map"] else token[0], expression
-        )
         try:
             # Type checking can take exponential time, so it comes after a first estimate.
-            self._tree = tree_of(_compiled(redirected, expression, checked=False).serialize())
+            self._tree = tree_of(_parsed(expression))
             self._known = Extent(), steps_of(self._tree, Extent())
-            self._program = _compiled(redirected, expression, checked=True)
         except RecursionError:
             raise TooExpensiveError from None
         except RuntimeError as error:
-            if any(re.search(rf"\b{name}\s*\(", expression) for name in set(_UNDECLARED.findall(str(error)))):
-                raise UnsupportedError(_message(error)) from None
             raise ValueError(_message(error)) from None
+        _check(expression)
+        try:
+            self._program = _runtime().deserialize(_parsed(with_lenient_domains(expression)))
+        except RuntimeError as error:
+            raise UnsupportedError(_message(error)) from None
 
     def steps(self, extent: Extent) -> float:
         """Return the most steps of `evaluate`, or infinity if the expression is above the limit."""
@@ -76,12 +79,12 @@ class Program:
                 self._known = extent, steps_of(self._tree, extent)
             except TooExpensiveError:
                 return inf
-        return self._known[1] + _START_STEPS + _ENTRY_STEPS * (extent.names + len(self._domains))
+        return self._known[1] + _START_STEPS + _ENTRY_STEPS * (extent.names + extent.items)
 
     def evaluate(self, device: Properties) -> bool | str:
         """Return the device's verdict, or an error message."""
         try:
-            result = self._program.eval(data={"device": _variable(device, self._domains)})
+            result = self._program.eval(data={"device": _variable(device)})
         except RuntimeError as error:
             return _message(error)
         if result.type() == cel.Type.ERROR:
@@ -91,13 +94,24 @@ class Program:
         return bool(result.value())
 
 
-def _compiled(redirected: str, written: str, *, checked: bool) -> cel.Expression:
+def _parsed(expression: str) -> bytes:
+    return bytes(_compiler().compile(expression, disable_check=True).serialize())
+
+
+def _check(expression: str) -> None:
+    """Raise ValueError for a mistake, and UnsupportedError for what may be a function that only Kubernetes has."""
+    if _TIMES.search(expression) and _RETURNS_ITEMS.search(expression):
+        raise UnsupportedError("functions in Python cannot return durations or timestamps")
     try:
-        return _environment().compile(redirected, disable_check=not checked)
-    except RuntimeError:
-        # Raise the error with its position in what the user wrote.
-        _environment().compile(written, disable_check=not checked)
-        raise
+        _compiler().compile(expression)
+    except RuntimeError as error:
+        problems = [line for line in _PROBLEM.findall(str(error)) or [str(error)] if not _ONLY_UNCHECKED.search(line)]
+        for problem in problems:
+            function = _UNKNOWN_CALL.search(problem)
+            if function and re.search(rf"\b{function[1]}\s*\(", expression):
+                raise UnsupportedError(_message(problem)) from None
+        if problems:
+            raise ValueError(_message(problems[0])) from None
 
 
 def _message(error: object) -> str:
@@ -110,28 +124,27 @@ def _message(error: object) -> str:
     return text
 
 
-def _variable(device: Properties, domains: Iterable[str]) -> dict[str, Any]:
-    empty: dict[str, Any] = {domain: {} for domain in (*domains, device.driver)}
-    attributes = _by_domain(
-        (name, _box_version(value) if isinstance(value, Version) else value) for name, _, value in device.attributes
-    )
-    capacity = _by_domain((name, _box_quantity(value)) for name, value in device.capacity)
+def _variable(device: Properties) -> dict[str, Any]:
     return {
         "driver": device.driver,
         "allowMultipleAllocations": device.shareable,
-        "attributes": attributes,
-        "capacity": capacity,
-        "padded_attributes": empty | attributes,
-        "padded_capacity": empty | capacity,
+        "attributes": _by_domain((name, _attribute(value)) for name, _, value in device.attributes),
+        "capacity": _by_domain((name, _box_quantity(value)) for name, value in device.capacity),
     }
 
 
+def _attribute(value: AttributeValue) -> Any:
+    if isinstance(value, Version):
+        return _box_version(value)
+    return [_attribute(item) for item in items_of(value)] if isinstance(value, tuple) else value
+
+
 def _by_domain(values: Iterable[tuple[str, Any]]) -> dict[str, dict[str, Any]]:
-    found: dict[str, dict[str, Any]] = {}
+    domains: dict[str, dict[str, Any]] = {}
     for name, value in values:
         domain, _, short = name.partition("/")
-        found.setdefault(domain, {})[short] = value
-    return found
+        domains.setdefault(domain, {})[short] = value
+    return domains
 
 
 def _box_quantity(value: int | Fraction) -> _Boxed:
@@ -206,12 +219,28 @@ def _without_groups(pattern: str) -> str:
 
 @cache
 def _extractor() -> cel.Expression:
-    return _environment().compile("regex.extractAll(device.text, device.pattern)")
+    return _compiler().compile("regex.extractAll(device.text, device.pattern)")
 
 
-def _overloads() -> Iterator[tuple[str, list[cel.Type], cel.Type, Callable[..., Any]]]:
-    """Yield each function's name, parameters, result type and implementation. A method's name starts with a dot."""
-    box, items = cel.Type(_Boxed.DESCRIPTOR.full_name), cel.Type.List(cel.Type.DYN)
+def _positions(items: list[Any], wanted: Any) -> Iterator[int]:
+    # In CEL, numbers of different types can be equal, but true is not 1.
+    is_bool = isinstance(wanted, bool)
+    return (index for index, item in enumerate(items) if item == wanted and isinstance(item, bool) == is_bool)
+
+
+def _includes(attribute: Any, wanted: Any) -> bool:
+    """Treat a single value as a list of one, so that a selector keeps working when its attribute becomes a list."""
+    return next(_positions(attribute if isinstance(attribute, list) else [attribute], wanted), None) is not None
+
+
+def _merged(entries: dict[Any, Any], more: dict[Any, Any]) -> dict[Any, Any]:
+    for key in entries.keys() & more.keys():
+        raise ValueError(f"insert failed: key {key} already exists")
+    return entries | more
+
+
+def _overloads() -> Iterator[_Overload]:
+    box, items = _BOX, cel.Type.List(cel.Type.DYN)
     text, number, truth, anything = cel.Type.STRING, cel.Type.INT, cel.Type.BOOL, cel.Type.DYN
     yield "quantity", [text], box, _quantity
     yield "isQuantity", [text], truth, _succeeds(_quantity)
@@ -239,14 +268,41 @@ def _overloads() -> Iterator[tuple[str, list[cel.Type], cel.Type, Callable[..., 
     yield ".isSorted", [items], truth, lambda values: values == sorted(values)
 
 
+def _runtime_overloads() -> Iterator[_Overload]:
+    """Yield the functions that take values of any type. At run time, the library needs an overload for each type."""
+    items, entries = cel.Type.List(cel.Type.DYN), cel.Type.Map(cel.Type.DYN, cel.Type.DYN)
+    keys = (cel.Type.BOOL, cel.Type.INT, cel.Type.UINT, cel.Type.STRING)
+    times = (cel.Type.DURATION, cel.Type.TIMESTAMP)
+    values = (*keys, *times, cel.Type.DOUBLE, cel.Type.BYTES, cel.Type.NULL, _BOX, items, entries)
+    for value in values:
+        yield ".indexOf", [items, value], cel.Type.INT, lambda *both: min(_positions(*both), default=-1)
+        yield ".lastIndexOf", [items, value], cel.Type.INT, lambda *both: max(_positions(*both), default=-1)
+        for receiver in values:
+            yield ".includes", [receiver, value], cel.Type.BOOL, _includes
+        # transformMap and transformMapEntry expand to this function, which the library declares but lacks.
+        for key in keys:
+            yield _INSERT, [entries, key, value], entries, lambda into, key, value: _merged(into, {key: value})
+    yield _INSERT, [entries, entries], entries, _merged
+
+
 @cache
-def _environment() -> cel.Env:
+def _compiler() -> cel.Env:
+    includes: _Overload = ".includes", [cel.Type.DYN, cel.Type.DYN], cel.Type.BOOL, _includes
+    return _environment((*_EXTENSIONS, "two-var-comprehensions"), [*_overloads(), includes])
+
+
+@cache
+def _runtime() -> cel.Env:
+    return _environment(_EXTENSIONS, [*_overloads(), *_runtime_overloads()])
+
+
+def _environment(extensions: Iterable[str], functions: Iterable[_Overload]) -> cel.Env:
     overloads: dict[str, list[cel.Overload]] = {}
-    for index, (name, parameters, result, function) in enumerate(_overloads()):
+    for index, (name, parameters, result, function) in enumerate(functions):
         overload = cel.Overload(f"berth_{index}", result, parameters, is_member=name.startswith("."), impl=function)
         overloads.setdefault(name.removeprefix("."), []).append(overload)
     return cel.NewEnv(
-        config=cel.NewEnvConfigFromYaml(_CONFIG),
+        config=cel.NewEnvConfigFromYaml(json.dumps({"extensions": [{"name": name} for name in extensions]})),
         variables={"device": cel.Type.Map(cel.Type.STRING, cel.Type.DYN)},
-        functions=[cel.FunctionDecl(name, each) for name, each in overloads.items()],
+        functions=[cel.FunctionDecl(name, declared) for name, declared in overloads.items()],
     )

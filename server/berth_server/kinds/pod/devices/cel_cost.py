@@ -25,6 +25,8 @@ _MAX_COMPUTED_KEYS: Final = 6
 """Each map such as `{a: a}` can double the size of a type, and with it the time of type checking."""
 _CALL: Final = 4
 _PYTHON_CALL: Final = 150
+_PYTHON_VALUE: Final = 60
+"""The steps that it takes to pass one item of a list or map to Python. A quantity is the most expensive."""
 _QUANTITY_TEXT: Final = 200
 """The longest canonical form of a quantity."""
 _NUMBER_TEXT: Final = 1400
@@ -43,7 +45,7 @@ _EXPANDING: Final = re.compile(r"\{|\\[pPQ]|\\\Z")
 _LOOKUPS: Final = {"_._", "_?._", "_[_]", "_[?_]", "first", "last"}
 _CHOICES: Final = {"_?_:_", "dyn", "of", "ofNonZeroValue", "value", "or", "orValue"}
 _PREDICATES: Final = {"_&&_", "_||_", "!_", "@not_strictly_false", "_==_", "_!=_", "_<_", "_<=_", "_>_", "_>=_", "@in"}
-_SEARCHES: Final = {"contains", "indexOf", "lastIndexOf", "equivalent", "intersects"}
+_SEARCHES: Final = {"contains", "includes", "indexOf", "lastIndexOf", "equivalent", "intersects"}
 _SORTS: Final = {"distinct", "sort", "@sortByAssociatedKeys"}
 _MATCHES: Final = {"find", "findAll", "regex.extract", "regex.extractAll", "regex.replace"}
 _MAKE_QUANTITIES: Final = {"quantity", "semver", "add", "sub"}
@@ -73,10 +75,13 @@ class _Size:
     """The instructions of a string as a regular expression, or 0 if they are proportional to its length."""
     weight: float = field(init=False)
     """The steps that it takes to copy or compare the whole value."""
+    values: float = field(init=False)
+    """The number of keys and items at all depths, and the value itself."""
 
     def __post_init__(self) -> None:
-        entry = sum(part.weight for part in (self.key, self.item) if part is not None)
-        self.weight = 1 + self.text / 4 + self.count * entry
+        parts = [part for part in (self.key, self.item) if part is not None]
+        self.weight = 1 + self.text / 4 + self.count * sum(part.weight for part in parts)
+        self.values = 1 + self.count * sum(part.values for part in parts)
 
 
 _NOTHING: Final = _Size()
@@ -93,7 +98,8 @@ class _Estimate:
 
     def __init__(self, extent: Extent) -> None:
         self._text = _computed(extent.text)
-        names = _Size(count=extent.names, key=self._text, item=_computed(extent.text))
+        value = replace(self._text, count=extent.items, item=self._text) if extent.items else _computed(extent.text)
+        names = _Size(count=extent.names, key=self._text, item=value)
         self._domains = _Size(count=extent.domains, key=self._text, item=names)
         self._device = _Size(count=6, key=self._text, item=_union([self._text, self._domains]))
         self._steps = self._iterations = 0.0
@@ -161,9 +167,9 @@ class _Estimate:
         self._iterations += self._times
         self._size(loop.condition, inner)
         added = self._size(loop.step, inner)
-        # Each round copies the list or map that the earlier rounds have built.
+        # Each round copies the list that the earlier rounds have built, or passes their map to Python and back.
         built = replace(added, count=added.count * rounds, number=inf)
-        self._charge(built.count * (8 if built.key else 1))
+        self._charge(_PYTHON_CALL + _PYTHON_VALUE * built.values + 2 * built.weight if built.key else built.count)
         self._times = outer_times
         return self._size(loop.result, {**scope, loop.accumulator: built})
 
@@ -202,6 +208,8 @@ def _applied(function: str, arguments: Sequence[_Size]) -> tuple[_Size, float]:
     elif function in _SEARCHES:
         weights = [size.weight for size in arguments]
         result, steps = _computed(0), sum(weights[1:]) * max(weights)
+        if function == "includes" or (function in ("indexOf", "lastIndexOf") and first.count):
+            steps += _PYTHON_CALL + _PYTHON_VALUE * (first.values + second.values)
     elif function == "matches":
         steps = _matching(first, second)
     elif function in _MATCHES:

@@ -1,14 +1,24 @@
-"""Reads the syntax tree of a parsed CEL expression.
+"""Reads the syntax tree of a parsed CEL expression, and rewrites its lookups of domains.
 
 The library offers the tree only as a serialized `cel.expr.ParsedExpr`, and has no Python class for that message. The
 field numbers below are those of `cel/expr/syntax.proto`.
 """
 
+import re
 from collections import defaultdict
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.unknown_fields import UnknownFieldSet
+
+_TOKENS: Final = re.compile(
+    r"""//[^\n]*|[rR](?P<raw>"{3}|'{3}|["']).*?(?:(?P=raw)|\Z)"""
+    r"""|(?P<quote>"{3}|'{3}|["'])(?:\\.|[^\\])*?(?:(?P=quote)|\\?\Z)|\w+|\S""",
+    re.DOTALL,
+)
+_MAPS: Final = ("attributes", "capacity")
+_OR_EMPTY: Final = ".orValue({})"
+_OR_SOME_EMPTY: Final = ".or(optional.of({}))"
 
 
 class Constant(NamedTuple):
@@ -57,6 +67,43 @@ def tree_of(serialized: bytes) -> Node:
     """Decode a ParsedExpr that is wrapped in an Any."""
     parsed = _fields(serialized)[2][0]
     return _node(_fields(parsed)[2][0])
+
+
+def with_lenient_domains(expression: str) -> str:
+    """Make `device.attributes[domain]` and `device.capacity[domain]` empty maps for an unknown domain.
+
+    Kubernetes has a type of map for that, and the library has none. The expression must be free of syntax errors.
+    """
+    tokens = [token for token in _TOKENS.finditer(expression) if not token[0].startswith("//")]
+    words = ["", *(token[0] for token in tokens), "", "", "", "", ""]
+    aliases: set[str] = set()
+    """The variables that `cel.bind` has bound to one of the two maps."""
+
+    def is_map(at: int) -> bool:
+        return words[at] in (_MAPS if words[at - 1] == "." else aliases)
+
+    insertions: list[tuple[int, str]] = []
+    closings: list[str] = []
+    for at, token in enumerate(tokens, 1):
+        match words[at : at + 3]:
+            case ["bind", "(", name]:
+                end = at + (6 if words[at + 5] == "." else 4)
+                if is_map(end) and words[end + 1] == ",":
+                    aliases.add(name)
+            case ["[", "?", _] if is_map(at - 1):
+                closings.append(_OR_SOME_EMPTY)
+            case ["[", _, _] if is_map(at - 1):
+                closings.append(_OR_EMPTY)
+                insertions.append((token.end(), "?"))
+            case ["[", _, _]:
+                closings.append("")
+            case ["]", _, _]:
+                insertions.append((token.end(), closings.pop()))
+            case [".", _, "." | "["] if is_map(at - 1):  # a domain without dots can be written as a field
+                insertions += [(token.end(), "?"), (tokens[at].end(), _OR_EMPTY)]
+    for position, text in reversed(insertions):
+        expression = expression[:position] + text + expression[position:]
+    return expression
 
 
 def _node(data: bytes) -> Node:

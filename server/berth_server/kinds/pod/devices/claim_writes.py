@@ -10,7 +10,7 @@ from berth_server.framework.binding import Fail, PreBindStep, Send, Wait
 from berth_server.kinds.pod.devices.allocation import as_status, chosen_options
 from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
-from berth_server.kinds.pod.devices.conditions import awaited_condition, failed_condition
+from berth_server.kinds.pod.devices.conditions import awaited_condition, failed_device
 from berth_server.kinds.pod.devices.extended import ExtendedClaim
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.layout import selected
@@ -114,7 +114,7 @@ def _step(item: Item, row: int, own: PodClaim | None, assumption: Assumption, vi
         return _allocate(claim, assumption, consumer, row, view, wall)
     if not selected(claim.allocation.node_selector, view)[row]:
         return Fail(f"{claim.title} was allocated for other Nodes in the meantime")
-    if failure := failed_condition(claim):
+    if failure := failed_device(claim, claim.allocation, view.index(DeviceIndex)):
         return Fail(failure)
     if not own.is_reserved(item):
         return Send([_reserved_for(claim, [*claim.consumers, consumer])])

@@ -63,12 +63,7 @@ class Option:
 
     def tolerates(self, taint: DeviceTaint) -> bool:
         """Whether a toleration matches the taint."""
-        return any(
-            each.effect in ("", taint.effect)
-            and each.key in ("", taint.key)
-            and (each.operator == "Exists" or (each.operator in ("", "Equal") and each.value == taint.value))
-            for each in self.tolerations
-        )
+        return any(toleration.matches(taint) for toleration in self.tolerations)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -176,7 +171,7 @@ def allocation_of(text: str) -> Allocation:
 def _parse(data: bytes) -> Requests:
     spec = _requests.decode(data)
     requests = spec.requests or ()
-    alpha = any(not (each.match_attribute or each.distinct_attribute) for each in spec.constraints or ()) or any(
+    alpha = any(not constraint.attribute for constraint in spec.constraints or ()) or any(
         raw.alpha_attributes or raw.allocation_mode not in ("", "ExactCount", _ALL) or _has_unknown(raw.selectors)
         for request in requests
         for _, raw in _alternatives(request)

@@ -1,13 +1,31 @@
-"""Reads the binding conditions of an allocated claim. Its driver sets them when a device is ready or has failed."""
+"""Reads the state of an allocated claim's devices: their taints, and the binding conditions that their driver sets."""
 
 from collections.abc import Iterator
 
 from berth_server.kinds.pod.devices.claims import Claim
-from berth_server.kinds.pod.devices.objects import AllocatedDevice
+from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.objects import AllocatedDevice, Allocation
 
 
-def failed_condition(claim: Claim) -> str:
-    """Describe a binding failure condition that is true, or return ""."""
+def failed_device(claim: Claim, allocation: Allocation, index: DeviceIndex) -> str:
+    """Describe a device of the allocation that no further Pod can use on any Node, or return ""."""
+    return _failed_condition(claim) or _evicting_taint(claim, allocation, index)
+
+
+def _evicting_taint(claim: Claim, allocation: Allocation, index: DeviceIndex) -> str:
+    """A Pod that joined the claim would be evicted at once. NoSchedule, in contrast, only prevents new allocations."""
+    options = {option.name: option for options in claim.requests.options for option in options}
+    for result in allocation.results:
+        # A scheduler copies the request's tolerations into the result, but a manifest may have them in either place.
+        requested = options[result.request].tolerations if result.request in options else ()
+        tolerations = (*requested, *(result.tolerations or ()))
+        for taint in index.taints(result.device_id):
+            if taint.effect == "NoExecute" and not any(toleration.matches(taint) for toleration in tolerations):
+                return f"device {'/'.join(result.device_id)} of {claim.title} has the taint {taint.key}:NoExecute"
+    return ""
+
+
+def _failed_condition(claim: Claim) -> str:
     for result, true in _reported(claim):
         for name in true.intersection(result.binding_failure_conditions or ()):
             return f"device {'/'.join(result.device_id)} of {claim.title} has the condition {name}"

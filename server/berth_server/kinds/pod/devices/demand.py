@@ -19,10 +19,10 @@ from berth_server.kinds.pod.devices.allocator import (
     UnusablePoolError,
 )
 from berth_server.kinds.pod.devices.claims import Claim, Option, allocation_of
-from berth_server.kinds.pod.devices.conditions import failed_condition
+from berth_server.kinds.pod.devices.conditions import failed_device
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import INCOMPLETE, DeviceId
-from berth_server.kinds.pod.devices.layout import UNKNOWN, Layout, SiteResults, selected
+from berth_server.kinds.pod.devices.layout import UNKNOWN, Layout, SiteResults, selected, skipping_nodes
 from berth_server.kinds.pod.devices.objects import Allocation
 from berth_server.kinds.pod.devices.pod_claims import is_hypothetical, released_claims, unused_name
 from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
@@ -70,6 +70,7 @@ class DeviceSolution:
     picks: Sequence[Pick] = ()
     message: str = ""
     steps: int = 0
+    invalid: DeviceRefusal | None = None
 
 
 @dataclass(eq=False)
@@ -81,8 +82,8 @@ class Demand:
     _assumed: Mapping[ClaimKey, Assumption]
     refusal: DeviceRefusal | None = None
     variants: list[Variant] = field(default_factory=list)
-    error: str = ""
-    """The message of the last error that `filter` met."""
+    invalid: DeviceRefusal | None = None
+    """The last error that `filter` met."""
 
     def __post_init__(self) -> None:
         self.index = self.view.index(DeviceIndex)
@@ -126,7 +127,7 @@ class Demand:
             if variant.pending:
                 codes[own] = self._searched(variant, rows[own])
         if (wrong := np.flatnonzero(codes == DeviceReason.INVALID)).size:
-            self.error = self.solve(int(rows[wrong[0]])).message
+            self.invalid = self.solve(int(rows[wrong[0]])).invalid
             codes[:] = DeviceReason.INVALID
         return codes
 
@@ -170,9 +171,11 @@ class Demand:
 
     def available(self, claim: Claim, allocation: Allocation) -> Mask:
         """Return the Nodes on which an allocated claim can be used."""
-        if failed_condition(claim):
+        if failed_device(claim, allocation, self.index):
             return np.zeros(len(self.view.columns), np.bool_)
-        return selected(allocation.node_selector, self.view)
+        nodes = selected(allocation.node_selector, self.view)
+        skips_operations = any(result.skip_node_operations for result in allocation.results)
+        return nodes & skipping_nodes(self.view) if skips_operations else nodes
 
     def searches(self, rows: Iterable[int]) -> Iterator[tuple[Sequence[Claim], Site, DeviceSearch]]:
         """Yield each row's pending claims, devices and search. They are valid until another Demand is used."""
@@ -208,7 +211,7 @@ class Demand:
     def _refusal(self, claim: Claim) -> DeviceRefusal | None:
         """Return why a claim cannot be allocated on any Node."""
         if claim.requests.error:
-            return DeviceRefusal(DeviceReason.INVALID, f"{claim.title}, {claim.requests.error}")
+            return DeviceRefusal.invalid(claim.title, claim.requests.error)
         if claim.key in self._assumed:
             return DeviceRefusal(DeviceReason.FULL, f"{claim.title} is in the process of being allocated")
         for option in (option for options in claim.requests.options for option in options):
@@ -241,22 +244,23 @@ class Demand:
 
 
 def _solved(search: DeviceSearch, claims: Sequence[Claim], site: Site) -> DeviceSolution:
-    budget = search.steps
     try:
         picks = search.run()
+    except UnusablePoolError as error:
+        return DeviceSolution(DeviceReason.BAD_POOL, message=f"{claims[error.claim].title}, {error}")
     except AllocationError as error:
-        code = DeviceReason.BAD_POOL if isinstance(error, UnusablePoolError) else DeviceReason.INVALID
-        return DeviceSolution(code, message=f"{claims[error.claim].title}, {error}")
+        refusal = DeviceRefusal.invalid(claims[error.claim].title, str(error))
+        return DeviceSolution(DeviceReason.INVALID, invalid=refusal)
     except SearchLimitError:
-        message = f"the search for {', '.join(each.title for each in claims)} gave up after {budget} steps"
-        return DeviceSolution(DeviceReason.SEARCH_LIMIT, message=message, steps=budget)
+        message = f"the search for {', '.join(each.title for each in claims)} gave up after {search.steps} steps"
+        return DeviceSolution(DeviceReason.SEARCH_LIMIT, message=message, steps=search.spent)
     if picks is not None:
-        return DeviceSolution(0, picks, steps=budget - search.steps)
+        return DeviceSolution(0, picks, steps=search.spent)
     if invalid := next((each for each in site.pools if each.problem not in ("", INCOMPLETE)), None):
         return DeviceSolution(
             DeviceReason.BAD_POOL, message=f"resource pool {'/'.join(invalid.id)} is {invalid.problem}"
         )
-    return DeviceSolution(DeviceReason.INSUFFICIENT, steps=budget - search.steps)
+    return DeviceSolution(DeviceReason.INSUFFICIENT, steps=search.spent)
 
 
 def _rank(options: Iterable[Option]) -> int:

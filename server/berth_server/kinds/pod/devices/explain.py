@@ -10,9 +10,11 @@ import numpy as np
 from berth_server.framework.contracts import Nearest
 from berth_server.kinds.pod.devices.allocator import DeviceSearch, Site
 from berth_server.kinds.pod.devices.claims import MAX_DEVICES, Claim, Option
-from berth_server.kinds.pod.devices.conditions import failed_condition
+from berth_server.kinds.pod.devices.conditions import failed_device
 from berth_server.kinds.pod.devices.demand import Demand
-from berth_server.kinds.pod.devices.reasons import DeviceReason
+from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS
+from berth_server.kinds.pod.devices.layout import selected
+from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
 from berth_server.state.view import Rows
 
 _MAX_EXPRESSION: Final = 120
@@ -43,14 +45,12 @@ class _Supply:
 
 def detail(demand: Demand, row: int, code: int) -> str:
     """Explain one Node's rejection."""
-    if demand.refusal is not None:
-        return demand.refusal.message
+    if (refusal := _refusal(demand, code)) is not None:
+        return refusal.message
     if code == DeviceReason.UNAVAILABLE:
         return _unavailable(demand, row)
     if code == DeviceReason.INSUFFICIENT:
         return _shortage(demand, row)
-    if code == DeviceReason.INVALID:
-        return demand.error
     if code == DeviceReason.SELECTOR_LIMIT:
         return demand.variant(row).declined
     return demand.solve(row).message or "the search used up its steps on other Nodes"
@@ -59,13 +59,18 @@ def detail(demand: Demand, row: int, code: int) -> str:
 def nearest(demand: Demand, rows: Rows, code: int) -> Nearest:
     """Return the Node that misses the fewest devices. Other reasons have no nearest Node, only an example."""
     row = int(rows[0])
-    if demand.refusal is not None or code in (DeviceReason.INVALID, DeviceReason.SELECTOR_LIMIT):
-        missing_kind = "" if demand.refusal is None else demand.refusal.missing_kind
-        return Nearest(-1, detail(demand, row, code), missing_kind=missing_kind)
+    if (refusal := _refusal(demand, code)) is not None:
+        return Nearest(-1, refusal.message, missing_kind=refusal.missing_kind, error=refusal.error)
+    if code == DeviceReason.SELECTOR_LIMIT:
+        return Nearest(-1, detail(demand, row, code))
     if code == DeviceReason.INSUFFICIENT:
         _, firsts = np.unique(demand.index.layout(demand.view).site_of[rows], return_index=True)
         row = _least_short(demand, np.sort(rows[firsts]).tolist())
     return Nearest(row, detail(demand, row, code))
+
+
+def _refusal(demand: Demand, code: int) -> DeviceRefusal | None:
+    return demand.refusal or (demand.invalid if code == DeviceReason.INVALID else None)
 
 
 def _least_short(demand: Demand, rows: list[int]) -> int:
@@ -84,8 +89,12 @@ def _unavailable(demand: Demand, row: int) -> str:
     if variant.in_the_way is not None:
         return f"{variant.in_the_way.title} is left from an earlier attempt and has to be deleted"
     claim, allocation = next(each for each in variant.allocated if not demand.available(*each)[row])
+    if failure := failed_device(claim, allocation, demand.index):
+        return failure
+    if selected(allocation.node_selector, demand.view)[row]:
+        return f"{claim.title} has a device that needs the Node feature {SKIPS_OPERATIONS}"
     pools = ", ".join(dict.fromkeys("/".join(each.device_id[:2]) for each in allocation.results))
-    return failed_condition(claim) or f"{claim.title} is allocated from pool {pools}, for other Nodes"
+    return f"{claim.title} is allocated from pool {pools}, for other Nodes"
 
 
 def _supplies(claims: Sequence[Claim], site: Site, search: DeviceSearch) -> list[_Supply]:

@@ -6,9 +6,17 @@ from typing import TYPE_CHECKING, ClassVar, Final
 import msgspec
 
 from berth_server.kinds.pod.devices.claims import Claim, Class, claim_of, class_of
-from berth_server.kinds.pod.devices.inventory import DeviceId, DevicePool, PoolId, build_pool
+from berth_server.kinds.pod.devices.inventory import (
+    Counters,
+    DeviceId,
+    DevicePool,
+    PoolId,
+    build_pool,
+    newest_slices,
+    rule_taints,
+)
 from berth_server.kinds.pod.devices.layout import Layout
-from berth_server.kinds.pod.devices.objects import RuleSpec, SliceSpec
+from berth_server.kinds.pod.devices.objects import DeviceTaint, RuleSpec, SliceSpec
 from berth_server.kinds.pod.devices.stored import (
     DeviceClass,
     DeviceObject,
@@ -45,6 +53,7 @@ class DeviceIndex:
         """The claims of each owner and consumer, by its UID."""
         self._slices: dict[PoolId, dict[str, SliceSpec]] = {}
         self._rules: dict[str, RuleSpec] = {}
+        self._kept: dict[PoolId, dict[DeviceId, Counters]] = {}
         self._pools: dict[PoolId, DevicePool] = {}
         """The pools that have been built since their last change."""
         self._laid_out: object = None
@@ -64,7 +73,7 @@ class DeviceIndex:
         """Return the devices of the view's Nodes."""
         if self._laid_out is not view.pool.facets:
             for name in self._slices.keys() - self._pools.keys():
-                self._pools[name] = build_pool(name, self._slices[name], self._rules.values())
+                self._pools[name] = build_pool(name, self._slices[name], self._rules.values(), self._kept.get(name, {}))
             self._layout.rebuild(self._pools.values(), view)
             self._laid_out = view.pool.facets
         return self._layout
@@ -72,6 +81,12 @@ class DeviceIndex:
     def linked(self, uid: str) -> list[Claim]:
         """Return the claims that an object controls or is a consumer of, by name."""
         return [self.claims[key] for key in sorted(self._linked.get(uid, ()))]
+
+    def taints(self, device: DeviceId) -> list[DeviceTaint]:
+        """Return the taints of a device, also if its pool is incomplete or no longer has it."""
+        slices = newest_slices(self._slices.get(device[:2], {}))
+        specs = (spec for owner in slices for spec in owner.devices or () if spec.name == device[2])
+        return [*(taint for spec in specs for taint in spec.taints or ()), *rule_taints(self._rules.values(), device)]
 
     def backing(self, resource: str) -> Class | None:
         """Return the class that backs an extended resource. Of several, the newest wins, then the first by name."""

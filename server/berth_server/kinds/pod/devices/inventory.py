@@ -26,8 +26,11 @@ DeviceId = tuple[str, str, str]
 """(driver, pool, device)."""
 Counters = dict[tuple[str, str], Amount]
 """Amounts by (counter set, counter)."""
-AttributeValue = int | bool | str | Version
+Scalar = int | bool | str | Version
+AttributeValue = Scalar | tuple[Scalar, ...]
 INCOMPLETE: Final = "being updated"
+SKIPS_OPERATIONS: Final = "DRAOptionalNodeOperations"
+"""The feature that a Node must declare for the devices of a slice with `skipNodeOperations`."""
 _BLOCKING: Final = ("NoSchedule", "NoExecute")
 
 
@@ -64,6 +67,8 @@ class Extent(NamedTuple):
     """The number of attributes and capacities."""
     text: int = 0
     """The bytes of the longest name or value."""
+    items: int = 0
+    """The number of values in all list attributes."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -73,7 +78,7 @@ class Properties:
     driver: str
     shareable: bool
     attributes: tuple[tuple[str, type, AttributeValue], ...]
-    """Each attribute's full name, type and value. The type keeps 1 and true apart."""
+    """Each attribute's full name, type and value. A list has the type of its items. The type keeps 1 and true apart."""
     capacity: tuple[tuple[str, Amount], ...]
     verdicts: dict[str | tuple[str, ...], Any] = field(default_factory=dict)
     """The cache of `selectors`: the result of each selector, and of each list of them."""
@@ -83,9 +88,12 @@ class Properties:
         attributes = tuple(each for each in self.attributes if each[0] in names)
         return _properties(self.driver, self.shareable, attributes, tuple(e for e in self.capacity if e[0] in names))
 
-    def attribute(self, name: str) -> Hashable:
-        """Return a value that is equal for equal attributes, or None if the device lacks the attribute."""
-        return next((each for each in self.attributes if each[0] == name), None)
+    def values(self, name: str) -> frozenset[Hashable]:
+        """Return the values of an attribute, each with its type. A missing attribute has none."""
+        for attribute, kind, value in self.attributes:
+            if attribute == name:
+                return frozenset((kind, item) for item in items_of(value))
+        return frozenset()
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -102,7 +110,9 @@ class Device:
     taints: tuple[DeviceTaint, ...]
     """The taints that prevent allocation, from the slice and from rules."""
     unsupported: bool
-    """Whether the device uses an alpha or beta field. Berth does not allocate such a device."""
+    """Whether the device has a field that Berth only detects. Berth does not allocate such a device."""
+    skipped_operations: tuple[str, ...]
+    """`skipNodeOperations` of its slice."""
 
     @property
     def title(self) -> str:
@@ -123,26 +133,29 @@ class DevicePool:
     unsupported: bool = False
     """Whether one of its devices is unsupported."""
     extent: Extent = field(default_factory=Extent)
+    consumption: Mapping[DeviceId, Counters] = field(default_factory=dict)
+    """The counters that each device holds while it is allocated. Empty if the pool has no counters."""
 
     def devices(self) -> Iterable[Device]:
         """Return all devices of the pool, on any Node."""
         return (device for _, devices in self.parts for device in devices)
 
 
-def build_pool(pool: PoolId, slices: Mapping[str, SliceSpec], rules: Iterable[RuleSpec]) -> DevicePool:
-    """Build a pool from its slices, by name. There must be at least one."""
-    newest = max(each.pool.generation for each in slices.values())
-    current = [each for _, each in sorted(slices.items()) if each.pool.generation == newest]
+def build_pool(
+    pool: PoolId, slices: Mapping[str, SliceSpec], rules: Iterable[RuleSpec], kept: Mapping[DeviceId, Counters]
+) -> DevicePool:
+    """Build a pool from its slices, by name. There must be at least one. `kept` is described in `kept_counters`."""
+    current = newest_slices(slices)
     parts: list[tuple[Reach, list[DeviceSpec], SliceSpec]] = []
-    for each in current:
-        if each.per_device_node_selection:
-            parts.extend((device, [device], each) for device in each.devices or ())
+    for owner in current:
+        if owner.per_device_node_selection:
+            parts.extend((device, [device], owner) for device in owner.devices or ())
         else:
-            parts.append((each, each.devices or [], each))
+            parts.append((owner, owner.devices or [], owner))
     unusable = tuple((reach, ()) for reach, _, _ in parts)
     if len(current) != current[0].pool.resource_slice_count:
         return DevicePool(pool, unusable, problem=INCOMPLETE)
-    sets = [counters for each in current for counters in each.shared_counters or ()]
+    sets = [counters for owner in current for counters in owner.shared_counters or ()]
     try:
         built = DevicePool(
             pool,
@@ -150,12 +163,38 @@ def build_pool(pool: PoolId, slices: Mapping[str, SliceSpec], rules: Iterable[Ru
                 (reach, tuple(_device(spec, reach, owner, rules, sets) for spec in specs))
                 for reach, specs, owner in parts
             ),
-            _counters(sets),
+            counters_of(sets),
         )
         _validate(built, sets)
     except ValueError as error:
         return DevicePool(pool, unusable, problem=f"invalid: {error}")
-    return replace(built, unsupported=any(each.unsupported for each in built.devices()), extent=_extent(built))
+    return replace(
+        built,
+        unsupported=any(device.unsupported for device in built.devices()),
+        extent=_extent(built),
+        consumption=_consumption(built, kept) if built.counters else {},
+    )
+
+
+def newest_slices(slices: Mapping[str, SliceSpec]) -> list[SliceSpec]:
+    """Return the slices of a pool's newest generation, ordered by name."""
+    newest = max((spec.pool.generation for spec in slices.values()), default=0)
+    return [spec for _, spec in sorted(slices.items()) if spec.pool.generation == newest]
+
+
+def rule_taints(rules: Iterable[RuleSpec], device: DeviceId) -> list[DeviceTaint]:
+    """Return the taints that DeviceTaintRules put on a device."""
+    return [rule.taint for rule in rules if _selects(rule, device)]
+
+
+def items_of(value: AttributeValue) -> tuple[Scalar, ...]:
+    """Return the items of a list attribute, or any other value as a list of one."""
+    return value if isinstance(value, tuple) and not isinstance(value, Version) else (value,)
+
+
+def larger_counters(one: Counters, other: Counters) -> Counters:
+    """Return the larger amount of each counter."""
+    return {name: max(one.get(name, 0), other.get(name, 0)) for name in one | other}
 
 
 def entries_of(devices: Iterable[Properties]) -> set[tuple[Any, ...]]:
@@ -163,16 +202,28 @@ def entries_of(devices: Iterable[Properties]) -> set[tuple[Any, ...]]:
     return {entry for device in devices for entry in (*device.attributes, *device.capacity)}
 
 
+def _consumption(pool: DevicePool, kept: Mapping[DeviceId, Counters]) -> dict[DeviceId, Counters]:
+    consumption = {device.id: device.counters for device in pool.devices()}
+    for device, earlier in kept.items():
+        consumption[device] = larger_counters(earlier, consumption.get(device, {}))
+    return consumption
+
+
 def _extent(pool: DevicePool) -> Extent:
     different = {device.properties for device in pool.devices()}
     entries = entries_of(different)
     names = {entry[0] for entry in entries}
-    texts = (pool.id[0], *names, *(str(entry[-1]) for entry in entries))
+    texts = (pool.id[0], *names, *(str(item) for entry in entries for item in items_of(entry[-1])))
     return Extent(
         len({name.partition("/")[0] for name in names}),
-        max((len(each.attributes) + len(each.capacity) for each in different), default=0),
+        max((len(device.attributes) + len(device.capacity) for device in different), default=0),
         max(len(text.encode(errors="replace")) for text in texts),
+        max(map(_list_items, different), default=0),
     )
+
+
+def _list_items(device: Properties) -> int:
+    return sum(len(items_of(value)) for _, kind, value in device.attributes if not isinstance(value, kind))
 
 
 def _validate(pool: DevicePool, sets: list[CounterSet]) -> None:
@@ -193,14 +244,14 @@ def _device(
     driver = owner.driver
     identity = (driver, owner.pool.name, spec.name)
     values = {qualified(name, driver): _attribute(each) for name, each in (spec.attributes or {}).items()}
-    attributes = tuple((name, type(value), value) for name, value in values.items() if value is not None)
+    attributes = tuple((name, type(items_of(value)[0]), value) for name, value in values.items() if value is not None)
     capacity = {qualified(name, driver): _capacity(name, each) for name, each in (spec.capacity or {}).items()}
     totals = tuple((name, each.total) for name, each in capacity.items())
-    taints = (*(spec.taints or ()), *(rule.taint for rule in rules if _selects(rule, identity)))
+    taints = (*(spec.taints or ()), *rule_taints(rules, identity))
     consumed = spec.consumes_counters or []
     unsupported = (
         len(attributes) < len(values)
-        or any((owner.beta_skipped, spec.beta_resources, spec.alpha_mappings))
+        or any((spec.beta_resources, spec.alpha_mappings))
         or any(map(_is_alpha, consumed and (*consumed, *sets)))
     )
     return Device(
@@ -209,9 +260,10 @@ def _device(
         reach,
         _properties(driver, bool(spec.allow_multiple_allocations), attributes, totals),
         capacity,
-        _counters(consumed),
+        counters_of(consumed),
         tuple(each for each in taints if each.effect in _BLOCKING),
         unsupported,
+        tuple(owner.skip_node_operations or ()),
     )
 
 
@@ -221,7 +273,11 @@ _properties: Final = lru_cache(maxsize=4096)(Properties)
 def _attribute(raw: Attribute) -> AttributeValue | None:
     if raw.version is not None:
         return parse_version(raw.version)
-    return next((each for each in (raw.string, raw.integer, raw.boolean) if each is not None), None)
+    if raw.versions:
+        return tuple(map(parse_version, raw.versions))
+    if items := raw.strings or raw.ints or raw.bools:
+        return tuple(items)
+    return next((value for value in (raw.string, raw.integer, raw.boolean) if value is not None), None)
 
 
 def _capacity(name: str, raw: Value) -> Capacity:
@@ -238,7 +294,8 @@ def _capacity(name: str, raw: Value) -> Capacity:
     )
 
 
-def _counters(sets: Iterable[CounterSet]) -> Counters:
+def counters_of(sets: Iterable[CounterSet]) -> Counters:
+    """Parse counter sets, or a device's use of them. Raises ValueError."""
     return {
         (each.name or each.counter_set, name): amount_of(counter.value)
         for each in sets

@@ -14,8 +14,9 @@ from numpy.typing import NDArray
 from berth_server.kinds.pod.devices.allocator import Site
 from berth_server.kinds.pod.devices.budget import SelectorBudget
 from berth_server.kinds.pod.devices.claims import Requests
-from berth_server.kinds.pod.devices.inventory import Device, DevicePool, PoolId
+from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Device, DevicePool, PoolId
 from berth_server.kinds.pod.devices.objects import Reach
+from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.node_masks import any_term
 from berth_server.kinds.pod.model.node_selectors import compile_node_selector
 from berth_server.objects.faults import Faults
@@ -25,8 +26,8 @@ UNKNOWN: Final = -1
 COLD, FIRST_FREE, ALL_DEVICES = 0, 1, 2
 _MAX_SHAPES: Final = 64
 Shape = tuple[Requests, ...]
-_Parts = tuple[tuple[DevicePool, int], ...]
-"""The pools that a Node reaches, each with an index into its `parts`."""
+_SiteKey = tuple[tuple[tuple[DevicePool, int], ...], bool]
+"""The pools that a Node reaches, each with an index into its `parts`, and `Site.skips_operations`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,21 +60,25 @@ class Layout:
         self.site_of: Rows = np.zeros(0, np.intp)
         """Each row's index in `sites`."""
         self.budget = SelectorBudget(())
-        self._numbers: dict[_Parts, int] = {}
+        self._numbers: dict[_SiteKey, int] = {}
         self._reaching: dict[PoolId, list[int]] = {}
         self._results: dict[Shape, SiteResults] = {}
 
     def rebuild(self, pools: Collection[DevicePool], view: View) -> None:
         """Lay out the view's Nodes. Sites that have not changed keep their results."""
         reached: list[list[tuple[DevicePool, int]]] = [[] for _ in range(len(view.columns))]
+        skips = [False] * len(reached)
         for pool in pools:
-            for part, (reach, _) in enumerate(pool.parts):
+            for part, (reach, devices) in enumerate(pool.parts):
                 for row in _rows(reach, view):
                     reached[row].append((pool, part))
-        numbers: dict[_Parts, int] = {}
-        self.site_of = np.array([numbers.setdefault(tuple(each), len(numbers)) for each in reached], np.intp)
-        old = [self._numbers.get(parts, UNKNOWN) for parts in numbers]
-        self.sites = [_site(parts) if at == UNKNOWN else self.sites[at] for parts, at in zip(numbers, old, strict=True)]
+                    if devices and devices[0].skipped_operations:  # the devices of a part are of one slice
+                        skips[row] = bool(skipping_nodes(view)[row])
+        numbers: dict[_SiteKey, int] = {}
+        keys = zip(map(tuple, reached), skips, strict=True)
+        self.site_of = np.array([numbers.setdefault(key, len(numbers)) for key in keys], np.intp)
+        old = [self._numbers.get(key, UNKNOWN) for key in numbers]
+        self.sites = [_site(key) if at == UNKNOWN else self.sites[at] for key, at in zip(numbers, old, strict=True)]
         self._numbers, self._reaching = numbers, {}
         for number, site in enumerate(self.sites):
             for pool in site.pools:
@@ -115,6 +120,14 @@ def selected(selector: Any, view: View) -> NDArray[np.bool_]:
     return any_term(view, compile_node_selector(selector, "nodeSelector", Faults()) or ())
 
 
+def skipping_nodes(view: View) -> NDArray[np.bool_]:
+    """Return the rows whose kubelet can use a device without its driver's plugin. The caller must not change them."""
+    return view.facet(
+        SKIPS_OPERATIONS,
+        lambda nodes: np.array([SKIPS_OPERATIONS in facts_of(node).features for node in nodes], np.bool_),
+    )
+
+
 def _rows(reach: Reach, view: View) -> Iterable[int]:
     if reach.node_name:
         row = view.columns.row_of_name.get(reach.node_name)
@@ -125,10 +138,11 @@ def _rows(reach: Reach, view: View) -> Iterable[int]:
     return rows
 
 
-def _site(parts: _Parts) -> Site:
+def _site(key: _SiteKey) -> Site:
     """Order the devices as kube-scheduler does: by pool, with the pools that have binding conditions last."""
+    parts, skips_operations = key
     devices: dict[DevicePool, list[Device]] = {pool: [] for pool, _ in parts}
     for pool, part in parts:
         devices[pool] += pool.parts[part][1]
     pools = sorted(devices, key=lambda pool: (any(each.spec.binding_conditions for each in devices[pool]), pool.id))
-    return Site(tuple(pools), tuple(device for pool in pools for device in devices[pool]))
+    return Site(tuple(pools), tuple(device for pool in pools for device in devices[pool]), skips_operations)

@@ -20,12 +20,16 @@ def _detected(name: str) -> Any:
 
 
 class Attribute(Fields, frozen=True):
-    """The value of a device attribute. If no field is set, it is a list, which is beta, or of a newer type."""
+    """The value of a device attribute. If no field is set, it is of a newer type."""
 
     integer: int | None = msgspec.field(default=None, name="int")
     boolean: bool | None = msgspec.field(default=None, name="bool")
     string: str | None = None
     version: str | None = None
+    ints: list[int] | None = None
+    bools: list[bool] | None = None
+    strings: list[str] | None = None
+    versions: list[str] | None = None
 
 
 class ValidRange(Fields, frozen=True):
@@ -110,7 +114,7 @@ class SliceSpec(Reach, frozen=True):
     per_device_node_selection: bool | None = None
     devices: list[DeviceSpec] | None = None
     shared_counters: list[CounterSet] | None = None
-    beta_skipped: Any = _detected("skipNodeOperations")
+    skip_node_operations: list[str] | None = None
 
 
 class Expression(Fields, frozen=True):
@@ -158,6 +162,11 @@ class DeviceToleration(Fields, frozen=True):
     effect: str = ""
     toleration_seconds: int | None = None
 
+    def matches(self, taint: DeviceTaint) -> bool:
+        """Whether this tolerates the taint, for any time."""
+        has_value = self.operator == "Exists" or (self.operator in ("", "Equal") and self.value == taint.value)
+        return has_value and self.effect in ("", taint.effect) and self.key in ("", taint.key)
+
 
 class CapacityRequests(Fields, frozen=True):
     """The capacity that a request needs on each device."""
@@ -194,6 +203,11 @@ class DeviceConstraint(Fields, frozen=True):
     match_attribute: str | None = None
     distinct_attribute: str | None = None
 
+    @property
+    def attribute(self) -> str:
+        """The attribute's full name, or empty if the constraint is of a newer type."""
+        return self.match_attribute or self.distinct_attribute or ""
+
 
 class DeviceClaim(Fields, frozen=True):
     """`spec.devices` of a ResourceClaim."""
@@ -222,6 +236,7 @@ class AllocatedDevice(Fields, frozen=True):
     binding_failure_conditions: list[str] | None = None
     share_id: str | None = msgspec.field(default=None, name="shareID")
     consumed_capacity: dict[str, Quantity] | None = None
+    skip_node_operations: list[str] | None = None
 
     @property
     def device_id(self) -> tuple[str, str, str]:

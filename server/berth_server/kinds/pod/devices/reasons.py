@@ -72,6 +72,7 @@ WORDS: Final = {
 }
 """Each reason's name, its message (kube-scheduler's, where it has one) and its remedy."""
 REASONS: Final = tuple(name for name, _, _ in WORDS.values())
+INVALID_REQUEST: Final = WORDS[DeviceReason.INVALID][0]
 REMEDIES: Final = {name: remedy for name, _, remedy in WORDS.values()}
 
 
@@ -82,4 +83,10 @@ class DeviceRefusal:
     reason: DeviceReason
     message: str
     missing_kind: str = ""
-    """See `Nearest.missing_kind`."""
+    error: str = ""
+    """These two are described in `Nearest`."""
+
+    @staticmethod
+    def invalid(claim: str, error: str) -> "DeviceRefusal":
+        """Return the refusal of a request or selector that has an error."""
+        return DeviceRefusal(DeviceReason.INVALID, f"{claim}, {error}", error=error)

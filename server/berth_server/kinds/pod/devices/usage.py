@@ -6,11 +6,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import cast
 
-from berth_server.kinds.pod.devices.allocator import Share
 from berth_server.kinds.pod.devices.amounts import amount_of, qualified
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
 from berth_server.kinds.pod.devices.inventory import DeviceId, PoolId
 from berth_server.kinds.pod.devices.objects import AllocatedDevice, Allocation
+from berth_server.kinds.pod.devices.uses import Share, Uses
 from berth_server.objects.assumptions import Assumption, ClaimKey
 
 _Use = tuple[DeviceId, Share | None]
@@ -38,7 +38,7 @@ class Usage:
 
     def __init__(self, claims: Mapping[ClaimKey, Claim], changed: Callable[[PoolId], None]) -> None:
         """`claims` is live. `changed` is called with each pool in which a use begins or ends."""
-        self.uses: dict[DeviceId, list[Share | None]] = {}
+        self.uses = Uses()
         self._claims = claims
         self._changed = changed
         self._counted: dict[ClaimKey, list[_Use]] = {}
@@ -81,12 +81,12 @@ class Usage:
         if now == before:
             return
         for device, share in before:
-            self.uses[device].remove(share)
+            self.uses.end(device, share)
             self._users[device].discard(key)
-            if not self.uses[device]:
-                del self.uses[device], self._users[device]
+            if device not in self.uses:
+                del self._users[device]
         for device, share in now:
-            self.uses.setdefault(device, []).append(share)
+            self.uses.begin(device, share)
             self._users.setdefault(device, set()).add(key)
         for pool in {device[:2] for device, _ in (*before, *now)}:
             self._changed(pool)

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from berth_server.kinds.pod.devices import stored
-from berth_server.kinds.pod.devices.allocator import DeviceSearch, SearchLimitError
+from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.selectors import UNKNOWN_FUNCTION, limitation, verdict
 from berth_server.kinds.pod.model.node import candidate_of
@@ -125,20 +125,54 @@ def test_a_function_that_berth_lacks_is_a_limitation(expression):
     assert limitation(expression) == UNKNOWN_FUNCTION
 
 
-def search_for_too_many(*, distinct):
-    """Search for 16 devices among 15."""
-    devices = [{"name": f"d{each}", "attributes": {"id": {"int": each}}} for each in range(15)]
-    requests = [{"name": f"r{each}", "exactly": {"deviceClassName": "x"}} for each in range(16)]
-    constraints = [{"distinctAttribute": "d/id"}] if distinct else []
-    claim = manifest("ResourceClaim", devices={"requests": requests, "constraints": constraints})
+DEVICE = {
+    "name": "d0",
+    "attributes": {
+        "index": {"int": 3},
+        "model": {"string": "a100"},
+        "numa": {"ints": [0, 1]},
+        "tags": {"strings": ["a", "b"]},
+        "modes": {"bools": [True]},
+        "drivers": {"versions": ["1.0.0", "2.0.0"]},
+    },
+    "capacity": {"memory": {"value": "80Gi"}},
+}
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "A.index.includes(3) && !A.index.includes(4) && !A.model.includes('a1')",
+        "A.numa.includes(1) && !A.numa.includes(2) && !A.numa.includes(true) && A.numa.includes(1.0)",
+        "A.tags.includes('a') && A.modes.includes(true) && A.drivers.includes(semver('2.0.0'))",
+        "1 in A.numa && A.numa[1] == 1 && A.numa.sum() == 1 && A.drivers.exists(v, v.major() == 2)",
+        "device.capacity['d'].memory.asApproximateFloat() > 1000 && 1u < 2.0 && 1 < 2u",
+        "[1, 2, 3].indexOf(A.index) == 2 && [1, 1].lastIndexOf(1) == 1 && A.tags.indexOf('c') == -1",
+        "A.model.indexOf('1') == 1",
+        "A.transformMap(k, v, k).size() == 6 && A.numa.transformMap(i, v, v + 1)[1] == 2",
+        "A.transformMapEntry(k, v, {k + 's': 1}).models == 1",
+        "cel.bind(a, device.attributes, cel.bind(b, a, !has(b['other.example.com'].x)))",
+        "device.attributes['other' + '.example.com'].size() == 0 && !has(device.attributes.other.x)",
+    ],
+)
+def test_a_selector_that_kubernetes_accepts_is_evaluated(expression):
+    (device,) = site_of(index_of([slice_of([DEVICE])])).devices
+    assert verdict(expression.replace("A.", "device.attributes['d']."), device.properties) is True
+
+
+@pytest.mark.parametrize(
+    ("constraint", "values", "want"),
+    [
+        pytest.param("matchAttribute", [[0, 1], [1, 2], [2, 0], [1]], [0, 1, 3], id="all share one value"),
+        pytest.param("matchAttribute", [[0, 1], 1, [2], 1], [0, 1, 3], id="a single value is a list of one"),
+        pytest.param("distinctAttribute", [[0, 1], [1, 2], [2, 3], 4], [0, 2, 3], id="no two share a value"),
+    ],
+)
+def test_a_constraint_compares_lists_as_sets(constraint, values, want):
+    attributes = [{"numa": {"ints" if isinstance(value, list) else "int": value}} for value in values]
+    devices = [{"name": str(number), "attributes": own} for number, own in enumerate(attributes)]
+    requests = [{"name": "r", "exactly": {"deviceClassName": "x", "count": 3}}]
+    claim = manifest("ResourceClaim", devices={"requests": requests, "constraints": [{constraint: "d/numa"}]})
     index = index_of([slice_of(devices), manifest("DeviceClass"), claim])
-    return DeviceSearch([index.claims["", "x"].requests], index.classes, site_of(index), index.usage.uses, 100).run()
-
-
-def test_interchangeable_devices_are_tried_once():
-    assert search_for_too_many(distinct=False) is None
-
-
-def test_the_search_is_bounded():
-    with pytest.raises(SearchLimitError):
-        search_for_too_many(distinct=True)
+    search = DeviceSearch([index.claims["", "x"].requests], index.classes, site_of(index), index.usage.uses, 100)
+    assert [int(pick.device.id[2]) for pick in search.run()] == want

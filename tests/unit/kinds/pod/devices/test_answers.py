@@ -11,7 +11,16 @@ from berth_server.inspection import gauges
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_question
-from testkit.devices import allocated, claim_template, device_claim, device_class, device_slice, from_template, uses
+from testkit.devices import (
+    allocated,
+    claim_template,
+    device_claim,
+    device_class,
+    device_slice,
+    from_template,
+    taint_rule,
+    uses,
+)
 from testkit.group_objects import member_pod, pod_group, stage
 from testkit.pods import class_json, node_json, pod_json
 from testkit.replays import check_replay, dump_of
@@ -63,11 +72,6 @@ def test_the_objects_in_a_users_files_are_laid_over_the_cluster(tmp_path, shared
     cluster, app = [*NODES, device_slice("n1", 2), device_slice("n2", 3)], [CLASS, claim_template("t"), group, *members]
     (result,) = json.loads(ask(tmp_path, cluster, app, "simulate", "--count", "max", "-o", "json"))["results"]
     assert int(result["placed"]) == want
-
-
-def taint_rule(effect="NoSchedule", **selector):
-    spec = {"deviceSelector": selector, "taint": {"key": "broken", "effect": effect}}
-    return {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceTaintRule", "metadata": {"name": "rule"}, "spec": spec}
 
 
 @pytest.mark.parametrize(

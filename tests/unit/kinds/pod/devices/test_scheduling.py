@@ -23,6 +23,7 @@ from testkit.devices import (
     labelled,
     results_of,
     selectors,
+    taint_rule,
     uses,
 )
 from testkit.group_objects import RACK, member_pod, pod_group
@@ -380,7 +381,7 @@ async def test_a_missing_right_to_write_is_named(stage):
     ("request_", "device", "caveat"),
     [
         pytest.param({"derivedAttributes": [{"name": "x"}]}, {}, "a field that is not GA", id="claim"),
-        pytest.param({}, {"attributes": {"ids": {"ints": [1]}}}, "fields that are not GA are skipped", id="device"),
+        pytest.param({}, {"attributes": {"id": {"float": 0.5}}}, "fields that are not GA are skipped", id="device"),
         pytest.param({"selectors": selectors("isURL('x')")}, {}, "CEL function", id="function"),
     ],
 )
@@ -397,3 +398,51 @@ async def test_without_the_cel_library_a_pod_with_selectors_has_a_caveat(stage, 
     harness = await stage(device_slice("n1"), *user("a"))
     await settle(harness)
     assert "berth-scheduler[devices]" in condition_of(harness, "a")["message"]
+
+
+@pytest.mark.parametrize("is_member", [False, True], ids=["Pods", "gang"])
+async def test_the_condition_has_the_error_of_a_selector_and_no_name_of_another_pod(stage, is_member):
+    grouped = {"schedulingGroup": {"podGroupName": "g"}} if is_member else {}
+    pods = [pod_json(name, resourceClaims=uses(f"claim-{name}"), **grouped) for name in "ab"]
+    claims = [device_claim(f"claim-{name}", selectors=selectors(LARGE)) for name in "ab"]
+    harness = await stage(device_slice("n2"), pod_group(), *claims, *pods)
+    await settle(harness, 4)
+    for name in "ab":
+        message = condition_of(harness, name)["message"]
+        assert "request gpu: selector #0 on device gpu.example.com/n2/d0: no such key: model" in message
+        assert "claim-" not in message
+
+
+async def test_a_device_without_a_node_plugin_waits_for_a_node_that_declares_the_feature(stage):
+    pool = device_slice("fabric", where={"allNodes": True, "skipNodeOperations": ["*"]})
+    harness = await stage(pool, *user("a"))
+    await settle(harness)
+    assert "Node feature DRAOptionalNodeOperations" in (await diagnosis(harness)).reasons[0].nearest_miss
+    await harness.set_status("Node", "n3", namespace="", declaredFeatures=["DRAOptionalNodeOperations"])
+    await settle(harness, 4)
+    assert node_of(harness, "a") == "n3"
+    assert results_of(harness.api.get(harness.ref(CLAIM, "a")))[0]["skipNodeOperations"] == ["*"]
+    harness.put(pod_json("b", resourceClaims=uses("a"), nodeSelector={RACK: "a"}))
+    await settle(harness)
+    assert not node_of(harness, "b")
+
+
+@pytest.mark.parametrize("source", ["slice", "incomplete pool", "rule"])
+@pytest.mark.parametrize(
+    ("effect", "tolerations", "want"),
+    [
+        pytest.param("NoExecute", [], "", id="NoExecute"),
+        pytest.param("NoExecute", [{"key": "other", "operator": "Exists"}], "", id="another toleration"),
+        pytest.param("NoExecute", [{"key": "broken", "operator": "Exists"}], "n1", id="tolerated"),
+        pytest.param("NoSchedule", [], "n1", id="NoSchedule"),
+    ],
+)
+async def test_no_pod_joins_a_claim_whose_device_would_evict_it(stage, source, effect, tolerations, want):
+    owner = pod_json("owner", on="n1", resourceClaims=uses("c"))
+    claim = allocated(device_claim("c", tolerations=tolerations), "n1", users=[owner])
+    pool = device_slice("n1", taints=[] if source == "rule" else [{"key": "broken", "effect": effect}])
+    pool["spec"]["pool"]["resourceSliceCount"] += source == "incomplete pool"
+    rules = [taint_rule(effect, device="d0")] if source == "rule" else []
+    harness = await stage(pool, *rules, owner, claim, pod_json(resourceClaims=uses("c")))
+    await settle(harness)
+    assert (node_of(harness, "a"), devices(harness)) == (want, {"c": ["n1/d0"]})
