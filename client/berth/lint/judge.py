@@ -1,7 +1,7 @@
 """Validates one object, and turns each error and warning into a finding with a line number."""
 
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Any
 
 from berth.lint import hints
 from berth.lint.classes import Classes
@@ -12,9 +12,6 @@ from berth.manifests.faults import shown
 from berth.manifests.objects import Object
 from berth.workload.answer import Answer
 
-_UNKNOWN: Final = 'unknown field "'
-_DECODING: Final = "cannot decode: "
-
 
 def judged(one: Object, identity: Identity, classes: Classes, target: Target) -> Iterator[Finding]:
     """Yield the errors and warnings that an API server would return for creating the object."""
@@ -24,12 +21,10 @@ def judged(one: Object, identity: Identity, classes: Classes, target: Target) ->
         message = f"PriorityClass {name} is not in the input; assuming that it exists and matches"
         yield finding(one, "spec.priorityClassName", message, "warning")
     answer = target.create(body, identity.api_version, known)
-    for warning in answer.warnings:
-        if warning.startswith(_UNKNOWN):  # an error, because kubectl requests strict field validation
-            field = warning.removeprefix(_UNKNOWN).removesuffix('"')
-            yield finding(one, field, f"unknown field{hints.unknown(field)}")
-        else:
-            yield finding(one, "", warning, "warning")
+    for field in answer.unknown_fields:  # an error, because kubectl requests strict field validation
+        yield finding(one, field, f"unknown field{hints.unknown(field)}")
+    for warning in answer.warnings[len(answer.unknown_fields) :]:
+        yield finding(one, "", warning, "warning")
     for cause in answer.causes:
         yield finding(one, cause.field, cause.message + hints.instead(cause.field, body))
     if not answer.accepted and not answer.causes:
@@ -56,10 +51,9 @@ def finding(one: Object, field: str, message: str, severity: Severity = "error")
 
 
 def _refusal(one: Object, answer: Answer, body: dict[str, Any]) -> Finding:
-    if answer.message.startswith(_DECODING):
-        field, colon, problem = answer.message.removeprefix(_DECODING).partition(": ")
-        if colon:
-            return finding(one, field, problem + hints.instead(field, body))
+    error = answer.undecodable
+    if error is not None and error.field:
+        return finding(one, error.field, error.problem + hints.instead(error.field, body))
     return finding(one, "", f"{answer.reason or 'refused'}: {answer.message}")
 
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from berth.workload.codec import encode
+from berth.workload.codec import DecodeError, encode
 from berth.workload.errors import FieldError
 from berth.workload.models import AnyObject
 
@@ -39,6 +39,8 @@ class Answer:
         message: a human-readable description of the error; empty on success.
         causes: the field errors of a 422, each with `field`, `reason` and `message`.
         warnings: notes that a client should show even on success, such as unknown fields that were dropped.
+        unknown_fields: the paths of those unknown fields. Their warnings come first, in the same order.
+        undecodable: the field of the sent object that has the wrong type, for a 400.
         stored: the source of the `object` property; None if the request was rejected.
     """
 
@@ -47,6 +49,8 @@ class Answer:
     message: str = ""
     causes: tuple[FieldError, ...] = ()
     warnings: tuple[str, ...] = ()
+    unknown_fields: tuple[str, ...] = field(default=(), repr=False, compare=False)
+    undecodable: DecodeError | None = field(default=None, repr=False, compare=False)
     stored: "Stored | None" = field(default=None, repr=False)
 
     @property
@@ -71,16 +75,32 @@ class Answer:
 class Refusal(Exception):  # noqa: N818 - an answer, not a failure
     """Ends a request with an error status."""
 
-    def __init__(self, code: int, message: str, *, reason: str = "", causes: tuple[FieldError, ...] = ()) -> None:
+    def __init__(
+        self,
+        code: int,
+        message: str,
+        *,
+        reason: str = "",
+        causes: tuple[FieldError, ...] = (),
+        undecodable: DecodeError | None = None,
+    ) -> None:
         super().__init__(message)
         self.code = code
         self.reason = reason or REASONS[code]
         self.message = message
         self.causes = causes
+        self.undecodable = undecodable
 
     def answer(self, warnings: tuple[str, ...]) -> Answer:
         """Return this error as an Answer."""
-        return Answer(code=self.code, reason=self.reason, message=self.message, causes=self.causes, warnings=warnings)
+        return Answer(
+            code=self.code,
+            reason=self.reason,
+            message=self.message,
+            causes=self.causes,
+            warnings=warnings,
+            undecodable=self.undecodable,
+        )
 
 
 def invalid_object(kind: str, name: str, causes: tuple[FieldError, ...]) -> Refusal:

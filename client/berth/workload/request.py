@@ -47,9 +47,9 @@ class StoredUnder(Struct, frozen=True):
 
 
 def read_new(
-    sent: object, request: Request, field_validation: FieldValidation, warnings: list[str]
+    sent: object, request: Request, field_validation: FieldValidation, unknown: list[str]
 ) -> tuple[Resource, AnyObject]:
-    """Find the kind, then decode and default the object. Under "Warn", unknown fields are added to `warnings`.
+    """Find the kind, then decode and default the object. Under "Warn", unknown fields are added to `unknown`.
 
     Raises:
         Refusal: 400 if the object cannot be decoded or has unknown fields under "Strict"; 404 if it is not served.
@@ -60,13 +60,20 @@ def read_new(
     if body.pop("apiVersion", None) not in (None, expected):
         raise Refusal(400, f"the API version in the data does not match the expected API version ({expected})")
     reading = Reading()
-    new = _decoded(resource, body, reading, "cannot decode")
-    problems = [f'unknown field "{name}"' for name in reading.unknown]
-    if problems and field_validation == "Strict":
-        raise Refusal(400, f"strict decoding error: {', '.join(problems)}")
+    try:
+        new = decode(resource.model, body, reading)
+    except DecodeError as error:
+        raise Refusal(400, f"cannot decode: {error}", undecodable=error) from None
+    if reading.unknown and field_validation == "Strict":
+        raise Refusal(400, f"strict decoding error: {', '.join(map(unknown_field, reading.unknown))}")
     if field_validation == "Warn":
-        warnings.extend(problems)
+        unknown.extend(reading.unknown)
     return resource, default(new, request.release, request.gates)
+
+
+def unknown_field(path: str) -> str:
+    """Return an API server's words for an unknown field."""
+    return f'unknown field "{path}"'
 
 
 def read_stored(stored: object, resource: Resource, request: Request, under: StoredUnder) -> AnyObject | None:
@@ -85,7 +92,10 @@ def read_stored(stored: object, resource: Resource, request: Request, under: Sto
     if kind != resource.kind:
         raise Refusal(400, f"the stored object is a {kind[:63]}, not a {resource.kind}")
     body.pop("apiVersion", None)
-    old = _decoded(resource, body, Reading(), "cannot decode the stored object")
+    try:
+        old = decode(resource.model, body, Reading())
+    except DecodeError as error:
+        raise Refusal(400, f"cannot decode the stored object: {error}") from None
     if under.hides and not old.metadata.resource_version:
         old = drop_hidden(old, None, under.gates)
     if isinstance(old, PodGroup | CompositePodGroup) and old.spec.priority is None:
@@ -113,7 +123,7 @@ def _as_json(sent: object) -> object:
     try:
         return {"kind": type(sent).__name__, **encode(sent)}
     except DecodeError as error:
-        raise Refusal(400, f"cannot decode: {error}") from None
+        raise Refusal(400, f"cannot decode: {error}", undecodable=error) from None
 
 
 def _kind_of(sent: object) -> tuple[str, dict[Any, Any]]:
@@ -140,10 +150,3 @@ def _where(kind: str, resource: Resource | None, request: Request) -> str:
     asked = f"{kind[:63]} in {request.version}"
     there = resource.versions(request.release, request.gates) if resource else ()
     return f"{asked}; Kubernetes {request.release.name} serves it in {' and '.join(there)}" if there else asked
-
-
-def _decoded(resource: Resource, body: dict[Any, Any], reading: Reading, what: str) -> AnyObject:
-    try:
-        return decode(resource.model, body, reading)
-    except DecodeError as error:
-        raise Refusal(400, f"{what}: {error}") from None

@@ -6,6 +6,7 @@ needs a running server: other objects, quotas, webhooks and authorization.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any, Literal, TypeAlias
 
 from berth.workload.admission import Forbidden, PriorityClasses, admit, admit_class, admit_update
@@ -14,7 +15,15 @@ from berth.workload.errors import invalid
 from berth.workload.gating import drop_hidden
 from berth.workload.models import AnyObject, PriorityClass, Workload
 from berth.workload.releases import NEWEST, Release, open_gates, release_of, rules_in, successor
-from berth.workload.request import FieldValidation, Request, StoredUnder, read_class, read_new, read_stored
+from berth.workload.request import (
+    FieldValidation,
+    Request,
+    StoredUnder,
+    read_class,
+    read_new,
+    read_stored,
+    unknown_field,
+)
 from berth.workload.resources import (
     Resource,
     judge,
@@ -98,22 +107,17 @@ def review(
     if subresource not in (None, "", "status"):
         return Refusal(404, f"the server could not find the requested resource: {subresource}").answer(())
     warnings: list[str] = []
+    unknown: list[str] = []
     try:
-        return _answer(object, old, request, under, field_validation, warnings)
+        resource, new = read_new(object, request, field_validation, unknown)
+        warnings += map(unknown_field, unknown)
+        answer = _answer(resource, new, read_stored(old, resource, request, under), request, warnings)
     except Refusal as refusal:
-        return refusal.answer(tuple(warnings))
+        answer = refusal.answer(tuple(warnings))
+    return replace(answer, unknown_fields=tuple(unknown)) if unknown else answer
 
 
-def _answer(
-    sent: object,
-    stored: object,
-    request: Request,
-    under: StoredUnder,
-    field_validation: FieldValidation,
-    warnings: list[str],
-) -> Answer:
-    resource, new = read_new(sent, request, field_validation, warnings)
-    old = read_stored(stored, resource, request, under)
+def _answer(resource: Resource, new: AnyObject, old: AnyObject | None, request: Request, warnings: list[str]) -> Answer:
     if isinstance(new, Workload) and request.rules.warn_unknown_class:
         warnings.extend(unknown_classes(new.spec, request.classes))
     new = _update(new, old, resource, request) if request.update else _create(new, old, resource.kind, request)
