@@ -40,3 +40,8 @@ def listed(amounts: Mapping[str, int], kind: str = "Run") -> str:
 def shortage(kind: str, resource: str, needs: int, free: int) -> str:
     """Format what an item of `kind` lacks: `memory: needs 64Gi, free 16Gi`."""
     return f"{resource}: needs {of_item(kind, resource, needs)}, free {of_item(kind, resource, free)}"
+
+
+def is_extended(resource: str) -> bool:
+    """Whether a Pod's resource is an extended one, such as nvidia.com/gpu."""
+    return "/" in resource and "kubernetes.io/" not in resource

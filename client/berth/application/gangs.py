@@ -68,13 +68,19 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str) ->
             job = _job(whole.origin, f"{own}-{unit}", made, each, size)
             gangs.setdefault(group, _Gang(topology)).members.append(job)
     total = copies * sum(each.replicas * each.size for each in sets)
-    is_gang = kind.gang or get(whole.value, "metadata", "labels", kind.gang_label) is not None
-    minimum = whole.number(kind.minimum, 0) or (total if is_gang else 0)
+    minimum = whole.number(kind.minimum, 0) or (total if _is_gang(whole, kind, sets) else 0)
     for group, gang in gangs.items():
         size = sum(pod_count(each.manifest) for each in gang.members)
         minimum -= size
         yield from _grouped(group, size, gang.topology, gang.members, whole.origin)
     yield from _grouped(name, minimum, "", loose, whole.origin) if minimum > 0 and loose else loose
+
+
+def _is_gang(whole: Scope, kind: KindRule, sets: Sequence[PodSet]) -> bool:
+    labels = (kind.gang_label,) if isinstance(kind.gang_label, str) else kind.gang_label
+    is_labelled = any(get(whole.value, "metadata", "labels", label) is not None for label in labels)
+    schedulers = {text(pods.template, "spec", "schedulerName") for pods in sets}
+    return kind.gang or is_labelled or not schedulers.isdisjoint(kind.gang_schedulers)
 
 
 def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> list[Entry]:
@@ -111,8 +117,6 @@ def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> 
 
 
 def _note_kueue(origin: Origin, metadata: JSON) -> None:
-    if queue := text(origin.source.body, "metadata", "labels", f"{_KUEUE}queue-name"):
-        origin.caveats.append(f"the quota and flavors of the Kueue queue {queue}")
     if get(metadata, "annotations", f"{_KUEUE}podset-slice-required-topology"):
         origin.caveats.append("the topology of Kueue's slices")
 
@@ -133,7 +137,7 @@ def _grouped(name: str, minimum: int, topology: str, members: Sequence[Entry], o
 
 def _job(origin: Origin, name: str, template: JSON, source: PodSet, count: int) -> Entry:
     metadata, spec = {"name": name, "namespace": origin.namespace}, {"parallelism": count, "template": template}
-    return Entry({"kind": "Job", "metadata": metadata, "spec": spec}, origin, source.path)
+    return Entry({"kind": "Job", "metadata": metadata, "spec": spec}, origin, source.path, source.name)
 
 
 def _labelled(pods: PodSet, kind: KindRule, name: str) -> JSON:

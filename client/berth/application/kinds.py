@@ -66,7 +66,8 @@ class KindRule(_Strict, frozen=True, kw_only=True):
     embeds: Embeds | None = None
     copies: str = ""
     gang: bool = False
-    gang_label: str = ""
+    gang_label: str | tuple[str, ...] = ()
+    gang_schedulers: tuple[str, ...] = ()
     minimum: str = ""
     exclusive: Exclusive | None = None
     labels: dict[str, str] = {}

@@ -31,8 +31,9 @@ kinds:
   - group: ray.io
     kind: RayCluster
     labels: {ray.io/cluster: "{name}", ray.io/group: "{set}"}
-    gangLabel: ray.io/gang-scheduling-enabled
-    caveats: {spec.enableInTreeAutoscaling: the autoscaler's container and the workers that it adds}
+    gangLabel: [ray.io/gang-scheduling-enabled, ray.io/scheduler-name, volcano.sh/queue-name, kai.scheduler/queue]
+    gangSchedulers: [volcano, kai-scheduler]
+    caveats: {spec.enableInTreeAutoscaling: the workers that its autoscaler adds}
     podSets:
       - {name: headgroup, template: [spec.headGroupSpec.template]}
       - each: spec.workerGroupSpecs
@@ -52,7 +53,10 @@ kinds:
       - name: submitter
         when: {spec.submissionMode: [null, K8sJobMode]}
         template: [spec.submitterPodTemplate]
-        defaultTemplate: {spec: {containers: [{name: submitter, resources: {requests: {cpu: 500m, memory: 200Mi}}}]}}
+        defaultTemplate:
+          spec:
+            containers:
+              - {name: submitter, resources: {requests: {cpu: 500m, memory: 200Mi}, limits: {cpu: "1", memory: 1Gi}}}
   - group: ray.io
     kind: RayService
     embeds: {path: spec.rayClusterConfig, group: ray.io, kind: RayCluster}
@@ -61,6 +65,7 @@ kinds:
     kind: PyTorchJob
     labels: {training.kubeflow.org/job-name: "{name}", training.kubeflow.org/replica-type: "{set}"}
     minimum: spec.runPolicy.schedulingPolicy.minAvailable
+    gangSchedulers: [volcano]
     caveats: {spec.elasticPolicy.metrics: the workers that its autoscaler adds}
     podSets: [{each: spec.pytorchReplicaSpecs, template: [template], size: replicas}]
   - {<<: *training, kind: TFJob, podSets: [{each: spec.tfReplicaSpecs, template: [template], size: replicas}]}
@@ -70,6 +75,10 @@ kinds:
   - {<<: *training, kind: MXJob, podSets: [{each: spec.mxReplicaSpecs, template: [template], size: replicas}]}
   - <<: *training
     kind: MPIJob
+    labels:
+      training.kubeflow.org/job-name: "{name}"
+      training.kubeflow.org/job-role: "{set}"
+      training.kubeflow.org/replica-type: "{set}"
     podSets: [{each: spec.mpiReplicaSpecs, template: [template], replicas: replicas, defaultReplicas: {worker: 0}}]
   - group: batch.volcano.sh
     kind: Job
@@ -124,7 +133,33 @@ kinds:
     caveats: {spec: the containers and volumes that the operator adds}
     podSets: [{podFields: spec, replicas: spec.replicas, size: spec.shards}]
   - {<<: *monitoring, kind: Alertmanager}
-  # These create no Pods, although their schemas and patterns look like Pod templates.
+  # These common kinds create no Pods. Any other custom resource may.
   - {group: apiextensions.k8s.io, kind: CustomResourceDefinition}
+  - {group: cert-manager.io, kind: Certificate}
+  - {group: cert-manager.io, kind: ClusterIssuer}
+  - {group: cert-manager.io, kind: Issuer}
+  - {group: external-secrets.io, kind: ClusterSecretStore}
+  - {group: external-secrets.io, kind: ExternalSecret}
+  - {group: external-secrets.io, kind: SecretStore}
+  - {group: gateway.networking.k8s.io, kind: GRPCRoute}
+  - {group: gateway.networking.k8s.io, kind: HTTPRoute}
+  - {group: gateway.networking.k8s.io, kind: ReferenceGrant}
+  - {group: kueue.x-k8s.io, kind: ClusterQueue}
+  - {group: kueue.x-k8s.io, kind: LocalQueue}
+  - {group: kueue.x-k8s.io, kind: ResourceFlavor}
+  - {group: kueue.x-k8s.io, kind: Topology}
+  - {group: kueue.x-k8s.io, kind: WorkloadPriorityClass}
   - {group: kyverno.io, kind: ClusterPolicy}
   - {group: kyverno.io, kind: Policy}
+  - {group: monitoring.coreos.com, kind: AlertmanagerConfig}
+  - {group: monitoring.coreos.com, kind: PodMonitor}
+  - {group: monitoring.coreos.com, kind: Probe}
+  - {group: monitoring.coreos.com, kind: PrometheusRule}
+  - {group: monitoring.coreos.com, kind: ServiceMonitor}
+  - {group: networking.istio.io, kind: DestinationRule}
+  - {group: networking.istio.io, kind: Gateway}
+  - {group: networking.istio.io, kind: ServiceEntry}
+  - {group: networking.istio.io, kind: VirtualService}
+  - {group: route.openshift.io, kind: Route}
+  - {group: scheduling.run.ai, kind: Queue}
+  - {group: scheduling.volcano.sh, kind: Queue}

@@ -4,10 +4,11 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 from berth import items, whatif
-from berth.application.values import GROUPS, JSON, TEMPLATES, dotted, get, mapping, put, text
+from berth.amounts import is_extended
+from berth.application.values import GROUPS, JSON, TEMPLATES, dotted, get, mapping, put, sequence, text
 from berth.manifests.faults import shown
 from berth.manifests.objects import Object
 from berth.manifests.places import Path
@@ -38,6 +39,11 @@ class Origin:
     """Whether its replicas each want a topology domain of their own."""
     caveats: list[str] = field(default_factory=list)
 
+    @property
+    def name(self) -> tuple[str, str, str]:
+        """The kind, namespace and name, for messages."""
+        return shown(self.source.kind), shown(self.namespace), shown(self.source.name or "hypothetical")
+
     def say(self, path: Path, problem: str) -> str:
         """Format a message about a field of the object."""
         source = self.source
@@ -52,6 +58,8 @@ class Entry:
     manifest: JSON
     origin: Origin
     template: Path = ()
+    pod_set: str = ""
+    """The name of the Pod set of the original object that the manifest stands in for."""
 
     def locate(self, path: Path) -> Path:
         """Translate a path in the manifest, or in one of its Pods, to a path in the original object."""
@@ -77,10 +85,7 @@ class Workload:
     @property
     def name(self) -> tuple[str, str, str] | None:
         """The kind, namespace and name of the `owner`."""
-        if self.owner is None:
-            return None
-        source = self.owner.source
-        return shown(source.kind), shown(self.owner.namespace), shown(source.name or "hypothetical")
+        return None if self.owner is None else self.owner.name
 
     @property
     def title(self) -> str:
@@ -103,6 +108,8 @@ class Application:
     skipped: Counter[str] = field(default_factory=Counter)
     """The number of objects that need no capacity, by kind."""
     warnings: Sequence[str] = ()
+    left_out: Sequence[Origin] = ()
+    """The objects that were skipped although they may create Pods. Each has a warning."""
 
     @property
     def objects(self) -> list[JSON]:
@@ -142,6 +149,13 @@ class Application:
                 entries.append(each)
         return replace(self, entries=entries)
 
+    def tolerating_extended_resources(self) -> "Application":
+        """Let each Pod tolerate the taints that are named like its extended resources, such as nvidia.com/gpu.
+
+        The admission plugin ExtendedResourceToleration does that in many managed clusters.
+        """
+        return replace(self, entries=[replace(entry, manifest=_tolerating(entry.manifest)) for entry in self.entries])
+
     def located(self, request_field: str, problem: str, first_step: int = 0) -> str:
         """Describe a problem of a request's field by file, line and object, or return "" if no manifest has it."""
         parts = [part for workload in self.workloads for part in workload.parts]
@@ -165,6 +179,22 @@ class Application:
                 template = TEMPLATES.get(entry.manifest["kind"], ())
                 lines.append(entry.origin.say(entry.locate((*template, *_path(invalid.field))), invalid.problem))
         return list(dict.fromkeys(lines))
+
+
+def _tolerating(manifest: JSON) -> Any:
+    # The controller of a DaemonSet chooses the Nodes before admission adds anything.
+    if manifest["kind"] not in TEMPLATES or manifest["kind"] == "DaemonSet":
+        return manifest
+    path = (*TEMPLATES[manifest["kind"]], "spec")
+    spec = mapping(manifest, *path)
+    containers = [*sequence(spec, "containers"), *sequence(spec, "initContainers")]
+    # An extended resource must have a limit.
+    names = {name for container in containers for name in mapping(container, "resources", "limits")}
+    added = [{"key": name, "operator": "Exists", "effect": "NoSchedule"} for name in sorted(filter(is_extended, names))]
+    added = [toleration for toleration in added if toleration not in sequence(spec, "tolerations")]
+    if not added or not isinstance(spec.get("tolerations"), list | None):
+        return manifest
+    return put(manifest, (*path, "tolerations"), [*sequence(spec, "tolerations"), *added])
 
 
 def _creator_of(item_name: str, part: Sequence[Entry]) -> Entry:

@@ -58,6 +58,9 @@ _SPEC: Final = _fields(
     },
 )
 _TEMPLATE: Final = _fields("apiVersion kind metadata status", spec=_SPEC)
+POD_FIELDS: Final = frozenset(_SPEC)
+INERT_FIELDS: Final = frozenset(_CONTAINER) - {"ports"}
+"""The fields of a container that can be left out without a change of placement, once its resources are counted."""
 
 
 def unknown_fields(value: Any, path: Path, known: _Fields = _TEMPLATE) -> Iterator[tuple[Path, str]]:

@@ -6,12 +6,13 @@ from typing import Any, Final
 
 from berth.application.kinds import KindRule, PodSetRule
 from berth.application.model import InputError, Origin
+from berth.application.pod_fields import INERT_FIELDS, POD_FIELDS
 from berth.application.values import JSON, get, mapping, sequence, text
 from berth.manifests.places import Path
 
-_POD_FIELDS: Final = ("nodeSelector", "affinity", "tolerations", "topologySpreadConstraints", "priorityClassName")
 _MAX_COUNT: Final = 2**31 - 1
 _MAX_DEPTH: Final = 16
+_GUESSED: Final = "pods"
 _COUNTS: Final = ("replicas", "parallelism", "instances", "count")
 _SIGNS_OF_PODS: Final = frozenset(("replicas", "instances", "image", "container", "containers", "podTemplate"))
 
@@ -79,7 +80,7 @@ def described(whole: Scope, kind: KindRule) -> Iterator[PodSet]:
             each.note(rule.caveats)
             size = min(each.number(rule.size, 1), each.number(rule.max_size, _MAX_COUNT)) + rule.size_offset
             name = rule.name or text(each.at(rule.name_from).value) or (str(each.path[-1]) if rule.each else "pods")
-            template, replicas = _template(each, rule), _replicas(each, rule, name.lower())
+            template, replicas = _template(each, rule, kind), _replicas(each, rule, name.lower())
             parent = get(each.value, *template.path[len(each.path) : -2])
             yield PodSet(name.lower(), template.value, template.path, replicas, max(size, 0), parent)
 
@@ -91,33 +92,58 @@ def _replicas(scope: Scope, rule: PodSetRule, name: str) -> int:
     return min(replicas, scope.number(rule.max_replicas, replicas))
 
 
-def _template(scope: Scope, rule: PodSetRule) -> Scope:
+def _template(scope: Scope, rule: PodSetRule, kind: KindRule) -> Scope:
     given = next((found for path in rule.template if (found := scope.at(path)).value is not None), None)
     if given is None and rule.default_template:
         return Scope(rule.default_template, scope.path, scope.origin)
     if given is None and rule.pod_fields:
+        # A caveat about the whole spec covers the fields that are dropped.
+        if "spec" not in kind.caveats and (dropped := _dropped(scope, rule, kind)):
+            scope.origin.caveats.append(f"the fields {', '.join(dropped)} of {rule.pod_fields}")
         fields = mapping(scope.at(rule.pod_fields).value)
-        spec = {key: fields[key] for key in _POD_FIELDS if key in fields}
         resources = next(filter(None, (scope.at(path).value for path in rule.resources)), fields.get("resources"))
-        containers = [{"name": "main", "resources": resources or {}}, *sequence(fields, "containers")]
-        return Scope({"spec": {**spec, "containers": containers}}, scope.path, scope.origin)
+        return Scope(_of_fields(fields, resources), scope.path, scope.origin)
     given = given or scope.at(rule.template[-1])
     if not mapping(given.value, "spec"):
         raise given.error("must be a Pod template with a spec")
     return given
 
 
+def _of_fields(fields: JSON, resources: Any) -> JSON:
+    """Build a Pod template from an object that has the fields of a Pod spec. `resources` are the main container's."""
+    spec = {key: value for key, value in fields.items() if key in POD_FIELDS and key != "resources"}
+    containers = sequence(fields, "containers")
+    if resources or not containers:
+        containers = [{"name": "main", "resources": resources or {}}, *containers]
+    return {"spec": spec | {"containers": containers}}
+
+
+def _dropped(scope: Scope, rule: PodSetRule, kind: KindRule) -> list[str]:
+    """Return the fields at `podFields` that are neither part of a Pod nor named in the description."""
+    counts = (rule.replicas, rule.min_replicas, rule.max_replicas, rule.size, rule.max_size, kind.copies, kind.minimum)
+    others = (rule.name_from, rule.unless, *rule.resources, *rule.when, *rule.caveats, *kind.caveats)
+    described_keys = {str(path).removeprefix(f"{rule.pod_fields}.").partition(".")[0] for path in (*counts, *others)}
+    return sorted(mapping(scope.at(rule.pod_fields).value).keys() - POD_FIELDS - INERT_FIELDS - described_keys)
+
+
 def guessed(value: Any, path: Path, replicas: int = 1) -> Iterator[PodSet]:
-    """Yield all that looks like a Pod template. Its count is the product of the counts above it."""
-    if any(isinstance(each, dict) for each in sequence(value, "spec", "containers")):
-        yield PodSet("pods", value, path, replicas)
+    """Yield all that looks like a Pod template or a Pod spec. Its count is the product of the counts above it."""
+    if _has_containers(get(value, "spec")) and mapping(value, "spec").keys().isdisjoint(_COUNTS):
+        yield PodSet(_GUESSED, value, path, replicas)
+        return
+    count = next((each for key in _COUNTS if type(each := get(value, key)) is int and each >= 0), 1)
+    replicas = min(replicas * count, _MAX_COUNT)
+    if _has_containers(value):
+        yield PodSet(_GUESSED, _of_fields(value, value.get("resources")), path, replicas)
     elif len(path) < _MAX_DEPTH:
-        count = next((each for key in _COUNTS if type(each := get(value, key)) is int and each >= 0), 1)
-        replicas = min(replicas * count, _MAX_COUNT)
         keys: list[str | int] = [*mapping(value), *range(len(sequence(value)))]
         for key in keys:
             if isinstance(value[key], dict | list) and key != "status":
                 yield from guessed(value[key], (*path, key), replicas)
+
+
+def _has_containers(spec: Any) -> bool:
+    return any(isinstance(container, dict) for container in sequence(spec, "containers"))
 
 
 def suggests_pods(value: Any, depth: int = 0) -> bool:

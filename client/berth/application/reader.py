@@ -9,7 +9,7 @@ from typing import Any, BinaryIO, Final
 import msgspec
 
 from berth import items
-from berth.application import gangs, pod_sets, trainer
+from berth.application import gangs, operators, pod_sets, queues, trainer
 from berth.application.kinds import KindRule, Rules, load
 from berth.application.model import Application, Entry, InputError, Origin
 from berth.application.pod_fields import unknown_fields
@@ -33,17 +33,27 @@ _OWN_GROUPS: Final = (
     *("scheduling.k8s.io", "storage.k8s.io", "node.k8s.io", "resource.k8s.io"),
 )
 """The API groups in which the kinds above and the server's kinds have their usual meaning."""
+_BUILT_IN_GROUPS: Final = (
+    *(*_OWN_GROUPS, "autoscaling", "policy", "rbac.authorization.k8s.io", "networking.k8s.io", "discovery.k8s.io"),
+    *("admissionregistration.k8s.io", "apiregistration.k8s.io", "certificates.k8s.io", "coordination.k8s.io"),
+    *("events.k8s.io", "flowcontrol.apiserver.k8s.io"),
+)
+"""The API groups of which Berth knows every kind that creates Pods."""
+_RELEASE_HOOKS: Final = frozenset(("pre-install", "post-install", "pre-upgrade", "post-upgrade"))
 _MAX_NESTING: Final = 8
 
 
-def read(*sources: str, namespace: str = "default", kinds: str = "", stdin: BinaryIO | None = None) -> Application:
+def read(
+    *sources: str, namespace: str = "default", kinds: str = "", stdin: BinaryIO | None = None, stdin_name: str = "stdin"
+) -> Application:
     """Read files, directories with their subdirectories, and `stdin` (`-`). Raises InputError.
 
-    `namespace` is for objects without one. `kinds` is a file that describes more kinds.
+    `namespace` is for objects without one. `kinds` is a file that describes more kinds. Messages call `stdin` by
+    `stdin_name`.
     """
     found: list[Object] = []
     for source in sources:
-        for document in files.read(source, stdin, limit=limits.MANIFEST_LIMIT):
+        for document in files.read(source, stdin, limit=limits.MANIFEST_LIMIT, stdin_name=stdin_name):
             if isinstance(document, Fault):
                 raise InputError(str(document))
             found += objects(document)
@@ -78,11 +88,15 @@ class _Reader:
         self._foreign: list[Entry] = []
         self._skipped = Counter[str]()
         self._warnings: list[str] = []
+        self._left_out: list[Origin] = []
         self._names = gangs.Names()
 
     def read(self) -> Application:
         for origin in self._origins:
-            self._add(Scope(origin.source.body, (), origin), origin.source.name or "hypothetical", 0)
+            if _is_idle_hook(origin.source.body):
+                self._skipped["Helm hook"] += 1
+            else:
+                self._add(Scope(origin.source.body, (), origin), origin.source.name or "hypothetical", 0)
         if not self._entries:  # The user asks about the runtimes themselves, so run each with its defaults.
             for origin in (each for each in self._origins if each.source.kind in trainer.RUNTIMES):
                 source = origin.source
@@ -90,6 +104,7 @@ class _Reader:
                 reference = {"spec": {"runtimeRef": {"kind": source.kind, "name": source.name}}}
                 self._train_job(Scope(reference, (), origin), source.name, 0)
                 self._skipped[source.kind] -= 1
+        self._note_queues()
         entries = gangs.linked([self._scaled(each) for each in self._entries], self._foreign, self._names)
         self._skipped.update(each.origin.source.kind for each in self._foreign if not each.origin.translated)
         for each in (*entries, *self._applied):
@@ -97,7 +112,15 @@ class _Reader:
                 items.manifest(each.manifest)
             except ValueError as error:
                 raise InputError(each.origin.say((), str(error))) from None
-        return Application(entries, self._applied, +self._skipped, list(dict.fromkeys(self._warnings)))
+        warnings, left_out = list(dict.fromkeys(self._warnings)), list(dict.fromkeys(self._left_out))
+        return Application(entries, self._applied, +self._skipped, warnings, left_out)
+
+    def _note_queues(self) -> None:
+        known = [origin.source.body for origin in self._origins if origin.source.kind in ("Queue", "LocalQueue")]
+        for origin in dict.fromkeys(entry.origin for entry in (*self._entries, *self._foreign)):
+            body = origin.source.body
+            of_defaults = (queues.default_queue_caveat(queue, body) for queue in known)
+            origin.caveats += list(queues.queue_caveats(body)) or filter(None, of_defaults)
 
     def _add(self, whole: Scope, name: str, depth: int) -> None:
         body, origin = whole.value, whole.origin
@@ -105,7 +128,7 @@ class _Reader:
         if not kind or depth > _MAX_NESTING:
             raise whole.error("is nested too deeply" if kind else "must be an object with kind, metadata and spec")
         if rule := self._rules.get((group, kind)):
-            self._described(whole, rule, name, depth)
+            self._described(replace(whole, value=operators.completed(body)), rule, name, depth)
         elif (group, kind) == (trainer.GROUP, "TrainJob"):
             self._train_job(whole, name, depth)
         elif group in _OWN_GROUPS and kind in (*TEMPLATES, *GROUPS, "Run"):
@@ -119,13 +142,19 @@ class _Reader:
             self._foreign.append(Entry(body, origin))
         elif meant := self._misspelled(group, kind):
             raise InputError(origin.say((*whole.path, "kind"), f"must be written {meant}"))
-        elif group != trainer.GROUP and (sets := list(pod_sets.guessed(body, whole.path))):
+        elif group == trainer.GROUP and kind in trainer.RUNTIMES:
+            self._skipped[kind] += 1
+        elif sets := list(pod_sets.guessed(body, whole.path)):
             origin.caveats.append(f"the kind {kind} is unknown, so its Pod counts are guessed; describe it in --kinds")
             self._expand(whole, KindRule(group=group, kind=kind), sets, name)
         elif _may_create_pods(group, kind, body):
-            self._warnings.append(origin.say(whole.path, "skipped, but it may create Pods; describe it in --kinds"))
+            self._leave_out(whole, "skipped, but it may create Pods; describe it in --kinds")
         else:
             self._skipped[kind] += 1
+
+    def _leave_out(self, whole: Scope, warning: str) -> None:
+        self._warnings.append(whole.origin.say(whole.path, warning))
+        self._left_out.append(whole.origin)
 
     def _scaled(self, entry: Entry) -> Entry:
         """Raise the replicas to the minimum of their autoscaler, which leaves a workload with 0 replicas alone."""
@@ -161,14 +190,16 @@ class _Reader:
                     inner = _Spec(body, inner.path, whole.origin)
                 self._add(inner, text(inner.value, "metadata", "name") or f"{name}-{number}", depth + 1)
         self._expand(whole, rule, list(pod_sets.described(whole, rule)), name)
-        if len(self._entries) == before:
+        if not (rule.pod_sets or embeds):
             self._skipped[rule.kind] += 1
-            if rule.pod_sets or embeds:
-                self._warnings.append(whole.origin.say(whole.path, "skipped, because it asks for no Pods"))
+        elif len(self._entries) == before:
+            # Its Pods may be in a field that is misspelled, or newer than the description.
+            self._leave_out(whole, "skipped, because it asks for no Pods")
 
     def _train_job(self, job: Scope, name: str, depth: int) -> None:
         job_set, is_gang = trainer.job_set(job, self._runtimes)
         rule = msgspec.structs.replace(self._rules["jobset.x-k8s.io", "JobSet"], gang=is_gang)
+        job.origin.caveats += queues.queue_caveats(job_set)
         self._described(Scope(job_set, job.path, job.origin), rule, name, depth)
 
     def _expand(self, whole: Scope, rule: KindRule, sets: Sequence[PodSet], name: str) -> None:
@@ -192,7 +223,16 @@ class _Spec(Scope):
 
 def _may_create_pods(group: str, kind: str, body: JSON) -> bool:
     is_familiar = kind.lower() in map(str.lower, (*TEMPLATES, "Run"))
-    return is_familiar or (group != trainer.GROUP and pod_sets.suggests_pods(body.get("spec")))
+    if is_familiar or group not in _BUILT_IN_GROUPS:
+        return True
+    # Without a group, it may be a custom resource whose apiVersion is missing.
+    return not group and pod_sets.suggests_pods(body.get("spec"))
+
+
+def _is_idle_hook(body: JSON) -> bool:
+    """Whether `helm template` prints the object although neither an install nor an upgrade creates it."""
+    hooks = text(body, "metadata", "annotations", "helm.sh/hook")
+    return bool(hooks) and _RELEASE_HOOKS.isdisjoint(hook.strip().lower() for hook in hooks.split(","))
 
 
 def _in_namespace(body: JSON, origin: Origin) -> Any:

@@ -1,4 +1,4 @@
-"""Builds the JobSet that Kubeflow Trainer creates from a TrainJob and its runtime."""
+"""Builds the JobSet that Kubeflow Trainer 2.4 creates from a TrainJob and its runtime."""
 
 from collections.abc import Sequence
 from typing import Any, Final
@@ -10,40 +10,77 @@ GROUP: Final = "trainer.kubeflow.org"
 RUNTIMES: Final = ("ClusterTrainingRuntime", "TrainingRuntime")
 _STEP: Final = f"{GROUP}/trainjob-ancestor-step"
 _POD: Final = ("template", "spec", "template", "spec")
-_BARE: Final[JSON] = put({"name": "node"}, _POD, {"containers": [{"name": "node"}]})
+_NODE: Final = "node"
+_NUM_NODES: Final = "spec.trainer.numNodes"
+_BARE: Final[JSON] = put({"name": _NODE}, _POD, {"containers": [{"name": _NODE}]})
+_CAVEATS: Final = {
+    "spec.podTemplateOverrides": "its Pod overrides",
+    "spec.podSpecOverrides": "its Pod overrides",
+    "spec.trainer.resourceClaimsPerNode": "its resourceClaimsPerNode",
+}
 
 
 def job_set(job: Scope, manifests: Sequence[Any]) -> tuple[JSON, bool]:
     """Return the JobSet, and whether its Pods are a gang. The runtime is looked up in `manifests`."""
-    spec = mapping(job.value, "spec")
-    wanted = GROUP, text(spec, "runtimeRef", "kind") or RUNTIMES[0], text(spec, "runtimeRef", "name")
-    runtime = next((x for x in manifests if (api_group(x), x["kind"], text(x, "metadata", "name")) == wanted), None)
-    if runtime is None:
-        job.origin.caveats.append(f"its {wanted[1]} {wanted[2]}, which is not in the input; add it with -f")
+    runtime = _runtime(job, manifests)
     template = mapping(runtime, "spec", "template") or {"spec": {"replicatedJobs": [_BARE]}}
-    for patch in sequence(spec, "runtimePatches"):
+    for patch in sequence(job.value, "spec", "runtimePatches"):
         template = _merged(template, mapping(patch, "trainingRuntimeSpec", "template"))
-    job.note(dict.fromkeys(("spec.podTemplateOverrides", "spec.podSpecOverrides"), "its Pod overrides"))
-    policy = mapping(runtime, "spec", "mlPolicy")
-    nodes = job.number("spec.trainer.numNodes", Scope(policy, (), job.origin).number("numNodes", 1))
-    if get(policy, "mpi", "runLauncherAsNode"):
-        nodes = max(nodes - 1, 1)
+    job.note(_CAVEATS)
+    Scope(runtime, (), job.origin).note({"spec.scheduling": "the scheduling policy of its runtime"})
+    policy = Scope(get(runtime, "spec", "mlPolicy"), (), job.origin)
     jobs = sequence(template, "spec", "replicatedJobs")
-    # With MPI the launcher has the label, and the Job named `node` has the training Pods.
-    labelled = (each for each in jobs if text(each, "template", "metadata", "labels", _STEP) == "trainer")
-    main: JSON = next((each for each in jobs if text(each, "name") == "node"), next(labelled, {}))
-    resources = mapping(spec, "trainer", "resourcesPerNode")
-    jobs = [_trainer(each, nodes, resources) if main and each is main else each for each in jobs]
+    named = next((each for each in jobs if text(each, "name") == _NODE), None)
+    labelled = next((each for each in jobs if text(each, "template", "metadata", "labels", _STEP) == "trainer"), None)
+    jobs = [
+        _for_job(each, job, policy, is_trainer=each is (labelled or named)) if isinstance(each, dict) else each
+        for each in jobs
+    ]
     return put(template, ("spec", "replicatedJobs"), jobs), bool(get(runtime, "spec", "podGroupPolicy"))
 
 
-def _trainer(job: JSON, nodes: int, resources: JSON) -> Any:
+def _runtime(job: Scope, manifests: Sequence[Any]) -> Any:
+    kind = text(job.value, "spec", "runtimeRef", "kind") or RUNTIMES[0]
+    name = text(job.value, "spec", "runtimeRef", "name")
+    for runtime in manifests:
+        is_visible = kind == RUNTIMES[0] or text(runtime, "metadata", "namespace") in ("", job.origin.namespace)
+        if is_visible and (api_group(runtime), runtime["kind"], text(runtime, "metadata", "name")) == (
+            GROUP,
+            kind,
+            name,
+        ):
+            return runtime
+    job.origin.caveats.append(f"its {kind} {name}, which is not in the input; add it with -f")
+    return None
+
+
+def _for_job(replicated: JSON, job: Scope, policy: Scope, *, is_trainer: bool) -> Any:
+    """Give one replicated Job of the runtime the count and the resources that the TrainJob asks for."""
+    is_mpi = policy.at("mpi").value is not None
+    launcher_works = bool(policy.at("mpi.runLauncherAsNode").value)
+    # With MPI the launcher is the trainer, and the Job named `node` has the other training Pods.
+    has_nodes = text(replicated, "name") == _NODE if is_mpi else is_trainer
+    if has_nodes and job.at(_NUM_NODES).value is not None:
+        nodes = job.number(_NUM_NODES, 1)
+        replicated = _with_count(replicated, max(nodes - 1, 1) if launcher_works else nodes, job)
+    elif is_trainer and policy.value is not None:
+        replicated = _with_count(replicated, policy.number("numNodes", 1), job)
+    resources = mapping(job.value, "spec", "trainer", "resourcesPerNode")
+    if not resources or not (has_nodes or (is_trainer and launcher_works)):
+        return replicated
     containers = [
-        {**each, "resources": resources} if resources and text(each, "name") == "node" else each
-        for each in sequence(job, *_POD, "containers")
+        _merged(container, {"resources": resources}) if text(container, "name") == _NODE else container
+        for container in sequence(replicated, *_POD, "containers")
     ]
-    counts = {"replicas": 1, "template": {"spec": {"parallelism": nodes, "completions": nodes}}}
-    return _merged(put(job, (*_POD, "containers"), containers), counts)
+    return put(replicated, (*_POD, "containers"), containers)
+
+
+def _with_count(replicated: JSON, pods: int, job: Scope) -> Any:
+    """Divide the Pods among the replicas of the Job."""
+    replicas = Scope(replicated, (), job.origin).number("replicas", 1) or 1
+    if pods % replicas:
+        raise job.at(_NUM_NODES).error(f"must be a multiple of the {replicas} replicas in the runtime")
+    return _merged(replicated, {"template": {"spec": dict.fromkeys(("parallelism", "completions"), pods // replicas)}})
 
 
 def _merged(base: Any, patch: Any) -> Any:

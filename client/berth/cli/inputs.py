@@ -3,7 +3,7 @@
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
@@ -18,12 +18,20 @@ if TYPE_CHECKING:
     from berth.v1.resources_pb2 import Verdict
 
 F = TypeVar("F", bound=Callable[..., Any])
+TOLERATE: Final = "--tolerate-extended-resources"
 
 
 def workload_options(command: F) -> F:
-    """Add -f, -R, --kinds and --strict."""
+    """Add -f and the options that say how to read its files."""
     for option in (
         click.option("--strict", is_flag=True, help="Exit with 4 on a caveat or a warning."),
+        click.option(
+            TOLERATE,
+            is_flag=True,
+            expose_value=False,
+            callback=lambda context, _, value: context.meta.update({TOLERATE: value}),
+            help="Let Pods with GPUs tolerate the GPU taint, as many managed clusters do.",
+        ),
         click.option("--kinds", default="", metavar="FILE", help="Descriptions of your own workload kinds."),
         click.option("-R", "--recursive", is_flag=True, expose_value=False, help="Read subdirectories (the default)."),
         click.option(
@@ -54,7 +62,7 @@ def application_of(session: Session, files: Sequence[str], kinds: str, *, requir
         click.echo(printable(f"note: skipped {total} {what} no capacity: {counts}"), err=True)
     if required and not found.entries:
         raise CliError(f"{', '.join(files)}: found no objects to place")
-    return found
+    return found.tolerating_extended_resources() if click.get_current_context().meta.get(TOLERATE) else found
 
 
 def default_kinds(environment: Mapping[str, str]) -> str:

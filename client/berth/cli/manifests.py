@@ -28,7 +28,7 @@ def needs_simulation(application: "Application") -> bool:
     from berth.application.values import get, pod_count  # noqa: PLC0415 - imports yaml
 
     found = single_items(application)
-    if found is None or any(each.origin.caveats for each in application.entries):
+    if found is None or application.left_out or any(each.origin.caveats for each in application.entries):
         return True
     return tree_of(found) is None and any(
         body["kind"] == "DaemonSet" or pod_count(body) != 1 or get(body, "spec", "volumeClaimTemplates")

@@ -11,7 +11,7 @@ from berth.application import Application
 from berth.cli.candidate_specs import CandidateSpec
 from berth.cli.failures import is_not_watched
 from berth.cli.groups import Named, listed
-from berth.cli.inputs import located, warn_of_invalid_fields
+from berth.cli.inputs import TOLERATE, located, warn_of_invalid_fields
 from berth.cli.manifests import subjects_of
 from berth.cli.options import ANY_GROUP
 from berth.cli.session import Session
@@ -25,6 +25,7 @@ from berth.v1.resources_pb2 import Item
 
 _GROUPS: Final = {"PodGroup": items.pod_group, "CompositePodGroup": items.composite_pod_group}
 _MAX_ADDED: Final = 5000
+_TAINT_CAVEAT: Final = f"ExtendedResourceToleration, with which it fits; if the cluster has this plugin, add {TOLERATE}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,14 +70,29 @@ class Scenario:
         application = self.application
         try:
             if all(each.count for each in self.add):
-                return await self._once(client, profile, 0)
-            room = _MAX_ADDED - sum(each.count for each in self.add)
-            return await _fewest(lambda added: self._once(client, profile, added), room, int(self.copies or 1))
+                report = await self._once(client, profile, 0)
+            else:
+                room = _MAX_ADDED - sum(each.count for each in self.add)
+                report = await _fewest(lambda added: self._once(client, profile, added), room, int(self.copies or 1))
         except InvalidArgumentError as error:
             loose = application.without_gangs() if is_not_watched(error) else application
             if len(loose.entries) < len(application.entries):
                 return await replace(self, application=loose).ask(client, profile)
             raise located(application, error, len(self.names)) from None
+        if self.warns and not report.answer.fits:
+            await self._note_taints(client, profile, report)
+        return report
+
+    async def _note_taints(self, client: Client, profile: str, report: SimulationReport) -> None:
+        """Add a caveat to each workload that only the taints of its extended resources keep from fitting."""
+        tolerating = self.application.tolerating_extended_resources()
+        if tolerating.entries == list(self.application.entries):
+            return
+        again = await replace(self, application=tolerating, warns=False)._once(client, profile, 0)  # noqa: SLF001
+        pairs = list(zip(report.results(), again.results(), strict=False))[len(self.names) :]
+        for workload, (before, after) in zip(self.application.workloads, pairs, strict=False):
+            if after.fits and not before.fits:
+                workload.parts[0][0].origin.caveats.append(_TAINT_CAVEAT)
 
     async def _once(self, client: Client, profile: str, automatic: int) -> SimulationReport:
         application = self.application

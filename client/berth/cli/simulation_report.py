@@ -4,16 +4,19 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any
+from typing import Any, Final
 
 from berth.application import Application, Workload
 from berth.cli import group_text, preemption_text, simulation_text
+from berth.cli.lines import indented
 from berth.cli.printing import fields_of
 from berth.cli.table import Table, printable
 from berth.cli.verdicts import verdict_of
 from berth.v1 import simulation_pb2 as pb
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.resources_pb2 import Verdict
+
+_EXPLANATION: Final = ("diagnosis", "group", "reason", "would_fit_if")
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,13 +41,27 @@ class SimulationReport:
 
     def results(self) -> list[pb.SimulationResult]:
         """Return one result for each workload, then one for each owner of evicted items."""
+        return [result for result, _ in self._with_failing_sets()]
+
+    def _with_failing_sets(self) -> Iterator[tuple[pb.SimulationResult, list[pb.SimulationResult]]]:
+        """Yield each of `results`, with a result for each of its Pod sets that does not fit."""
         workloads, left = self.application.workloads, iter(self.answer.results)
-        named = list(islice(left, len(self.answer.results) - sum(len(each.parts) for each in workloads)))
-        return [
-            *named,
-            *(_merged(each, list(islice(left, len(each.parts)))) for each in workloads),
-            *self.answer.evicted,
-        ]
+        named = islice(left, len(self.answer.results) - sum(len(each.parts) for each in workloads))
+        yield from ((result, []) for result in named)
+        for workload in workloads:
+            steps = list(islice(left, len(workload.parts)))
+            yield _merged(workload, steps), list(_failing_sets(workload, steps))
+        yield from ((result, []) for result in self.answer.evicted)
+
+    def details(self, *, wide: bool = False, remedies: bool = False) -> Iterator[list[str]]:
+        """Yield the lines of each of `results`."""
+        for result, failing in self._with_failing_sets():
+            for field in _EXPLANATION if failing else ():
+                result.ClearField(field)  # each Pod set has its own
+            lines = list(simulation_text.lines(result, wide=wide, remedies=remedies))
+            for pod_set in failing:
+                lines += indented(simulation_text.lines(pod_set, wide=wide, remedies=remedies))
+            yield lines
 
     def data(self) -> dict[str, Any]:
         """Return the response as JSON, with the totals of each workload and the last line of the text.
@@ -56,15 +73,19 @@ class SimulationReport:
             {"title": each.title, "fits": each.fits, "itemsRequested": each.items_requested}
             | {"itemsPlaced": each.items_placed}
             | ({"caveats": found} if (found := _caveats(each)) else {})
-            for each in results
+            | ({"failingPodSets": [_pod_set_data(pod_set) for pod_set in failing]} if failing else {})
+            for each, failing in self._with_failing_sets()
         ]
-        return {**fields_of(self.answer), "workloads": workloads, "verdict": self._last_line(results)}
+        names = [dict(zip(("kind", "namespace", "name"), each.name, strict=True)) for each in self.application.left_out]
+        left_out = {"leftOut": names} if names else {}
+        return {**fields_of(self.answer), "workloads": workloads, **left_out, "verdict": self._last_line(results)}
 
     def lines(self, *, wide: bool = False, remedies: bool = False) -> list[str]:
         """Return the details of each workload, a table if there are several, and the verdict."""
         results, found = self.results(), ["The last copy that was tried:"] if self.copies else []
-        for each in results:
-            found += simulation_text.lines(each, wide=wide, remedies=remedies)
+        for lines in self.details(wide=wide, remedies=remedies):
+            found += lines
+        found += ["{} {}/{}: left out, and may create Pods".format(*each.name) for each in self.application.left_out]
         if not self.counting:
             found += ["", *_table(results), ""] if len(results) > 1 else []
             found.append(self._last_line(results))
@@ -89,6 +110,8 @@ class SimulationReport:
             line += f", after {group_text.counted(victims, 'eviction')}"
         if uncertain := sum(bool(_caveats(each)) for each in results):
             line += f", {uncertain} with caveats"
+        if left_out := len(self.application.left_out):
+            line += f", {group_text.counted(left_out, 'object')} left out"
         return f"{line}; {self.conclusion}" if self.conclusion else line
 
 
@@ -112,6 +135,25 @@ def _merged(workload: Workload, results: Sequence[pb.SimulationResult]) -> pb.Si
     others = dict.fromkeys([*workload.caveats, *(caveat for each in results for caveat in _caveats(each))])
     merged.caveats.extend(each for each in others if each not in shown)
     return merged
+
+
+def _failing_sets(workload: Workload, results: Sequence[pb.SimulationResult]) -> Iterator[pb.SimulationResult]:
+    """Yield the sum for each Pod set that does not fit, if the steps of the workload have different Pod sets."""
+    by_name: dict[str, list[pb.SimulationResult]] = {}
+    for part, result in zip(workload.parts, results, strict=True):
+        name = " and ".join(dict.fromkeys(entry.pod_set for entry in part if entry.pod_set))
+        by_name.setdefault(name, []).append(result)
+    for name, steps in by_name.items() if len(by_name) > 1 else ():
+        if not all(step.fits for step in steps):
+            failing = _merged(Workload([]), steps)
+            failing.title, failing.name = f"Pod set {name}", name
+            for field in ("placements", "caveats", "preemption"):
+                failing.ClearField(field)  # the workload has them
+            yield failing
+
+
+def _pod_set_data(result: pb.SimulationResult) -> dict[str, str]:
+    return {"name": result.name, "reason": result.reason, "message": result.message}
 
 
 def _merge_preemptions(into: pb.SimulationResult, previews: Sequence[PreviewPreemptionResponse]) -> None:

@@ -10,11 +10,11 @@ from berth.manifests.yaml_values import Aliases
 
 
 def read(
-    source: str, stdin: BinaryIO | None, *, recursive: bool = True, limit: int | None = None
+    source: str, stdin: BinaryIO | None, *, recursive: bool = True, limit: int | None = None, stdin_name: str = "stdin"
 ) -> Iterator[Document | Fault]:
     """Yield the documents of a source, and a Fault for each unreadable file or document. See `sources.files`."""
     aliases = Aliases()
-    for file in files(source, stdin, recursive=recursive, limit=limit):
+    for file in files(source, stdin, recursive=recursive, limit=limit, stdin_name=stdin_name):
         if isinstance(file, Fault):
             yield file
         else:

@@ -62,6 +62,7 @@ def files(
     recursive: bool = True,
     limit: int | None = None,
     skip: Callable[[str], None] = lambda _name: None,
+    stdin_name: str = "stdin",
 ) -> Iterator[File | Fault]:
     """Yield a file, standard input (`-`), or the members of a folder (in path order) or of a tar or zip archive.
 
@@ -71,7 +72,7 @@ def files(
     """
     reader = _Reader(Budget(limit or CLUSTER_LIMIT), skip)
     if source == STDIN:
-        yield from reader.guarded("stdin", reader.stream("stdin", stdin))
+        yield from reader.guarded(stdin_name, reader.stream(stdin_name, stdin))
     elif os.path.isdir(source):  # noqa: PTH112 - Path.is_dir raises for a name that is too long
         yield from reader.folder(source, recursive=recursive)
     else:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from berth import application
-from berth.cli import candidate_specs, simulation_text
+from berth.cli import candidate_specs
 from berth.cli.candidate_specs import CandidateSpec
 from berth.cli.failures import CliError, optional
 from berth.cli.inputs import default_kinds
@@ -69,7 +69,7 @@ async def show(source: Source, query: Query) -> Page:
         if "m" in query or "manifest" in query or form["drain"]:
             values |= await _simulated(source, form)
     except (CliError, click.BadParameter, InvalidArgumentError, NotFoundError, PermissionDeniedError) as error:
-        values["problem"] = re.sub(r"^stdin\b", "manifest", error.message)
+        values["problem"] = error.message
     return Page("what_if.html", "What if", values)
 
 
@@ -97,7 +97,7 @@ async def _simulated(source: Source, form: Query) -> dict[str, Any]:
     maps = []
     with optional(notes, "the map"):
         maps = await _maps(source, report, drain)
-    blocks = [(each, outline(simulation_text.lines(each, wide=False, remedies=True))) for each in results]
+    blocks = list(zip(results, map(outline, report.details(remedies=True)), strict=True))
     return {"report": report, "summary": report.summary(), "results": blocks, "maps": maps, "notes": notes}
 
 
@@ -109,7 +109,8 @@ def _application(manifest: str, namespace: str) -> application.Application:
     if not manifest.strip():
         return application.Application()
     try:
-        return application.read("-", namespace=namespace, kinds=default_kinds(os.environ), stdin=BytesIO(data))
+        kinds = default_kinds(os.environ)
+        return application.read("-", namespace=namespace, kinds=kinds, stdin=BytesIO(data), stdin_name="manifest")
     except application.InputError as error:
         raise CliError(str(error)) from None
 
