@@ -22,6 +22,8 @@ from berth_server.inspection.replay import format1
 from berth_server.inspection.replay.dump import Dump, read, write
 from berth_server.inspection.replay.encoding import Encoder, decode
 from berth_server.inspection.replay.registry import Record, Registry
+from berth_server.kinds.pod.devices.stored import DeviceObject
+from berth_server.kinds.pod.volumes.facts import ClaimFacts, DriverFacts, NodeDrivers
 from berth_server.objects.admission import Admitted
 from testkit.markdown import ROOT
 from tests.unit.cli.asking import berth
@@ -112,6 +114,28 @@ def test_the_devices_of_format_2_still_decide_a_placement():
         "plan", "group/g", "--dry-run", "-n", "lab", "-o", "json", "--cluster", "-", text=stored(FORMAT_2[0])
     )
     assert [member["candidate"]["name"] for member in json.loads(result.stdout)["root"]["members"]] == ["n2", "n3"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "want"),
+    [
+        pytest.param("PersistentVolumeClaim", "pv", ClaimFacts("pv", is_provisional=True), id="claim"),
+        pytest.param("CSINode", {"disk": 2}, NodeDrivers({"disk": 2}), id="limits"),
+        pytest.param("CSIDriver", True, DriverFacts(must_be_installed=True, reports_capacity=False), id="driver"),
+        pytest.param(
+            "DeviceClass",
+            {"$type": "Reference", "target": "a/b"},
+            DeviceObject('{"spec":{"extendedResourceName":"a/b","selectors":[{}]}}'),
+            id="class",
+        ),
+    ],
+)
+def test_an_older_value_is_migrated_in_the_state_and_in_the_undo_log(kind, value, want):
+    raw = json.loads(stored(FORMAT_2[0]))
+    raw["related"] = [raw["related"][0] | {"kind": kind, "value": value}]
+    raw["journal"] = [[1, {"$type": "JournalTable", "name": "RELATED"}, ["Pod", kind, "", "x"], raw["related"][0]]]
+    dump = read(json.dumps(raw).encode(), RECORDS)
+    assert dump.related[0].value == dump.journal[0][-1].value == want
 
 
 def test_the_schema_is_the_committed_one():

@@ -16,7 +16,7 @@ import msgspec
 
 from berth_server.api.decisions import Decision
 from berth_server.config.file import Config
-from berth_server.inspection.replay import format1
+from berth_server.inspection.replay import format1, old_values
 from berth_server.inspection.replay.encoding import Encoder, UnknownNameError, decode
 from berth_server.inspection.replay.registry import Registry
 from berth_server.objects.assumptions import Assumptions
@@ -164,6 +164,7 @@ def read(data: bytes, registry: Registry) -> Dump:
     try:
         if written_in == 1:
             format1.migrate(raw)
+        old_values.migrate(raw)
         return _decode(raw, registry, written_in)
     except UnknownNameError as error:
         raise DumpError(f"the dump is damaged or of a newer version ({error}); upgrade Berth") from None

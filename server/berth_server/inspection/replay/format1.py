@@ -1,4 +1,4 @@
-"""Migrates a dump of format 1 to format 2. They differ only in the names of records."""
+"""Gives the records of a dump of format 1 their names in format 2."""
 
 from typing import Any, Final
 

@@ -19,7 +19,6 @@ from berth_server.kinds.pod.devices.layout import Layout
 from berth_server.kinds.pod.devices.objects import DeviceTaint, RuleSpec, SliceSpec
 from berth_server.kinds.pod.devices.stored import (
     DeviceClass,
-    DeviceObject,
     DeviceTaintRule,
     ResourceClaim,
     ResourceSlice,
@@ -60,10 +59,10 @@ class DeviceIndex:
         """The facets of the Nodes for which the layout was built, or None if a pool has changed since."""
 
     def apply(self, before: Related | None, after: Related | None) -> None:
-        """Apply the addition, update or removal of one object. Older dumps have classes in another form."""
-        if before is not None and isinstance(before.value, DeviceObject):
+        """Apply the addition, update or removal of one object."""
+        if before is not None:
             self._remove(before)
-        if after is not None and isinstance(after.value, DeviceObject):
+        if after is not None:
             self._add(after)
         changed = after or before
         if changed is not None and changed.kind == ResourceClaim.kind:

@@ -165,9 +165,9 @@ def storage_value(resource: Resource) -> object | None:
 
 
 def claim_of(view: View, use: ClaimUse) -> ClaimFacts | None:
-    """Return a claim, or None if it is unknown. A dump of format 1 has only the name of the claim's volume."""
-    found: ClaimFacts | str | None = view.related(CLAIM, use.namespace, use.name)
-    return ClaimFacts(found, is_provisional=True) if isinstance(found, str) else found
+    """Return a claim, or None if it is unknown."""
+    claim: ClaimFacts | None = view.related(CLAIM, use.namespace, use.name)
+    return claim
 
 
 def volume_of(view: View, claim: ClaimFacts | None) -> VolumeFacts | None:
@@ -183,15 +183,14 @@ def class_of(view: View, claim: ClaimFacts) -> ClassFacts | None:
 
 
 def driver_named(view: View, name: str) -> DriverFacts:
-    """Return a CSIDriver, or the defaults if there is none. Older dumps have only `must_be_installed`."""
-    found: DriverFacts | bool | None = view.related(CSIDriver.kind, "", name)
-    return found if isinstance(found, DriverFacts) else DriverFacts(bool(found), reports_capacity=False)
+    """Return a CSIDriver, or the defaults if there is none."""
+    return view.related(CSIDriver.kind, "", name) or DriverFacts(must_be_installed=False, reports_capacity=False)
 
 
 def drivers_on(view: View, node: str) -> NodeDrivers | None:
-    """Return a Node's CSINode, or None if it has none. A dump of format 1 has only the limits."""
-    found: NodeDrivers | Mapping[str, int] | None = view.related(CSI_NODE, "", node)
-    return found if found is None or isinstance(found, NodeDrivers) else NodeDrivers(found)
+    """Return a Node's CSINode, or None if it has none."""
+    drivers: NodeDrivers | None = view.related(CSI_NODE, "", node)
+    return drivers
 
 
 def default_class(classes: Mapping[str, ClassFacts]) -> str:
