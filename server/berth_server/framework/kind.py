@@ -95,6 +95,15 @@ class KindDecoding(Protocol):
         """Translate a watched object. `before` is the previous version of the item with the same UID, if any."""
         ...
 
+    def lapse(self, related: Related) -> tuple[int, Related] | None:
+        """If a related object changes by itself, return the wall time of that change and the new object."""
+        del related
+        return None
+
+    def remember(self, state: ClusterState, before: Related | None, after: Related | None) -> None:
+        """Store what a related object said before it changed, if that still matters. The state shows the change."""
+        del state, before, after
+
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
         """Whether an object that was read from the API server shows its item assigned to this candidate."""
         ...

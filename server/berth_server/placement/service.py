@@ -117,7 +117,7 @@ class PlacementService:
         self.timers = timers = Timers(clock, after=notifier.notify)
         wakeup = timers.schedule_wakeup
         self.state = state = ClusterState(given.standing_at, wakeup)
-        self.ingest = ingest = Ingest(given.store, state, kinds, clock, given.log, self._amended)
+        self.ingest = ingest = Ingest(given.store, state, kinds, clock, given.log, self._amended, wakeup)
         self.reader = reader = Reader(ingest, kinds, given.engines, clock, given.replica)
         self.reservations = held = Reservations(state, self._reservation_ended, wakeup, ingest.flush_events)
         self.queue = queue = PendingQueue(_hints(kinds, given.engines), given.jitter, wakeup, self._signature)

@@ -3,6 +3,7 @@
 from typing_extensions import override
 
 from berth_server.framework.kind import Kind, KindDecoding, Seen
+from berth_server.kinds.pod.devices.kept_counters import remember_counters
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.eligibility import Ownership, PodEligibility, with_ownership
 from berth_server.kinds.pod.messages import MESSAGES
@@ -14,11 +15,14 @@ from berth_server.kinds.pod.preemption import BUDGETS, PodDisruptionBudget, PodP
 from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.simulation.admission import policies
 from berth_server.kinds.pod.simulation.changes import PodSimulation
+from berth_server.kinds.pod.volumes.capacity import no_longer_new
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.pod.writes import PodWrites
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
+from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
+from berth_server.state.cluster import ClusterState
 
 
 def pod_kind(ownership: Ownership) -> Kind:
@@ -54,6 +58,14 @@ class _PodDecoding(KindDecoding):
         return (
             self.kept.added_to(candidate_of(resource), resource) if isinstance(resource, Node) else related_of(resource)
         )
+
+    @override
+    def lapse(self, related: Related) -> tuple[int, Related] | None:
+        return no_longer_new(related)
+
+    @override
+    def remember(self, state: ClusterState, before: Related | None, after: Related | None) -> None:
+        remember_counters(state, before, after)
 
     @override
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:

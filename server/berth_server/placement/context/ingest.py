@@ -20,7 +20,7 @@ from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.objects.candidate import Candidate, PoolKey
-from berth_server.objects.clock import Clock
+from berth_server.objects.clock import Clock, ScheduleWakeup
 from berth_server.objects.decode import Undecodable
 from berth_server.objects.followed import Absence, Role
 from berth_server.objects.item import Item
@@ -28,6 +28,7 @@ from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.objects.resources import Identity, Resource
 from berth_server.observability.logging import Log
 from berth_server.placement.context.listings import KindView, Named, assigned_first, key_of
+from berth_server.placement.context.related_objects import RelatedObjects
 from berth_server.state.cluster import ClusterState
 from berth_server.state.events import StateEvent
 
@@ -64,6 +65,7 @@ class Ingest:
         clock: Clock,
         log: Log,
         amend: Callable[[Item], Item] = lambda item: item,
+        schedule_wakeup: ScheduleWakeup = lambda _: None,
     ) -> None:
         self.state = state
         self.views: dict[str, KindView] = {resource: KindView() for resource in kinds.followed}
@@ -71,6 +73,7 @@ class Ingest:
         self._store = store
         self._clock = clock
         self._log = log
+        self._related = RelatedObjects(state, clock, schedule_wakeup)
         self._subscribers: list[Subscriber] = []
         self._rewound: list[Rewound] = []
         self._tasks: list[asyncio.Task[None]] = []
@@ -206,11 +209,12 @@ class Ingest:
 
     def next_due(self) -> float:
         """See Timed. Heartbeats need a timer, because no watch event reports that one has expired."""
-        return self.state.heartbeats.next_change()
+        return min(self.state.heartbeats.next_change(), self._related.deadlines.next_due())
 
     def pass_time(self, now: float) -> None:
         """See Timed. Also detects a jump of the wall clock, for which there is no event."""
         self.state.advance(monotonic=now, wall=self._clock.wall())
+        self._related.deadlines.pass_time(now)
         self.flush_events()
 
     # --- observations ---------------------------------------------------------------------------------------------
@@ -323,7 +327,7 @@ class Ingest:
                 self.state.put_candidate(candidate, monotonic=monotonic, wall=self._clock.wall())
                 self._publish(None, None)
             case Related() as related:
-                self.state.put_related(related)
+                self._related.put(kind, related)
                 self._publish(None, None)
             case None:
                 self._hide(kind, role, resource.kind, (metadata.namespace, metadata.name), metadata.uid)
@@ -338,7 +342,7 @@ class Ingest:
             case Role.CANDIDATE:
                 self.state.remove_candidate(uid)
             case Role.RELATED:
-                self.state.remove_related((kind.name, resource, *name))
+                self._related.remove(kind, (kind.name, resource, *name))
         self._publish(before, None)
 
     def _delete(self, kind: str, metadata: Identity) -> None:

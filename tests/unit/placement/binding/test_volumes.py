@@ -7,7 +7,11 @@ import pytest
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import Listing, OutcomeUnknownError
 from berth_server.api.requests import BindGroupRequest, GroupRef, PlanRequest, ReserveGroupRequest
+from berth_server.kinds.pod.volumes.capacity import NEW_VOLUME_SECONDS
+from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.objects.clock import SECOND
 from berth_server.objects.followed import Absence
+from berth_server.objects.timestamps import format_time, instant
 from berth_server.placement.binding.pre_bind import NOMINATE_SECONDS, TIMEOUT_SECONDS
 from berth_server.placement.preemption.search.result import NoPreemption
 from testkit import group_objects
@@ -23,6 +27,7 @@ from testkit.volumes import (
     complete,
     free_volume,
     mounts,
+    provisioned,
     reporting_driver,
     stored,
     waiting_claim,
@@ -341,3 +346,37 @@ async def test_preemption_considers_only_nodes_with_a_volume(stage, things, want
     harness = await stage(*things, *BOUND, *low, waiting_claim("a"), pod_json("a", priority=9, volumes=mounts("a")))
     found = await harness.service.preemption_planner.for_item(harness.service.state.items["ns/a"])
     assert (None if isinstance(found, NoPreemption) else [each.name for each in found.items]) == want
+
+
+@pytest.mark.parametrize(
+    ("report", "seconds", "want"),
+    [
+        pytest.param({}, 60, 3, id="not renewed"),
+        pytest.param({"capacity": "1Gi"}, 2 * NEW_VOLUME_SECONDS, 3, id="renewed"),
+        pytest.param({"capacity": "4Gi"}, 30, 4, id="renewed and larger"),
+        pytest.param({}, 2 * NEW_VOLUME_SECONDS, 5, id="never renewed"),
+    ],
+)
+async def test_a_new_volume_counts_until_its_report_is_renewed(stage, tmp_path, report, seconds, want):
+    def written(ago):
+        time = format_time(instant(harness.clock.wall() - ago * SECOND))
+        return {"metadata": {"managedFields": [{"manager": "driver", "time": time}]}}
+
+    users = [
+        thing
+        for name in "abcde"
+        for thing in (waiting_claim(name, "3Gi"), pod_json(name, cpu="100m", volumes=mounts(name)))
+    ]
+    harness = await stage(DYNAMIC, reporting_driver(), capacity_report("r", "10Gi", "n1"), *users)
+    await harness.change("CSIStorageCapacity", "r", written(ago=9))
+    await settle(harness)
+    created = {"metadata": {"creationTimestamp": format_time(instant(harness.clock.wall()))}}
+    for volume in filter(None, map(provisioned, stored(harness.api, CLAIM))):
+        harness.put(merge_patch(volume, created))
+    await settle(harness, controller=True)
+    assert nodes(harness, "abc") == ["n1"] * 3
+    if report:
+        await harness.change("CSIStorageCapacity", "r", written(ago=0) | report)
+    await settle(harness, seconds)
+    assert selected(harness).count("n1") == want
+    assert set(await check_replay(harness, tmp_path)) == {"identical"}

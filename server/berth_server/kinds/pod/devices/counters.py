@@ -56,7 +56,7 @@ class CounterLedger:
         for device in sorted(self._uses.in_pool(pool.id)):
             consumed = pool.consumption.get(device)
             if consumed is None or not consumed.keys() <= left.keys():
-                # An allocation does not record its counters, so this device may overlap with any other.
+                # Not even `kept_counters` knows what this device consumes, so it may overlap with any other.
                 self._blocked[pool.id] = f"in a pool that no longer has the counters of its allocated {device[2]}"
             else:
                 _charge(left, consumed, 1)

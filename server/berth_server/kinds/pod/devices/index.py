@@ -1,6 +1,6 @@
 """An incremental index of the pools, classes and claims of a cluster."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, ClassVar, Final
 
 import msgspec
@@ -18,10 +18,13 @@ from berth_server.kinds.pod.devices.inventory import (
 from berth_server.kinds.pod.devices.layout import Layout
 from berth_server.kinds.pod.devices.objects import DeviceTaint, RuleSpec, SliceSpec
 from berth_server.kinds.pod.devices.stored import (
+    KEPT_COUNTERS,
     DeviceClass,
     DeviceTaintRule,
     ResourceClaim,
     ResourceSlice,
+    kept_of,
+    slice_of,
 )
 from berth_server.kinds.pod.devices.usage import Usage, uses_of
 from berth_server.objects.related import Related
@@ -32,7 +35,6 @@ if TYPE_CHECKING:
 
 _IMPLICIT: Final = "deviceclass.resource.kubernetes.io/"
 """Every class backs the extended resource whose name is this prefix and the name of the class."""
-_slices: Final = msgspec.json.Decoder(SliceSpec)
 _rules: Final = msgspec.json.Decoder(RuleSpec)
 
 
@@ -40,7 +42,7 @@ class DeviceIndex:
     """Follows the related objects of `KINDS`. Its attributes may be read, but only `apply` changes the objects."""
 
     KINDS: ClassVar[frozenset[str]] = frozenset(
-        {ResourceSlice.kind, DeviceClass.kind, DeviceTaintRule.kind, ResourceClaim.kind}
+        {ResourceSlice.kind, DeviceClass.kind, DeviceTaintRule.kind, ResourceClaim.kind, KEPT_COUNTERS}
     )
 
     def __init__(self) -> None:
@@ -52,7 +54,8 @@ class DeviceIndex:
         """The claims of each owner and consumer, by its UID."""
         self._slices: dict[PoolId, dict[str, SliceSpec]] = {}
         self._rules: dict[str, RuleSpec] = {}
-        self._kept: dict[PoolId, dict[DeviceId, Counters]] = {}
+        self.kept: dict[PoolId, dict[str, Counters]] = {}
+        """The counters of allocated devices that their slices no longer show. See `kept_counters`."""
         self._pools: dict[PoolId, DevicePool] = {}
         """The pools that have been built since their last change."""
         self._laid_out: object = None
@@ -72,7 +75,7 @@ class DeviceIndex:
         """Return the devices of the view's Nodes."""
         if self._laid_out is not view.pool.facets:
             for name in self._slices.keys() - self._pools.keys():
-                self._pools[name] = build_pool(name, self._slices[name], self._rules.values(), self._kept.get(name, {}))
+                self._pools[name] = build_pool(name, self._slices[name], self._rules.values(), self.kept.get(name, {}))
             self._layout.rebuild(self._pools.values(), view)
             self._laid_out = view.pool.facets
         return self._layout
@@ -81,9 +84,18 @@ class DeviceIndex:
         """Return the claims that an object controls or is a consumer of, by name."""
         return [self.claims[key] for key in sorted(self._linked.get(uid, ()))]
 
+    def slices(self, pool: PoolId) -> Mapping[str, SliceSpec]:
+        """Return the slices of all generations of a pool, by name."""
+        return self._slices.get(pool, {})
+
+    def allocated(self, pool: PoolId) -> set[str]:
+        """Return the names of the pool's devices that are in a stored allocation."""
+        self.usage.show({}, frozenset())
+        return {name for _, _, name in self.usage.uses.in_pool(pool)}
+
     def taints(self, device: DeviceId) -> list[DeviceTaint]:
         """Return the taints of a device, also if its pool is incomplete or no longer has it."""
-        slices = newest_slices(self._slices.get(device[:2], {}))
+        slices = newest_slices(self.slices(device[:2]))
         specs = (spec for owner in slices for spec in owner.devices or () if spec.name == device[2])
         return [*(taint for spec in specs for taint in spec.taints or ()), *rule_taints(self._rules.values(), device)]
 
@@ -112,7 +124,7 @@ class DeviceIndex:
                 for uid in _links(claim):
                     self._linked.setdefault(uid, set()).add(claim.key)
             case ResourceSlice.kind:
-                spec = _slices.decode(related.value.json)
+                spec = slice_of(related)
                 self._slices.setdefault((spec.driver, spec.pool.name), {})[related.name] = spec
                 self._outdate([(spec.driver, spec.pool.name)])
             case DeviceClass.kind:
@@ -121,6 +133,10 @@ class DeviceIndex:
             case DeviceTaintRule.kind:
                 self._rules[related.name] = _rules.decode(related.value.json)
                 self._outdate(self._slices)
+            case _:
+                pool, counters = kept_of(related)
+                self.kept[pool] = counters
+                self._outdate([pool])
 
     def _remove(self, related: Related) -> None:
         match related.kind:
@@ -131,7 +147,7 @@ class DeviceIndex:
                     if not self._linked[uid]:
                         del self._linked[uid]
             case ResourceSlice.kind:
-                spec = _slices.decode(related.value.json)
+                spec = slice_of(related)
                 pool = (spec.driver, spec.pool.name)
                 del self._slices[pool][related.name]
                 self._outdate([pool])
@@ -143,6 +159,10 @@ class DeviceIndex:
             case DeviceTaintRule.kind:
                 del self._rules[related.name]
                 self._outdate(self._slices)
+            case _:
+                pool, _ = kept_of(related)
+                del self.kept[pool]
+                self._outdate([pool])
 
     def _outdate(self, pools: Iterable[PoolId]) -> None:
         self._laid_out = None

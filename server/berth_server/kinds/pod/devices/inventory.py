@@ -142,7 +142,7 @@ class DevicePool:
 
 
 def build_pool(
-    pool: PoolId, slices: Mapping[str, SliceSpec], rules: Iterable[RuleSpec], kept: Mapping[DeviceId, Counters]
+    pool: PoolId, slices: Mapping[str, SliceSpec], rules: Iterable[RuleSpec], kept: Mapping[str, Counters]
 ) -> DevicePool:
     """Build a pool from its slices, by name. There must be at least one. `kept` is described in `kept_counters`."""
     current = newest_slices(slices)
@@ -202,9 +202,10 @@ def entries_of(devices: Iterable[Properties]) -> set[tuple[Any, ...]]:
     return {entry for device in devices for entry in (*device.attributes, *device.capacity)}
 
 
-def _consumption(pool: DevicePool, kept: Mapping[DeviceId, Counters]) -> dict[DeviceId, Counters]:
+def _consumption(pool: DevicePool, kept: Mapping[str, Counters]) -> dict[DeviceId, Counters]:
     consumption = {device.id: device.counters for device in pool.devices()}
-    for device, earlier in kept.items():
+    for name, earlier in kept.items():
+        device = (*pool.id, name)
         consumption[device] = larger_counters(earlier, consumption.get(device, {}))
     return consumption
 

@@ -1,12 +1,14 @@
 """The resources of resource.k8s.io/v1, and their translation to related objects."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from fractions import Fraction
 from typing import ClassVar, Final
 
 import msgspec
 from msgspec.structs import replace
 
+from berth_server.kinds.pod.devices.inventory import Counters, PoolId
 from berth_server.kinds.pod.devices.objects import (
     ClaimSpec,
     ClassSpec,
@@ -22,6 +24,9 @@ from berth_server.objects.resources import ObjectMeta, Resource
 from berth_server.objects.sensitive import OMITTED
 
 EXTENDED_ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
+KEPT_COUNTERS: Final = "KeptDeviceCounters"
+"""The kind of the related objects of `kept_counters`. No API has it."""
+_slices: Final = msgspec.json.Decoder(SliceSpec)
 _ENTRY_ANNOTATION: Final = "resource.kubernetes.io/pod-claim-name"
 
 
@@ -104,12 +109,20 @@ class StoredClaim(Fields, frozen=True):
     """The entry of its owner's `spec.resourceClaims` for which the claim was created from a template."""
 
 
+class StoredCounters(Fields, frozen=True):
+    """What the allocated devices of one pool consume, if its slices no longer say so."""
+
+    pool: PoolId
+    devices: dict[str, list[tuple[str, str, str]]]
+    """Each device's counter sets, counters and exact amounts."""
+
+
 @dataclass(frozen=True, slots=True)
 class DeviceObject:
     """The value of a related object of this API group."""
 
     json: str
-    """A SliceSpec, RuleSpec, StoredClass or StoredClaim, or the DeviceClaim of a template."""
+    """A SliceSpec, RuleSpec, StoredClass or StoredClaim, the DeviceClaim of a template, or StoredCounters."""
     config: str = field(default="", metadata=OMITTED)
     """The driver configuration of a class or claim, as a JSON list. It is opaque and may hold secrets."""
 
@@ -132,6 +145,28 @@ def device_related_of(resource: Resource) -> Related | None:
             return None
     value = DeviceObject(to_json(stored), to_json(config) if config else "")
     return Related(NODES, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
+
+
+def slice_of(related: Related) -> SliceSpec:
+    """Parse a stored ResourceSlice."""
+    return _slices.decode(related.value.json)
+
+
+def kept_object(pool: PoolId, kept: Mapping[str, Counters]) -> Related:
+    """Return the related object for the counters of a pool's devices."""
+    devices = {name: [(*counter, str(amount)) for counter, amount in sorted(kept[name].items())] for name in kept}
+    return Related(
+        NODES, KEPT_COUNTERS, "", "/".join(pool), "", 0, DeviceObject(to_json(StoredCounters(pool, devices)))
+    )
+
+
+def kept_of(related: Related) -> tuple[PoolId, dict[str, Counters]]:
+    """Reverse `kept_object`."""
+    stored = msgspec.json.decode(related.value.json, type=StoredCounters)
+    return stored.pool, {
+        name: {(counter_set, counter): Fraction(amount) for counter_set, counter, amount in counters}
+        for name, counters in stored.devices.items()
+    }
 
 
 def to_json(value: object) -> str:
@@ -157,7 +192,7 @@ def replica_slices(node: str, name: str, related: Iterable[Related]) -> Iterator
     mark = f'"nodeName":{to_json(node)}'
     for each in related:
         if each.kind == ResourceSlice.kind and mark in each.value.json:
-            spec = msgspec.json.decode(each.value.json, type=SliceSpec)
+            spec = slice_of(each)
             if spec.node_name == node:
                 pool = replace(spec.pool, name=name if spec.pool.name == node else f"{name}/{spec.pool.name}")
                 value = DeviceObject(to_json(replace(spec, node_name=name, pool=pool)))

@@ -22,6 +22,7 @@ from berth_server.objects.related import Referring
 from berth_server.objects.resources import Resource
 from berth_server.objects.selectors import EVERYTHING, NOTHING, Selector, compile_selector
 from berth_server.objects.sensitive import PSEUDONYM
+from berth_server.objects.timestamps import micros
 from berth_server.state.view import View
 
 CLAIM: Final = PersistentVolumeClaim.kind
@@ -91,6 +92,8 @@ class VolumeFacts:
     claim_uid: str = ""
     is_available: bool = False
     is_deleting: bool = False
+    new_since: int = 0
+    """The wall time at which a volume with a claim was created, until `capacity.no_longer_new` resets it to 0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +137,8 @@ class CapacityReport:
     nodes: tuple[NodeTerm, ...] | None
     capacity: int | None
     largest_volume: int | None
+    renewed: int = 0
+    """The wall time of its last change, or 0 if that is unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -246,6 +251,7 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
         # Only a manifest has no phase. The volume controller would make it Available.
         is_available=volume.status is None or volume.status.phase in (None, "Available"),
         is_deleting=volume.metadata.deletion_timestamp is not None,
+        new_since=0 if claim is None else micros(volume.metadata.creation_timestamp) or 0,
     )
 
 
@@ -288,8 +294,9 @@ def _report(report: CSIStorageCapacity) -> CapacityReport | None:
         for each in selector.requirements
     )
     nodes = (NodeTerm(rules),) if rules else None
+    renewed = max((micros(entry.time) or 0 for entry in report.metadata.managed_fields or ()), default=0)
     return CapacityReport(
-        report.storage_class_name or "", nodes, _bytes(report.capacity), _bytes(report.maximum_volume_size)
+        report.storage_class_name or "", nodes, _bytes(report.capacity), _bytes(report.maximum_volume_size), renewed
     )
 
 

@@ -85,6 +85,8 @@ class StorageIndex:
         """The volumes whose `claimRef` names a claim, by claim and volume name."""
         self.provisioning: dict[str, dict[ClaimKey, ClaimFacts]] = {}
         """The unbound claims that have a selected Node, by class."""
+        self.new_volumes: dict[str, dict[str, VolumeFacts]] = {}
+        """The volumes that a capacity report may not include yet, by class and name."""
         self.reports: dict[str, dict[tuple[str, str], CapacityReport]] = {}
         """By class, then by the report's namespace and name."""
         self.attachments = Counter[str]()
@@ -115,6 +117,8 @@ class StorageIndex:
         match value := related.value:
             case VolumeFacts(claim=ClaimUse() as claim):
                 self.named_by.setdefault(claim, {})[related.name] = value
+                if value.new_since:
+                    self.new_volumes.setdefault(value.storage_class, {})[related.name] = value
             case VolumeFacts(is_available=True, is_deleting=False):
                 self._free.setdefault(value.storage_class, {})[related.name] = value
                 self._arrays.pop(value.storage_class, None)
@@ -131,6 +135,8 @@ class StorageIndex:
         match value := related.value:
             case VolumeFacts(claim=ClaimUse() as claim):
                 _discard(self.named_by, claim, related.name)
+                if value.new_since:
+                    _discard(self.new_volumes, value.storage_class, related.name)
             case VolumeFacts(is_available=True, is_deleting=False):
                 _discard(self._free, value.storage_class, related.name)
                 if value.storage_class not in self._free:

@@ -5,7 +5,7 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from berth_server.objects.followed import Api, Followed, Role
-from berth_server.objects.resources import Resource
+from berth_server.objects.resources import ObjectMeta, Resource
 
 
 class TopologyLabel(msgspec.Struct, frozen=True):
@@ -30,10 +30,23 @@ class StorageClass(Resource, frozen=True, rename="camel"):
     allowed_topologies: list[TopologyTerm] | None = None
 
 
+class ManagedFields(msgspec.Struct, frozen=True):
+    """An entry of `metadata.managedFields`. The API server sets `time` whenever that manager changes a field."""
+
+    time: str | None = None
+
+
+class ReportMeta(ObjectMeta, frozen=True, rename="camel"):
+    """`metadata` of a CSIStorageCapacity, which has no other record of when it was renewed."""
+
+    managed_fields: list[ManagedFields] | None = None
+
+
 class CSIStorageCapacity(Resource, frozen=True, rename="camel"):
     """A driver's report of how much it can provision for one StorageClass on some Nodes."""
 
     kind: ClassVar[str] = "CSIStorageCapacity"
+    metadata: ReportMeta
     storage_class_name: str | None = None
     node_topology: Any = None
     capacity: Any = None

@@ -16,7 +16,7 @@ from berth_server.framework.contracts import MAX_NODE_SCORE
 from berth_server.kinds.pod.holds import Assumed, with_held_claims
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING, ClaimUse
-from berth_server.kinds.pod.volumes.capacity import ClassCapacity
+from berth_server.kinds.pod.volumes.capacity import ClassCapacity, Unreported
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
 from berth_server.kinds.pod.volumes.claims import waiting_class
 from berth_server.kinds.pod.volumes.facts import (
@@ -202,25 +202,31 @@ class VolumePlan:
         is_reported = driver_named(view, found.provisioner).reports_capacity
         if size and is_reported and not view.is_forbidden(CSIStorageCapacity.kind):
             if name not in self._capacities:
-                self._capacities[name] = ClassCapacity(view, name, self._pending(name))
+                self._capacities[name] = ClassCapacity(view, name, self._unreported(name))
             available = self._capacities[name].available()
             lacking = self._capacities[name].take(size, rows)
             self._reject(lacking, NO_CAPACITY, claim.title, available)
             self._provisioned[name] = self._provisioned.get(name, 0) + (rows & ~lacking) * size
 
-    def _pending(self, storage_class: str) -> Iterator[tuple[str, int]]:
-        """Yield the Node and the size of each claim of other Pods that is being provisioned."""
-        found = {
-            key: (claim.selected_node or "", claim.request.size)
+    def _unreported(self, storage_class: str) -> Iterator[Unreported]:
+        """Yield each claim of other Pods that is being provisioned, or whose volume is new."""
+        taken = {
+            key: Unreported(claim.selected_node or "", claim.request.size)
             for key, claim in self._index.provisioning.get(storage_class, {}).items()
         }
-        for key, each in self._assumed.items():
-            if each.value.storage_class == storage_class:
+        for key, assumption in self._assumed.items():
+            if assumption.value.storage_class == storage_class:
                 claim = self._view.related(CLAIM, *key)
                 if claim is None or not claim.volume:
-                    found.setdefault(key, (each.value.node, each.value.size))
+                    taken.setdefault(key, Unreported(assumption.value.node, assumption.value.size))
+        for name, volume in self._index.new_volumes.get(storage_class, {}).items():
+            assert volume.claim is not None
+            key = volume.claim.namespace, volume.claim.name
+            claim = self._view.related(CLAIM, *key)
+            if claim is not None and claim.volume == name and claim.selected_node:
+                taken[key] = Unreported(claim.selected_node, volume.offer.size, volume.new_since)
         own = {claim.key for claim in self._claims}
-        return (found[key] for key in sorted(found.keys() - own))
+        return (taken[key] for key in sorted(taken.keys() - own))
 
     def _choice(self, claim: WaitingClaim, row: int) -> VolumeChoice:
         assumed: VolumeChoice | None = claim.assumed

@@ -1,0 +1,72 @@
+"""Remembers the counters of an allocated device when its driver stops publishing them.
+
+An allocation names its devices, but not what they consume. If a driver removes an allocated partition from its slices,
+or publishes it with fewer counters, the partitions that overlap it would look free. The earlier consumption is then
+stored as a related object for the pool, until the device is deallocated or is published as before.
+
+This memory does not survive a restart. `counters` then refuses to guess what a device that is gone consumes.
+"""
+
+from collections.abc import Container, Mapping
+from contextlib import suppress
+
+from berth_server.kinds.pod.devices.claims import claim_of
+from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.inventory import Counters, PoolId, counters_of, larger_counters, newest_slices
+from berth_server.kinds.pod.devices.objects import SliceSpec
+from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceSlice, kept_object, slice_of
+from berth_server.kinds.pod.devices.usage import uses_of
+from berth_server.objects.related import Related
+from berth_server.state.cluster import ClusterState
+
+
+def remember_counters(state: ClusterState, before: Related | None, after: Related | None) -> None:
+    """Follow the addition, update or removal of an object, which the state already shows."""
+    changed = before or after
+    if changed is not None and changed.kind == ResourceSlice.kind:
+        # Adding a slice can remove devices too: it may start a new generation of the pool.
+        spec = slice_of(changed)
+        pool = spec.driver, spec.pool.name
+        earlier = {name: other for name, other in _index(state).slices(pool).items() if name != changed.name}
+        if before is not None:
+            earlier[changed.name] = spec
+        _update(state, pool, earlier)
+    elif before is not None and before.kind == ResourceClaim.kind and _index(state).kept:
+        for pool in sorted({device[:2] for device, _ in uses_of(claim_of(before).allocation)}):
+            _update(state, pool, {})
+
+
+def _update(state: ClusterState, pool: PoolId, earlier_slices: Mapping[str, SliceSpec]) -> None:
+    """Store what the pool's allocated devices consumed, if that is more than the driver publishes now."""
+    index = _index(state)
+    stored = index.kept.get(pool, {})
+    had_counters = any(device.consumes_counters for spec in earlier_slices.values() for device in spec.devices or ())
+    if not stored and not had_counters:
+        return
+    allocated = index.allocated(pool)
+    earlier, published = _consumption(earlier_slices, allocated), _consumption(index.slices(pool), allocated)
+    kept = {}
+    for name in sorted(allocated & {*stored, *earlier}):
+        counters = larger_counters(stored.get(name, {}), earlier.get(name, {}))
+        if name not in published or larger_counters(counters, published[name]) != published[name]:
+            kept[name] = counters
+    related = kept_object(pool, kept)
+    if not kept:
+        state.remove_related(related.key)
+    elif kept != stored:
+        state.put_related(related)
+
+
+def _index(state: ClusterState) -> DeviceIndex:
+    return state.indexes.get(DeviceIndex)
+
+
+def _consumption(slices: Mapping[str, SliceSpec], names: Container[str]) -> dict[str, Counters]:
+    """Return what these devices consume in the newest generation, even if the pool is incomplete."""
+    consumption = {}
+    for spec in newest_slices(slices):
+        for device in spec.devices or ():
+            if device.name in names:
+                with suppress(ValueError):
+                    consumption[device.name] = counters_of(device.consumes_counters or ())
+    return consumption
