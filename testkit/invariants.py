@@ -13,6 +13,8 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.resources import BasePod
 from berth_server.state.cluster import ClusterState
+from berth_server.state.holds import RETRY_HOLD
+from berth_server.state.refusals import REFUSAL
 from berth_server.state.reservations import State
 from testkit.builders import KINDS
 from testkit.harness import Harness
@@ -86,7 +88,8 @@ def check_same(harness: Harness) -> None:
         for resource in reversed(resources.values())
         for kind, _ in harness.kinds.followers(resource.kind)
     )
-    check_rebuilt(harness, everything)
+    decided = (related for related in harness.service.state.related.values() if related.kind in (RETRY_HOLD, REFUSAL))
+    check_rebuilt(harness, [*everything, *decided])
 
 
 def check_rebuilt(harness: Harness, everything: Iterable[Seen]) -> None:
@@ -147,6 +150,7 @@ def check_nothing_left(harness: Harness) -> None:
     left = {
         "reservations": list(service.reservations),
         "holds": service.state.holds,
+        "retries": [*service.retries._failures, *(key for key in service.state.related if RETRY_HOLD in key)],
         "use": list(service.state.occupancy.ledger.candidates()),
         "targets": service.state.occupancy.targets,
         "attempts": list(service.attempts),

@@ -47,6 +47,8 @@ class Request:
     @property
     def is_assignment(self) -> bool:
         """Whether it assigns a Run or binds a Pod."""
+        if "dryRun=" in self.target:
+            return False
         return "/binding?" in self.target or (self.method == "PATCH" and b'"assignedPodUID":"' in self.body)
 
     @property

@@ -6,7 +6,7 @@ may show the write between the two, and either step may never happen.
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -49,6 +49,8 @@ class GatedStore:
         self.read_failures: list[KubeError] = []
         self.assigned: Counter[tuple[str, int]] = Counter()
         self.written = 0
+        self.admit: Callable[[str, str], KubeError | None] = lambda _name, _target: None
+        """Returns the error with which admission refuses to bind an item to a candidate, or None."""
 
     # --- placement.ports.Store ---------------------------------------------------------------------------------
 
@@ -79,7 +81,12 @@ class GatedStore:
     async def minor(self) -> int:
         return await self.api.minor()
 
+    async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:
+        if error := self.admit(ref.name, target):
+            raise error
+
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
+        await self.dry_run_bind(ref, target)
         if self.failures:
             raise self.failures.pop(0)
         if not self.held:

@@ -34,5 +34,8 @@ class DeafStore:
     async def minor(self) -> int:
         return 38
 
+    async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:
+        raise AssertionError(f"nobody binds {ref} to {target} in this test")
+
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
         raise AssertionError(f"nobody binds {ref} to {target} in this test")

@@ -144,7 +144,7 @@ PodStatus:
   podIP: *addresses
   podIPs: *addresses
   qosClass: *report
-  reason: *report
+  reason: {evaluated: "A Node whose kubelet has rejected a Pod ranks last for the Pod's controller, for ten minutes."}
   resize: {irrelevant: The condition PodResizePending has replaced it.}
   resourceClaimStatuses: {evaluated: DynamicResources.}
   resources: *totals

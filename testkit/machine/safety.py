@@ -9,6 +9,7 @@ from typing import Any
 
 from berth_server.api.ports import WatchEvent
 from berth_server.driver.loop import OWNER
+from berth_server.state.refusals import Refusals
 from berth_server.state.reservations import End, Reservation, State
 from testkit.builders import Json
 from testkit.invariants import check_judged, check_one, check_rebuilt
@@ -162,11 +163,13 @@ class Safety:
         item, name = self._check_room(reservation), reservation.candidate.name
         choice = self._replica.judge(item)
         is_scored = reservation.owner == OWNER and not self._kind.group(item)
-        avoids = self._replica.service.refused_on.of(reservation.item)
-        want = choice.best if is_scored and not avoids else choice.feasible
+        # The oracle knows neither the holds of failed binds nor refused places. Both can rule out its best candidate.
+        state = self._replica.service.state
+        avoids = state.indexes.get(Refusals).of(reservation.item, ())
+        want = choice.best if is_scored and not (avoids or state.nominations) else choice.feasible
         assert name in want, f"FIT: {uid_of(item)} is reserved on {name}, the oracle says {sorted(want)}"
         self._judged_at[reservation.id] = self._replica.service.state.generation
-        if is_scored:
+        if is_scored and not state.nominations:
             check_priority(self._replica, reservation)
 
     def _held_all(self, held: list[Reservation]) -> None:

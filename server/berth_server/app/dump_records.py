@@ -56,6 +56,7 @@ from berth_server.objects.selectors import Operator, Requirement, Selector
 from berth_server.queue.key import KeyState, PendingRow, QueueKey, Rank
 from berth_server.state.holds import RetryHold
 from berth_server.state.journal import Table
+from berth_server.state.refusals import RefusedPlace
 from berth_server.state.reservations import Reservation, State
 from berth_server.state.standing import Standing
 
@@ -131,6 +132,7 @@ RECORDS: Final = Registry(
     Record("Assumption", Assumption),
     Record("StandingReservation", Standing),
     Record("RetryHold", RetryHold),
+    Record("RefusedPlace", RefusedPlace),
     Record("QueueEntry", PendingRow),
     Record("QueueKey", QueueKey),
     Record("QueueState", KeyState),

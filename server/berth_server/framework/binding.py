@@ -13,6 +13,7 @@ from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.writes import ObjectWrite, StatusPatch
+from berth_server.state.refusals import DeviceName
 from berth_server.state.view import Rows, View
 
 
@@ -35,6 +36,8 @@ class Wait:
     """What the item waits for, as a noun phrase: `PersistentVolumeClaim data to be provisioned`."""
     uids: Sequence[str] = ()
     """The UIDs of related objects."""
+    devices: Sequence[DeviceName] = ()
+    """The devices that are at fault if the wait times out."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +45,10 @@ class Fail:
     """The assumptions cannot come true. The reservation ends, and the item is retried after its backoff."""
 
     message: str
+    is_refusal: bool = False
+    """Whether the place is at fault, so that the next attempt should prefer another one."""
+    devices: Sequence[DeviceName] = ()
+    """The devices at fault."""
 
 
 PreBindStep = Send | Wait | Fail | None

@@ -168,6 +168,14 @@ class KindEligibility(Protocol):
         """Return the name of the item's nominated candidate, or "". A feasible nominee wins regardless of scores."""
         return item.nominated
 
+    def claim_names(self, item: Item) -> Iterable[str]:
+        """Return the `Kind/name` of each of the item's claims."""
+        return ()
+
+    def is_rejected(self, before: Item, after: Item) -> bool:
+        """Whether an update shows that the assigned candidate has refused to start the item."""
+        return False
+
     def is_independent(self, item: Item) -> bool:
         """Whether the item's placement stays valid no matter where later items are placed."""
         ...
@@ -223,6 +231,10 @@ class KindPreemption(Protocol):
     def preempts(self, item: Item) -> bool:
         """Whether the item's own policy lets it evict others."""
         return True
+
+    def is_doomed(self, item: Item, state: ClusterState) -> bool:
+        """Whether a pending item is about to be deleted with its namespace, so that nothing may be evicted for it."""
+        return False
 
     def can_evict(self, item: Item) -> bool:
         """Whether an assigned item can be a victim."""

@@ -141,14 +141,11 @@ class KubernetesStore:
 
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
         """See Store."""
-        metadata = {"name": ref.name, "namespace": ref.namespace, "uid": ref.uid, "resourceVersion": str(version)}
-        body = {
-            "apiVersion": "v1",
-            "kind": "Binding",
-            "metadata": metadata,
-            "target": {"apiVersion": "v1", "kind": "Node", "name": target},
-        }
-        await self._write("POST", ref, "binding", body, JSON_TYPE)
+        await self._write("POST", ref, "binding", _binding(ref, target, resourceVersion=str(version)), JSON_TYPE)
+
+    async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:
+        """See Store."""
+        await self._write("POST", ref, "binding", _binding(ref, target), JSON_TYPE, dry_run=True)
 
     async def apply(self, write: ObjectWrite) -> Identity:
         """See Store."""
@@ -182,7 +179,9 @@ class KubernetesStore:
         message = wire.replaced(message, _UID, [write.uid.encode()])
         return _MAGIC + wire.replaced(message, _VERSION, [str(write.version).encode()])
 
-    async def _write(self, method: str, ref: ObjectRef, subresource: str, body: Any, content_type: str) -> Response:
+    async def _write(
+        self, method: str, ref: ObjectRef, subresource: str, body: Any, content_type: str, *, dry_run: bool = False
+    ) -> Response:
         """Send one write and return the successful response. Raises a KubeError."""
         scope = ref.kind, ref.namespace, subresource
         if (wait := self._paused_until.get(scope, 0.0) - self._monotonic()) > 0:
@@ -195,7 +194,7 @@ class KubernetesStore:
         try:
             answer = await self._connection.request(
                 method,
-                f"{path}?timeout={timeout}s&fieldManager=berth",
+                f"{path}?timeout={timeout}s&fieldManager=berth{'&dryRun=All' if dry_run else ''}",
                 body=body if isinstance(body, bytes) else msgspec.json.encode(body),
                 content_type=content_type,
                 seconds=timeout + CLIENT_MARGIN_SECONDS,
@@ -230,3 +229,12 @@ class KubernetesStore:
         now = self._monotonic()
         self._paused_until = {other: until for other, until in self._paused_until.items() if until > now}
         self._paused_until[scope] = max(self._paused_until.get(scope, now), now + seconds)
+
+
+def _binding(ref: ObjectRef, target: str, **preconditions: str) -> dict[str, Any]:
+    return {
+        "apiVersion": "v1",
+        "kind": "Binding",
+        "metadata": {"name": ref.name, "namespace": ref.namespace, "uid": ref.uid, **preconditions},
+        "target": {"apiVersion": "v1", "kind": "Node", "name": target},
+    }

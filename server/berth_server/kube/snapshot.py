@@ -78,6 +78,10 @@ class SnapshotStore:
         """Raise FencedError."""
         raise FencedError(_READ_ONLY)
 
+    async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:  # noqa: ARG002 - see Store
+        """Raise FencedError."""
+        raise FencedError(_READ_ONLY)
+
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:  # noqa: ARG002 - see Store
         """Raise FencedError."""
         raise FencedError(_READ_ONLY)

@@ -37,6 +37,7 @@ from berth_server.placement.binding.claim_writer import ClaimWriter
 from berth_server.placement.binding.group_binder import GroupBinder
 from berth_server.placement.binding.pre_bind import PreBinder
 from berth_server.placement.binding.releaser import ClaimReleaser
+from berth_server.placement.binding.retries import Retries
 from berth_server.placement.binding.settle import Settler
 from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.attempts import Attempt, Attempts
@@ -125,7 +126,8 @@ class PlacementService:
         timers.add(ingest, held)
         self.attempts = attempts = Attempts(queue, notifier, clock, timers, self._lease_expired)
         self.breaker = breaker = CircuitBreaker(clock, wakeup, partial(_resume, queue, notifier, clock))
-        self.refused_on = refused_on = RefusedCandidates(clock)
+        self.refused_on = refused_on = RefusedCandidates(reader, ingest, timers)
+        self.retries = Retries(reader, ingest, breaker, timers)
         self.decisions = decisions = DecisionRing(given.replica.instance, state, clock, given.tracer)
 
         self.warm_ups = warm_ups = WarmUps(reader, queue, notifier, given.log)
@@ -153,10 +155,10 @@ class PlacementService:
         ingest.subscribe(changes.updated)
         ingest.subscribe_rewound(writer.rewound)
         post_filter = ClaimReleaser(reader, writer, given.log, self.preemption)
-        self._planner = Planner(
-            reader, held, attempts, decisions, telemetry, self._reserver, refused_on, post_filter, warm_ups
+        self._planner = Planner(reader, held, attempts, decisions, telemetry, self._reserver, post_filter, warm_ups)
+        self._pre_binder = pre = PreBinder(
+            reader, held, attempts, writer, changes, api, telemetry, refused_on, self.work.done
         )
-        self._pre_binder = pre = PreBinder(reader, held, attempts, writer, changes, api, telemetry, self.work.done)
         self.binder = Binder(
             reader, held, attempts, api, breaker, refused_on, telemetry, self._reserver, pre, self.settler.take
         )
@@ -183,7 +185,7 @@ class PlacementService:
 
         self.sweeper = Sweeper(reader, queue, telemetry, warm_ups)
         self.group_sweeper = GroupSweeper(reader, queue, telemetry, keys, self._group_placer.would_fit)
-        self.standing = StandingKeeper(reader, queue, ingest, notifier, telemetry)
+        self.standing = StandingKeeper(reader, queue, ingest, notifier, telemetry, self.retries)
         self.conflicts = ConflictReporter(reader, telemetry)
         self.rescuer = Rescuer(reader, api, telemetry)
         self.partial_groups = PartialGroups(reader, api, telemetry, keys, timeout=given.partial_timeout)
@@ -196,10 +198,8 @@ class PlacementService:
         if not config.enabled:
             return planner, None
         wakeups = Wakeups(self.queue, notifier, self.clock, self.timers)
-        found = DefaultPreemption(
-            config, planner, self.ingest, self.api, self.telemetry, self.decisions, wakeups, self.timers
-        )
-        return planner, found
+        parts = self.ingest, self.api, self.telemetry, self.decisions, wakeups, self.timers
+        return planner, DefaultPreemption(config, planner, *parts, self.reservations, self.retries)
 
     # These parts call parts that are built after them, so they call them through the service.
 
@@ -210,7 +210,9 @@ class PlacementService:
         return self.preemption is not None and self.preemption.actuator.is_preempting(item)
 
     def _preemptions_in_flight(self) -> InFlight:
-        return InFlight() if self.preemption is None else self.preemption.in_flight()
+        if self.preemption is None:
+            return InFlight(pre_binding=self.reservations.pre_binding())
+        return self.preemption.in_flight()
 
     def _lease_expired(self, attempt: Attempt) -> None:
         self._requeuer.lose(attempt)
@@ -355,6 +357,7 @@ class PlacementService:
             self.binder.count_scheduled(reservation)
         self.breaker.stalls.discard(reservation.item.uid)
         self._pre_binder.ended(reservation, end)
+        self.retries.reservation_ended(reservation, end)
         self.handlers.reservation_ended(reservation, end)
 
 

@@ -32,6 +32,7 @@ from berth_server.state.occupancy import Named, Occupancy, Presence
 from berth_server.state.overcommits import Overcommits
 from berth_server.state.pool import Pool
 from berth_server.state.referring import ReferenceIndex
+from berth_server.state.refusals import REFUSAL
 from berth_server.state.selecting import SelectorIndex
 from berth_server.state.standing import STANDING, Standings
 from berth_server.state.view import View
@@ -167,6 +168,8 @@ class ClusterState:
         self.selectors.put(related)
         self.references.put(related)
         self._around.indexes.changed(related.kind, before, related)
+        if related.kind == REFUSAL:
+            return  # it only changes the order of feasible candidates
         if before is not None and isinstance(related.value, Selector) and before.value == related.value:
             return  # only the status of a controller changed, which must not wake any item
         if isinstance(related.value, Budget) and (before is None or not related.value.is_looser_than(before.value)):
@@ -189,7 +192,8 @@ class ClusterState:
             self._around.indexes.changed(related.kind, related, None)
             if related.kind == BaseNode.kind:
                 self._relabelled(related.near.kind)
-            self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
+            if related.kind != REFUSAL:
+                self._events.append(StateEvent(ChangeKind.RELATED_CHANGED, related.near, related.uid))
 
     def put_group(self, group: Group) -> None:
         """Add or update a group."""

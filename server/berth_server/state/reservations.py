@@ -63,6 +63,8 @@ class End(Enum):
     """The API server refused the write: nothing was written."""
     PRE_BIND_FAILED = "pre_bind_failed"
     """A claim could not be written, or did not become ready in time."""
+    YIELDED = "yielded"
+    """A preemptor of higher priority needed the place while the item waited for its claims."""
     INVALIDATED = "invalidated"
     """A write with an unknown outcome can no longer succeed."""
 
@@ -159,6 +161,10 @@ class Reservations:
     def of_group(self, root: str) -> list[Reservation]:
         """Return the reservations of a tree in decision order. The list is empty after `commit`."""
         return list(self._by_group.get(root, {}).values())
+
+    def pre_binding(self) -> frozenset[str]:
+        """Return the UIDs of the items that wait for their claims."""
+        return frozenset(uid for uid, held in self._by_item.items() if held.state is State.PRE_BINDING)
 
     def __iter__(self) -> Iterator[Reservation]:
         """Iterate over the reservations, oldest first."""

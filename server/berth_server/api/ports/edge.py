@@ -167,6 +167,10 @@ class Store(Protocol):
         """
         ...
 
+    async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:
+        """Raise the KubeError that `bind` would raise. Nothing is written."""
+        ...
+
     async def apply(self, write: ObjectWrite) -> Identity:
         """Patch, create or delete an object, and return its UID and new version. A deletion returns version 0.
 

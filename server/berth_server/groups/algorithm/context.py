@@ -13,15 +13,17 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import numpy as np
 
+from berth_server.framework.choice import avoided
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
-from berth_server.groups.model.outcome import Region
+from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Leaf, Tree, leaves, seats
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 from berth_server.state.domains import topology_value
+from berth_server.state.refusals import Refusals
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
 
@@ -66,6 +68,7 @@ class PlacementContext:
         self.trial = trial
         self.kinds = kinds
         self._state = state
+        self._refusals = state.indexes.get(Refusals)
         self._engines = engines
         self._pause = pause
         self._rows: dict[tuple[PoolKey, int, Region, str], Mapping[str, Rows]] = {}
@@ -97,8 +100,20 @@ class PlacementContext:
         return self.kinds.of(item).eligibility.is_independent(item) and not self.profile_of(item).couples_items
 
     def has_own_place(self, item: Item) -> bool:
-        """Whether a member has a hold. That counts against the other members only until this one is placed."""
-        return bool(self.kinds.of(item).eligibility.nominated(item)) or item.uid in self._state.nominations
+        """Whether a member must be placed by itself, because it has a hold or avoids some candidates.
+
+        A hold counts against the other members only until this one is placed.
+        """
+        kind = self.kinds.of(item)
+        has_hold = kind.eligibility.nominated(item) or item.uid in self._state.nominations
+        return bool(has_hold or avoided(kind, item, self._refusals))
+
+    def count_refused(self, placed: Iterable[Placed]) -> int:
+        """Count the members that are placed on a candidate which they avoid."""
+        members = placed if self._refusals else ()
+        return sum(
+            member.candidate in avoided(self.kinds.of(member.item), member.item, self._refusals) for member in members
+        )
 
     def rows(self, view: View, region: Region) -> Rows:
         """Return the rows of a pool that are in the region, ascending."""

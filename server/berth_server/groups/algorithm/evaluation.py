@@ -92,8 +92,14 @@ class _Evaluation:
         if not (isinstance(root, Leaf) and root.key and any(item.nominated for item in root.pending)):
             return None
         place = self._context.nominated(root, self._context.placements(root, ()))
+        mark = self._context.trial.mark()
         outcome = None if place is None else await self._within(root, place)
-        return replace(outcome, tried=_tried([outcome], {})) if outcome is not None and outcome.placed else None
+        if outcome is None or not outcome.placed:
+            return None
+        if self._context.count_refused(outcome.placed):
+            await self._undo(mark)
+            return None
+        return replace(outcome, tried=_tried([outcome], {}))
 
     async def group(self, group: Tree, region: Region, *, keep: bool = True) -> Outcome:
         """Evaluate one group within a region. With `keep`, its placements stay in the trial."""
@@ -148,7 +154,8 @@ class _Evaluation:
         found: dict[Region, tuple[Outcome, Load]] = {}
         for place in ranked or left:
             outcome, _ = found[place] = await quiet._tentative(group, place)
-            if ranked and outcome.fits and outcome.found == len(members):
+            is_complete = outcome.fits and outcome.found == len(members)
+            if ranked and is_complete and not self._context.count_refused(outcome.placed):
                 break
         if not any(outcome.fits for outcome, _ in found.values()):
             # A failure is described and explained by its first place.
@@ -177,6 +184,9 @@ class _Evaluation:
             first = outcomes[0]
             message = f"0/{places} placements are available, first placement status: {first.message}"
             return replace(first, message=message, tried=_tried(outcomes, {}))
+        refused = [self._context.count_refused(outcomes[number].placed) for number in feasible]
+        fewest = min(refused)
+        feasible = [number for number, count in zip(feasible, refused, strict=True) if count == fewest]
         if len(feasible) == 1:
             return replace(outcomes[feasible[0]], tried=_tried(outcomes, {}))
         there = len(seats(group))

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+from berth_server.framework.choice import chosen
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.context import PlacementContext
@@ -75,12 +76,7 @@ async def fill(
 
 
 def _choose(context: PlacementContext, cycle: Cycle, rows: Rows, codes: Codes) -> int:
-    """Return the item's nominated row if it is among `rows` and feasible, else the best feasible row, or -1."""
+    """Return the row among `rows` that the item goes to, or -1 if none is feasible."""
     feasible = rows[codes == 0]
-    nominated = context.kinds.of(cycle.item).eligibility.nominated(cycle.item)
-    row = cycle.view.columns.row_of_name.get(nominated, -1) if nominated else -1
-    if row >= 0 and (feasible == row).any():
-        return row
-    if len(rows) == len(cycle.view.columns):
-        return cycle.choose(codes)
-    return cycle.score(feasible).best()
+    best = cycle.choose(codes) if len(rows) == len(cycle.view.columns) else cycle.score(feasible).best()
+    return chosen(context.kinds.of(cycle.item), cycle, best, feasible)

@@ -16,6 +16,7 @@ import numpy as np
 
 from berth_server.api.decisions import Basis, Decision, Placement, Preempted, Result
 from berth_server.api.results import Diagnosis
+from berth_server.framework.choice import chosen
 from berth_server.groups.algorithm.context import never
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree
@@ -26,7 +27,7 @@ from berth_server.objects.clock import StoppedClock
 from berth_server.objects.group import Group
 from berth_server.placement.context import decision_results
 from berth_server.placement.cycle.diagnosis import summarize
-from berth_server.placement.cycle.rows import chosen, rejection_at
+from berth_server.placement.cycle.rows import rejection_at
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.validity import misfit

@@ -24,7 +24,7 @@ from berth_server.kinds.pod.caveats import blockers, caveats
 from berth_server.kinds.pod.devices.conflicts import conflicts
 from berth_server.kinds.pod.devices.warm_up import warm_up
 from berth_server.kinds.pod.model.node import facts_of
-from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.pod import claim_names, routing_of
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.default_spread import spread_caveats
@@ -137,6 +137,16 @@ class PodEligibility(KindEligibility):
     @override
     def fault(self, item: Item) -> Fault | None:
         return needs_of(item).fault
+
+    @override
+    def claim_names(self, item: Item) -> Iterable[str]:
+        return claim_names(item)
+
+    @override
+    def is_rejected(self, before: Item, after: Item) -> bool:
+        """A kubelet that does not admit a Pod fails it with a reason, such as OutOfcpu, before it runs."""
+        routing = routing_of(after)
+        return routing.is_ours and routing.failed_by_node and before.phase in ("", "Pending")
 
     @override
     def is_independent(self, item: Item) -> bool:

@@ -10,6 +10,7 @@ from berth_server.framework.kind import KindPreemption
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins import PLUGINS
+from berth_server.kinds.pod.related import NAMESPACE, TERMINATING
 from berth_server.objects.budget import BUDGET, Budget
 from berth_server.objects.faults import Faults
 from berth_server.objects.followed import Api, Followed, Role
@@ -17,6 +18,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
 from berth_server.objects.selectors import NOTHING, compile_selector
+from berth_server.state.cluster import ClusterState
 from berth_server.state.view import View
 
 _RESOLVABLE: Final = frozenset(reason for plugin in PLUGINS for reason in getattr(plugin, "RESOLVABLE", ()))
@@ -28,6 +30,11 @@ class PodPreemption(KindPreemption):
     @override
     def preempts(self, item: Item) -> bool:
         return needs_of(item).preempts
+
+    @override
+    def is_doomed(self, item: Item, state: ClusterState) -> bool:
+        namespace = state.related.get((item.kind, NAMESPACE, "", item.namespace))
+        return namespace is not None and TERMINATING in namespace.value
 
     @override
     def can_evict(self, item: Item) -> bool:

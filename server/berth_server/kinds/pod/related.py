@@ -16,6 +16,8 @@ from berth_server.objects.resources import Resource
 from berth_server.state.view import View
 
 NAMESPACE: Final = Namespace.kind
+TERMINATING: Final = "/terminating"
+"""Marks the labels of a Namespace that is being deleted. It is no valid key, so no selector can name it."""
 
 
 def related_of(resource: Resource) -> Related | None:
@@ -31,7 +33,7 @@ def related_of(resource: Resource) -> Related | None:
     value: object
     match resource:
         case Namespace():
-            value = metadata.labels or {}
+            value = (metadata.labels or {}) | ({TERMINATING: ""} if metadata.deletion_timestamp else {})
         case Selecting():
             value = resource.selector()
         case _:

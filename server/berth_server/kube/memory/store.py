@@ -141,6 +141,9 @@ class EmbeddedStore:
         new = {**old, "spec": {**spec, "nodeName": target}, "status": {**status, "conditions": [*others, bound]}}
         await self._commit(ref, EventType.MODIFIED, self._successor(stored, new))
 
+    async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:
+        """Accept every binding, because this store has no admission."""
+
     async def apply(self, write: ObjectWrite) -> Identity:
         """See Store."""
         if isinstance(write, CreateObject):

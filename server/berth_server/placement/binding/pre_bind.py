@@ -27,6 +27,7 @@ from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.refused_candidates import RefusedCandidates
 from berth_server.placement.context.slots import WriteSlots
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.state.reservations import End, Reservation, Reservations, State
@@ -52,6 +53,7 @@ class PreBinder:
     _changes: Changes
     _api: ApiClient
     _telemetry: Telemetry
+    _refused_on: RefusedCandidates
     _done: Callable[[str], Awaitable[None]]
     """Ends an attempt, as Done does."""
     _tasks: Tasks = field(default_factory=Tasks)
@@ -106,14 +108,17 @@ class PreBinder:
         A failure is recorded on the attempt. The caller must then drop the reservation, unless it has already ended.
         """
         began = self._reader.clock.monotonic()
-        failure = await self._until_ready(reservation)
+        failed = await self._until_ready(reservation)
         self._telemetry.metrics.cycle_duration["pre_bind"].observe(self._reader.clock.monotonic() - began)
         item = reservation.item
         if not self._is_open(reservation):
             message = f"the reservation of {item.title} ended while it waited for its claims: plan again."
             return PlacementError(Reason.UNKNOWN_RESERVATION, message, metadata={"reservation_id": reservation.id})
-        if failure is None:
+        if failed is None:
             return None
+        if failed.is_refusal:
+            self._refused_on.unusable(self._item(reservation), reservation.candidate.uid, failed.devices)
+        failure = failed.message
         self._telemetry.log.warning(
             "PreBind failed", item=item.title, run_uid=item.uid, namespace=item.namespace, reason=failure
         )
@@ -151,7 +156,7 @@ class PreBinder:
                 with contextlib.suppress(KubeError):
                     await self._api.writer.note(outgoing(item), patch)
 
-    async def _until_ready(self, reservation: Reservation) -> str | None:
+    async def _until_ready(self, reservation: Reservation) -> Fail | None:
         """Return None when all plugins are done or the reservation has ended, otherwise the failure."""
         clock, last = self._reader.clock, None
         while self._is_open(reservation):
@@ -160,17 +165,19 @@ class PreBinder:
                 reservation.waiting_for = ""
                 return None
             if failed := next((step for step in steps if isinstance(step, Fail)), None):
-                return failed.message
+                return failed
             waits = [step for step in steps if isinstance(step, Wait)]
             writes = self._writes(reservation, [step for step in steps if isinstance(step, Send)])
             reservation.waiting_for = f"the write of {writes[0].title}" if writes else waits[0].message
             if clock.monotonic() >= reservation.held_until:
-                return f"timed out after {TIMEOUT_SECONDS:.0f} s waiting for {reservation.waiting_for}"
+                message = f"timed out after {TIMEOUT_SECONDS:.0f} s waiting for {reservation.waiting_for}"
+                devices = [device for step in waits for device in step.devices]
+                return Fail(message, is_refusal=not writes, devices=devices)
             # If the same writes come twice in a row, they had no effect on the view, so pause before the next try.
             if writes and writes != last:
                 last = writes
                 if refusal := await self._outcome(reservation, self._writer.send(writes, reservation.pre_bound)):
-                    return self._refused(refusal)
+                    return Fail(self._refused(refusal))
             else:
                 last = None
                 await self._changes.wait([reservation.id, *(uid for step in waits for uid in step.uids)], POLL_SECONDS)

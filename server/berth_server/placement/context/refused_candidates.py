@@ -1,87 +1,127 @@
-"""Remembers the candidates on which a tenant's binds keep being refused.
+"""Remembers for a while which candidates have refused which items, and tells the state. See `state.refusals`.
 
-A policy may guard one Node. That Node stays empty, so it has the best score, and every retry would choose it again.
+A provisioner, a device driver and a kubelet speak of one place, so their first refusal counts. Admission may refuse a
+bind for any reason, so only several refusals in a row suggest a policy that guards the candidate.
 """
 
 from collections import OrderedDict
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from itertools import count
 from typing import Final, TypeVar
 
-from berth_server.objects.clock import Clock
+from berth_server.objects.candidate import PoolKey
 from berth_server.objects.item import Item
-from berth_server.placement.context.workload import Tenant, Workload, tenant_of, workload_of
+from berth_server.objects.related import Related
+from berth_server.placement.context.ingest import Ingest, Update
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.timers import Timers
+from berth_server.placement.context.workload import Tenant, tenant_of
 from berth_server.queue.backoff import ALONE_LIMIT
+from berth_server.state.refusals import REFUSAL, DeviceName, RefusedPlace, lineage
 
 K = TypeVar("K")
-V = TypeVar("V")
 IN_A_ROW: Final = 3
 MEMORY_SECONDS: Final = 2 * ALONE_LIMIT
 """Longer than any backoff, so that an item's next attempt still knows of its last."""
 MOST_TENANTS: Final = 256
 MOST_OF_A_TENANT: Final = 256
-"""The limit on a tenant's candidates, and on the workloads of each. The oldest are forgotten."""
+"""The limit on a tenant's records, and on the subjects and devices of each. The oldest are forgotten."""
 
 
 @dataclass(slots=True)
 class _Record:
-    """The refusals of one tenant on one candidate, since its last successful bind there."""
+    """The refusals of one tenant's binds on one candidate, or else those of one lineage there."""
 
-    count: int = 0
-    until: float = 0.0
+    place: RefusedPlace
+    binds: int = 0
+    """The refused binds since the last successful one."""
     is_retested: bool = False
-    workloads: OrderedDict[Workload, None] = field(default_factory=OrderedDict)
 
 
 class RefusedCandidates:
-    """Tells the scheduling cycle which candidates an item should get only if no other is feasible."""
+    """The only writer of the state's refusals. Not thread-safe."""
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    def __init__(self, reader: Reader, ingest: Ingest, timers: Timers) -> None:
+        self._reader = reader
         self._tenants: OrderedDict[Tenant, OrderedDict[str, _Record]] = OrderedDict()
+        self._expiry = timers.deadlines(self._forget)
+        self._serial = count(1)
+        ingest.subscribe(self._updated)
 
     def refused(self, item: Item, candidate_uid: str) -> None:
         """Record a refused bind."""
-        now, tenant = self._clock.monotonic(), tenant_of(item)
-        records = self._tenants.get(tenant, OrderedDict())
-        record = records.get(candidate_uid)
-        if record is None or record.until <= now:
-            record = _Record()
-        record.count += 1
-        record.until = now + MEMORY_SECONDS
-        _keep(record.workloads, workload_of(item), None, MOST_OF_A_TENANT)
-        _keep(records, candidate_uid, record, MOST_OF_A_TENANT)
-        _keep(self._tenants, tenant, records, MOST_TENANTS)
+        record = self._renewed(tenant_of(item), candidate_uid, candidate_uid)
+        record.binds += 1
+        if item.owners:
+            record.place = replace(record.place, subjects=_latest(record.place.subjects, [lineage(item)]))
+        else:
+            record.place = replace(record.place, labels=_latest(record.place.labels, [item.labels]))
+        if record.binds >= IN_A_ROW:
+            self._publish(tenant_of(item), candidate_uid, record)
 
     def bound(self, item: Item, candidate_uid: str) -> None:
         """Record a successful bind."""
         records = self._tenants.get(tenant_of(item)) if self._tenants else None
         if not records:
             return
-        records.pop(candidate_uid, None)
-        now, workload = self._clock.monotonic(), workload_of(item)
-        for uid, record in list(records.items()):
-            if record.until <= now:
-                del records[uid]
-            elif not record.is_retested and workload in record.workloads:
+        tenant = tenant_of(item)
+        for name, record in list(records.items()):
+            if name == candidate_uid:
+                self._forget((tenant, name))
+            elif record.binds and not record.is_retested and record.place.concerns(item, {lineage(item)}):
                 # The cause may have been one that has ended on all candidates. One more refusal shows that it was not.
-                record.count, record.is_retested = min(record.count, IN_A_ROW - 1), True
+                record.binds, record.is_retested = min(record.binds, IN_A_ROW - 1), True
+                self._withdraw(tenant, name)
 
-    def of(self, item: Item) -> list[str]:
-        """Return the UIDs of the candidates that the item should avoid."""
-        records = self._tenants.get(tenant_of(item)) if self._tenants else None
-        if not records:
-            return []
-        now, workload = self._clock.monotonic(), workload_of(item)
-        return [
-            uid
-            for uid, record in records.items()
-            if record.count >= IN_A_ROW and record.until > now and workload in record.workloads
-        ]
+    def unusable(self, item: Item, candidate_uid: str, devices: Sequence[DeviceName] = ()) -> None:
+        """Record that an item's claims did not become ready on a candidate, or that the candidate did not start it."""
+        name, claims = f"{candidate_uid} {lineage(item)}", self._reader.kind(item).eligibility.claim_names(item)
+        record = self._renewed(tenant_of(item), name, candidate_uid)
+        subjects = _latest(record.place.subjects, [*claims, lineage(item)])
+        record.place = replace(record.place, subjects=subjects, devices=_latest(record.place.devices, devices))
+        self._publish(tenant_of(item), name, record)
+
+    def _updated(self, change: Update) -> None:
+        before, after = change.before, change.after
+        if before is None or after is None or before.stage is after.stage:
+            return
+        if self._reader.kind(after).eligibility.is_rejected(before, after):
+            candidate = self._reader.state.candidate_named(after.pool, after.assigned_name)
+            if candidate is not None:
+                self.unusable(after, candidate.uid)
+
+    def _renewed(self, tenant: Tenant, name: str, candidate_uid: str) -> _Record:
+        """Return a record, which is now the newest. Forget the oldest ones beyond the limits."""
+        records = self._tenants.setdefault(tenant, OrderedDict())
+        record = records.setdefault(name, _Record(RefusedPlace(candidate_uid)))
+        records.move_to_end(name)
+        self._tenants.move_to_end(tenant)
+        self._expiry.set((tenant, name), self._reader.clock.monotonic() + MEMORY_SECONDS)
+        if len(records) > MOST_OF_A_TENANT:
+            self._forget((tenant, next(iter(records))))
+        if len(self._tenants) > MOST_TENANTS:
+            oldest, names = next(iter(self._tenants.items()))
+            for other in list(names):
+                self._forget((oldest, other))
+        return record
+
+    def _forget(self, key: tuple[Tenant, str]) -> None:
+        tenant, name = key
+        del self._tenants[tenant][name]
+        if not self._tenants[tenant]:
+            del self._tenants[tenant]
+        self._expiry.cancel(key)
+        self._withdraw(tenant, name)
+
+    def _publish(self, tenant: Tenant, name: str, record: _Record) -> None:
+        near, version = PoolKey(tenant.kind, "", ""), next(self._serial)
+        self._reader.state.put_related(Related(near, REFUSAL, tenant.namespace, name, "", version, record.place))
+
+    def _withdraw(self, tenant: Tenant, name: str) -> None:
+        self._reader.state.remove_related((tenant.kind, REFUSAL, tenant.namespace, name))
 
 
-def _keep(recent: OrderedDict[K, V], key: K, value: V, limit: int) -> None:
-    """Store the value as the newest, and drop the oldest one beyond the limit."""
-    recent[key] = value
-    recent.move_to_end(key)
-    if len(recent) > limit:
-        recent.popitem(last=False)
+def _latest(known: tuple[K, ...], new: Sequence[K]) -> tuple[K, ...]:
+    """Add or move `new` to the end, and drop the oldest beyond the limit."""
+    return (*(entry for entry in known if entry not in new), *new)[-MOST_OF_A_TENANT:]

@@ -9,6 +9,7 @@ import numpy as np
 
 from berth_server.api.results import Diagnosis
 from berth_server.api.verdict import FITS, InvalidField, Verdict, VerdictCode
+from berth_server.framework.choice import chosen
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle, Ranked
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid, Settled
@@ -21,7 +22,6 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.cycle.diagnosis import diagnose, summarize
-from berth_server.placement.cycle.rows import chosen
 
 ASSIGNED: Final = "Assigned"
 RESERVED: Final = "Reserved"
@@ -119,7 +119,7 @@ class Evaluation:
     def row(self) -> int:
         """The row of the candidate that the item would go to, or -1 if none is feasible."""
         best = self.ranked.best() if self._engine is None else self._decided(self._engine).row
-        return -1 if best < 0 else chosen(self.kind, self.cycle, best)
+        return chosen(self.kind, self.cycle, best)
 
     def summary(self) -> Diagnosis:
         """Count the rejections, without the nearest misses that `diagnosis` adds."""

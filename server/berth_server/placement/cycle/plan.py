@@ -28,7 +28,6 @@ from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.refused_candidates import RefusedCandidates
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.warm_ups import WarmUps
@@ -72,7 +71,6 @@ class Planner:
     _decisions: DecisionRing
     _telemetry: Telemetry
     _reserver: Reserver
-    _refused_on: RefusedCandidates
     _post_filter: PostFilter | None
     _warm_ups: WarmUps
 
@@ -195,18 +193,7 @@ class Planner:
         diagnosis = evaluation.summary()
         for reason in diagnosis.reasons:
             metrics.filter_rejections[reason.plugin, reason.reason].inc(reason.count)
-        return -1 if row < 0 else self._unless_refused(cycle, row), diagnosis
-
-    def _unless_refused(self, cycle: Cycle, best: int) -> int:
-        """Return `best`, or the next best row if binds to `best` keep being refused and another row is feasible."""
-        uids, row_of_uid = self._refused_on.of(cycle.item), cycle.view.columns.row_of_uid
-        refused = [row_of_uid[uid] for uid in uids if uid in row_of_uid]
-        if best not in refused:
-            return best
-        codes = cycle.filter().copy()
-        codes[refused] = 1  # any code but 0 is a rejection
-        other = cycle.choose(codes)
-        return best if other < 0 else other
+        return row, diagnosis
 
     def _unschedulable(self, cycle: Cycle, diagnosis: results.Diagnosis, owner: str) -> _Result:
         item, recorded = cycle.item, decision_results.of_cycle(cycle, -1, diagnosis)

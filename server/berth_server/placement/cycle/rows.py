@@ -7,15 +7,7 @@ and code 0 means that the candidate is feasible.
 from berth_server.api import results
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle, Ranked
-from berth_server.framework.kind import Kind
 from berth_server.objects.candidate import CandidateRef
-
-
-def chosen(kind: Kind, cycle: Cycle, best: int) -> int:
-    """Return the row of the item's nominated candidate if it is feasible, otherwise the top-scoring row `best`."""
-    name = kind.eligibility.nominated(cycle.item)
-    row = cycle.view.columns.row_of_name.get(name, -1) if name else -1
-    return row if row >= 0 and not cycle.filter_one(row) else best
 
 
 def candidate_at(cycle: Cycle, row: int) -> CandidateRef:

@@ -19,6 +19,7 @@ from berth_server.groups.model.assembly import MAX_DEPTH, ReadyTree, members_bel
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
+from berth_server.placement.binding.retries import Retries
 from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.ingest import Ingest
@@ -26,6 +27,7 @@ from berth_server.placement.context.post_filter import PostFilterRequest, PostFi
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption.actuator import Actuator, subject_of
+from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.evictor import EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
@@ -37,6 +39,7 @@ from berth_server.placement.preemption.search.units import InFlight
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.preemption.writes import WriteTasks
+from berth_server.state.reservations import End, Reservations
 
 MAX_VIEW_AGE_SECONDS: Final = 60.0
 """Nothing is evicted on an older view of the cluster. An idle watch is renewed about every 30 s."""
@@ -69,6 +72,8 @@ class DefaultPreemption:
         decisions: DecisionRing,
         wakeups: Wakeups,
         timers: Timers,
+        reservations: Reservations,
+        retries: Retries,
     ) -> None:
         self._config = config
         self._planner = planner
@@ -77,12 +82,14 @@ class DefaultPreemption:
         self._telemetry = telemetry
         self._decisions = decisions
         self._wakeups = wakeups
+        self._reservations = reservations
+        self._bind_check = BindCheck(reader, api, retries)
         self._lock = asyncio.Lock()
         """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
         self.tasks = tasks = WriteTasks(telemetry.log, api.clock)
         self._limits = limits = EvictionLimits(config)
         self._departures = departures = Departures(reader, config.termination_timeout, timers, self._victim_left)
-        self._validator = validator = Validator(reader, departures, config.hard_budgets)
+        self._validator = validator = Validator(reader, departures, reservations, config.hard_budgets)
         self._evictor = evictor = Evictor(reader, api, telemetry, departures, tasks, timers)
         self.nominator = nominator = Nominator(reader, ingest, api, tasks, telemetry.log, timers)
         self.actuator = Actuator(
@@ -99,7 +106,9 @@ class DefaultPreemption:
     def in_flight(self) -> InFlight:
         """Return the effects of the preemptions in progress, which a new plan must allow for."""
         departures = self._departures
-        return InFlight(frozenset(departures.evicting), departures.spent(), self._protects)
+        return InFlight(
+            frozenset(departures.evicting), departures.spent(), self._protects, self._reservations.pre_binding()
+        )
 
     def _victim_left(self, uid: str) -> None:
         self.actuator.left(uid)
@@ -213,6 +222,8 @@ class DefaultPreemption:
             return self._no_plan(request, plan)
         if plan.victims and (limited := self._limited(request)):
             return limited
+        if refusal := await self._bind_check.objection(plan):
+            return self._again(request, RECHECK_SECONDS, refusal, own=True)
         generation = self._reader.state.generation
         why = await self._validator.objection(preemptor, plan, profile, pause)
         if why or not self._reader.replica.leader or not self._is_available(plan):
@@ -232,6 +243,8 @@ class DefaultPreemption:
     def _no_plan(self, request: PostFilterRequest, plan: NoPreemption) -> _Ending:
         if plan.reason is Obstacle.NEVER:
             return _Ending(_NEVER if plan is POLICY_NEVER else plan.message)
+        if plan.reason is Obstacle.NAMESPACE_TERMINATING:
+            return _Ending(f"not eligible, because {plan.message}.", own=True)
         if plan.reason is Obstacle.CLUSTER_CHANGED:
             return self._again(request, SOON_SECONDS, plan.message, own=True)
         state, priority = self._reader.state, subject_of(request.preemptor).priority
@@ -271,6 +284,7 @@ class DefaultPreemption:
         basis = Basis.SNAPSHOT if is_exact else Basis.INTERLEAVED
         decision_id = self._decisions.record(subject, result, request.owner, request.profile, basis)
         cause = EvictionCause(f"Preempted by {what} {subject.uid} on node {place}", related, decision_id)
+        self._reservations.drop_all(self._validator.yielding(plan), End.YIELDED)
         self.actuator.start(request.preemptor, plan, request.profile, message, cause)
         self._wakeups.next_of_class(request.attempt)
         if plan.victims:

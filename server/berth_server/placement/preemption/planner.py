@@ -6,7 +6,7 @@ plan is computed in short steps, so the cluster can change before the caller act
 
 from collections.abc import Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import inf
 from typing import Final
 
@@ -103,6 +103,8 @@ class PreemptionPlanner:
         for item in pending:
             if not (profile := self.reader.profile_of(item, request.profile)).preempts:
                 return NoPreemption(Obstacle.NEVER, f"its profile {profile.name} does not preempt")
+            if self.reader.kind(item).preemption.is_doomed(item, self.reader.state):
+                return NoPreemption(Obstacle.NAMESPACE_TERMINATING, "its namespace is terminating")
         kinds = {item.kind for item in pending}
         if self.config.hard_budgets and not all(map(self.knows_budgets, kinds)):
             message = "budgets are a hard limit, and Berth may not list poddisruptionbudgets"
@@ -159,6 +161,8 @@ class PreemptionPlanner:
 
     def _seconds_to_go(self, item: Item) -> float:
         """Return how long an item may take to go, if it is deleted now at the latest."""
+        if not item.assigned:
+            return 0  # it only gives up its reservation
         return min(item.grace_seconds, inf if item.gone_by is None else (item.gone_by - self._now()) / SECOND)
 
     def _longest(self, items: Iterable[Item]) -> float:
@@ -166,7 +170,8 @@ class PreemptionPlanner:
 
     def _rules(self, priority: int, limits: _Limits) -> VictimRules:
         kinds, config, flight = self.reader.kinds, self.config, self.in_flight()
-        now = self._now()
+        state, now = self.reader.state, self._now()
+        yielding = {uid for uid in flight.pre_binding if state.groups.priority_of(state.items[uid]) < priority}
         latest_start = now - config.min_run_time * SECOND
 
         def can_evict(item: Item) -> bool:
@@ -181,7 +186,7 @@ class PreemptionPlanner:
             if item.priority >= priority and not self._has_group_priority(item):
                 return False
             # An unassignment fails if the item starts first, so a unit of such items could be split.
-            return not (item.group and kind.writes.can_unassign and disruption_root(self.reader.state, item))
+            return not (item.group and kind.writes.can_unassign and disruption_root(state, item))
 
         def can_await(item: Item) -> bool:
             is_overdue = item.gone_by is not None and now >= item.gone_by + config.termination_timeout * SECOND
@@ -192,7 +197,7 @@ class PreemptionPlanner:
             can_evict=can_evict,
             can_await=can_await,
             hard_budgets=config.hard_budgets,
-            in_flight=flight,
+            in_flight=replace(flight, evicting=yielding.union(flight.evicting)),
         )
 
     def _has_group_priority(self, item: Item) -> bool:

@@ -22,6 +22,8 @@ class EvictionSummary:
         """Why the last preemption was not possible, if it was not."""
         self._victims: list[Victim] = []
         self._awaited: list[Victim] = []
+        self._only_terminating = True
+        """False if an awaited item is one that would give up its reservation."""
         self._budgets: dict[str, BudgetUse] = {}
         self._violations = 0
 
@@ -30,6 +32,7 @@ class EvictionSummary:
         async for unit in steps.each(plan.victims):
             group = "" if unit.group is None else f"{unit.group.kind}/{unit.group.name}"
             self._victims += [_victim(state, item, group) for item in unit.items]
+        self._only_terminating &= all(item.assigned for item in plan.awaited)
         self._awaited += [_victim(state, item, "") async for item in steps.each(plan.awaited)]
         self._violations += plan.cost.violations
         for use in plan.budgets:
@@ -51,7 +54,7 @@ class EvictionSummary:
         return replace(result, outcome=outcome, reason=reason, message=self._message(outcome), evictions=evictions)
 
     def _message(self, outcome: PreviewOutcome) -> str:
-        waits = f"{_counted(self._awaited, 'terminating ')} to go"
+        waits = f"{_counted(self._awaited, 'terminating ' if self._only_terminating else '')} to go"
         if self._victims:
             beyond = f", {self._violations} of them beyond a budget" if self._violations else ""
             more = f", and wait for {waits}" if self._awaited else ""

@@ -22,6 +22,7 @@ from berth_server.placement.preemption.marks import running_members
 from berth_server.placement.preemption.nominator import is_waiting
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.units import Unit, Units, VictimRules, disruption_root
+from berth_server.state.reservations import Reservation, Reservations, State
 from berth_server.state.trial import Trial
 
 
@@ -73,6 +74,7 @@ class Validator:
 
     reader: Reader
     departures: Departures
+    reservations: Reservations
     hard_budgets: bool
 
     def gone(self, preemptor: Item | ReadyTree, plan: Preemption) -> set[str]:
@@ -81,8 +83,14 @@ class Validator:
         # Another preemptor may have been nominated to the same candidates since, together with victims of its own.
         leaving = self.departures.on(each.candidate for each in plan.placed)
         leaving.update(filter(self.departures.is_leaving, (each.uid for each in plan.awaited)))
+        leaving.update(reservation.item.uid for reservation in self.yielding(plan))
         own = (each.uid for each in pending_of(preemptor) if each.uid not in state.holds)
         return {*leaving, *(each.uid for each in plan.items), *(uid for uid in own if is_waiting(state.items.get(uid)))}
+
+    def yielding(self, plan: Preemption) -> list[Reservation]:
+        """Return the reservations that must give way to a plan, of items that still wait for their claims."""
+        reserved = (self.reservations.of_item(item.uid) for item in plan.awaited if not item.assigned)
+        return [held for held in reserved if held is not None and held.state is State.PRE_BINDING]
 
     async def objection(
         self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause, *, is_begun: bool = False
@@ -141,6 +149,8 @@ class Validator:
             item = state.items.get(each.item.uid)
             if item is None or (item.spec, item.labels) != (each.item.spec, each.item.labels):
                 return f"{each.item.title} has changed or is gone"
+            if self.reader.kind(item).preemption.is_doomed(item, state):
+                return f"the namespace of {item.title} is terminating"
             seat = seat_of(state, item)
             if not (is_waiting(item) if seat is None else seat == each.candidate and not item.terminating):
                 return f"{each.item.title} no longer waits"

@@ -21,6 +21,7 @@ from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.placement.binding.retries import Retries
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
@@ -76,8 +77,15 @@ class StandingKeeper:
     """Maintains the standing reservations of the state."""
 
     def __init__(
-        self, reader: Reader, queue: PendingQueue, ingest: Ingest, notifier: Notifier, telemetry: Telemetry
+        self,
+        reader: Reader,
+        queue: PendingQueue,
+        ingest: Ingest,
+        notifier: Notifier,
+        telemetry: Telemetry,
+        retries: Retries,
     ) -> None:
+        self._retries = retries
         self._reader, self._state, self._trees = reader, reader.state, Trees(reader)
         self._queue, self._ingest, self._notifier, self._telemetry = queue, ingest, notifier, telemetry
         self._progress: dict[str, _Progress] = {}
@@ -187,6 +195,8 @@ class StandingKeeper:
         else:
             return None
         members = [item for leaf in leaves(tree) for item in leaf.pending]
+        if any(self._retries.failures(item.uid).is_persistent for item in members):
+            return None
         alike = {(item.pool, item.requests): item for item in members}.values()
         if not members or any(reader.kind(item).eligibility.blockers(item, self._state.view(item)) for item in alike):
             return None

@@ -10,7 +10,7 @@ from berth_server.framework.binding import Fail, PreBindStep, Send, Wait
 from berth_server.kinds.pod.devices.allocation import as_status, chosen_options
 from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
-from berth_server.kinds.pod.devices.conditions import awaited_condition, failed_device
+from berth_server.kinds.pod.devices.conditions import awaited_condition, failed_device, unready_devices
 from berth_server.kinds.pod.devices.extended import ExtendedClaim
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.layout import selected
@@ -115,13 +115,14 @@ def _step(item: Item, row: int, own: PodClaim | None, assumption: Assumption, vi
     if not selected(claim.allocation.node_selector, view)[row]:
         return Fail(f"{claim.title} was allocated for other Nodes in the meantime")
     if failure := failed_device(claim, claim.allocation, view.index(DeviceIndex)):
-        return Fail(failure)
+        return Fail(failure, is_refusal=True, devices=unready_devices(claim))
     if not own.is_reserved(item):
         return Send([_reserved_for(claim, [*claim.consumers, consumer])])
     if awaited := awaited_condition(claim):
         if wall - (micros(claim.allocation.allocation_timestamp) or wall) > BINDING_TIMEOUT_SECONDS * SECOND:
-            return Fail(f"device binding timeout: waited {BINDING_TIMEOUT_SECONDS} s for {awaited}")
-        return Wait(awaited, [claim.uid])
+            message = f"device binding timeout: waited {BINDING_TIMEOUT_SECONDS} s for {awaited}"
+            return Fail(message, is_refusal=True, devices=unready_devices(claim))
+        return Wait(awaited, [claim.uid], unready_devices(claim))
     return None
 
 

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from berth_server.kinds.pod.devices.claims import Claim
 from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.inventory import DeviceId
 from berth_server.kinds.pod.devices.objects import AllocatedDevice, Allocation
 
 
@@ -39,6 +40,17 @@ def awaited_condition(claim: Claim) -> str:
             if name not in true:
                 return f"the condition {name} of device {'/'.join(result.device_id)} of {claim.title}"
     return ""
+
+
+def unready_devices(claim: Claim) -> list[DeviceId]:
+    """Return the devices that have reported a failure, or else those that are still awaited."""
+    failed, awaited = [], []
+    for result, true in _reported(claim):
+        if true.intersection(result.binding_failure_conditions or ()):
+            failed.append(result.device_id)
+        elif not true.issuperset(result.binding_conditions or ()):
+            awaited.append(result.device_id)
+    return failed or awaited
 
 
 def _reported(claim: Claim) -> Iterator[tuple[AllocatedDevice, set[str]]]:

@@ -1,6 +1,6 @@
 """What one Pod needs from the devices of each Node, on one view. This is the plugin's PreFilter result."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -29,11 +29,12 @@ from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
 from berth_server.kinds.pod.devices.stored import to_json
 from berth_server.kinds.pod.devices.usage import AssumedDevices, devices_of
 from berth_server.kinds.pod.model.node_masks import Mask
-from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.pod import claim_names, routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
+from berth_server.state.refusals import Refusals
 from berth_server.state.view import Rows, View
 
 NODE_STEPS: Final = 2_000
@@ -146,7 +147,15 @@ class Demand:
 
     def reserve(self, row: int) -> Assumptions:
         """Return an assumption for each of the Pod's claims on a feasible row."""
-        return self.assumptions(row, self.solve(row).picks if self.variant(row).pending else ())
+        return self.assumptions(row, self.preferred(row).picks if self.variant(row).pending else ())
+
+    def preferred(self, row: int) -> DeviceSolution:
+        """Search one Node, and try the devices that have failed this Pod last."""
+        refusals = self.view.index(Refusals).of(self.item, claim_names(self.item))
+        failed = [device for place in refusals for device in place.devices]
+        solution = self.solve(row, last=failed)
+        # In another order, the search may reach its limit where the filter's did not.
+        return self.solve(row) if failed and solution.code else solution
 
     def assumptions(self, row: int, picks: Sequence[Pick]) -> Assumptions:
         """Return an assumption for each of the Pod's claims, if the pending ones get these devices."""
@@ -186,14 +195,15 @@ class Demand:
             yield claims, site, DeviceSearch([each.requests for each in claims], classes, site, uses, NODE_STEPS)
 
     def solve(
-        self, row: int, *, last: Collection[DeviceId] = (), released: frozenset[ClaimKey] = frozenset()
+        self, row: int, *, last: Sequence[DeviceId] = (), released: frozenset[ClaimKey] = frozenset()
     ) -> DeviceSolution:
         """Search one Node without the cache. The devices `last` are tried last, and the claims `released` are free."""
         index, claims = self.index, self.variant(row).pending
         index.usage.show(self._assumed, self._released | released)
         site = index.layout(self.view).site(row)
         if last:
-            site = replace(site, devices=tuple(sorted(site.devices, key=lambda device: device.id in last)))
+            rank = {device: position for position, device in enumerate(last)}
+            site = replace(site, devices=tuple(sorted(site.devices, key=lambda device: rank.get(device.id, -1))))
         search = DeviceSearch([claim.requests for claim in claims], index.classes, site, index.usage.uses, NODE_STEPS)
         return _solved(search, claims, site)
 

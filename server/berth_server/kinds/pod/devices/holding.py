@@ -1,6 +1,6 @@
 """Chooses the devices that a hold keeps, also while some of them are still in use."""
 
-from berth_server.kinds.pod.devices.demand import Demand
+from berth_server.kinds.pod.devices.demand import Demand, DeviceSolution
 from berth_server.kinds.pod.devices.pod_claims import freed_by
 from berth_server.objects.assumptions import Assumptions
 
@@ -13,19 +13,21 @@ def held_devices(demand: Demand, row: int) -> Assumptions:
     """
     if demand.refusal is not None:
         return ()
-    variant, view = demand.variant(row), demand.view
+    variant = demand.variant(row)
     if not variant.pending or variant.declined:
         return ()
-    solution = demand.solve(row)
-    if not solution.code:
-        return demand.assumptions(row, solution.picks)
-    in_use = {
-        device.id for device in demand.index.layout(view).site(row).devices if device.id in demand.index.usage.uses
-    }
-    leaving = freed_by(demand.index, {*view.leaving(row), *view.removed})
-    # Until the victims terminate, and for a standing reservation, it is not known which Pods will end.
-    for released in (leaving, leaving | demand.index.usage.claims_on(in_use)):
-        solution = demand.solve(row, last=in_use, released=released)
-        if not solution.code:
-            return demand.assumptions(row, solution.picks)
-    return ()
+    solution = demand.preferred(row)
+    if solution.code:
+        solution = _as_pods_end(demand, row)
+    return () if solution.code else demand.assumptions(row, solution.picks)
+
+
+def _as_pods_end(demand: Demand, row: int) -> DeviceSolution:
+    index, view = demand.index, demand.view
+    in_use = [device.id for device in index.layout(view).site(row).devices if device.id in index.usage.uses]
+    leaving = freed_by(index, {*view.leaving(row), *view.removed})
+    solution = demand.solve(row, last=in_use, released=leaving)
+    if solution.code:
+        # Until the victims terminate, and for a standing reservation, it is not known which Pods will end.
+        solution = demand.solve(row, last=in_use, released=leaving | index.usage.claims_on(in_use))
+    return solution

@@ -172,6 +172,7 @@ class PodStatus(resources.BasePodStatus, frozen=True, rename="camel"):
     """The fields that Berth reads from the `status` of a Pod."""
 
     conditions: list[PodCondition] | None = None  # type: ignore[assignment]  # PodCondition extends Condition
+    reason: str | None = None
     nominated_node_name: str | None = None
     start_time: str | None = None
     container_statuses: list[ContainerStatus] | None = None

@@ -1,7 +1,7 @@
 """Translates a Pod to an Item, so that the rest of the scheduler does not depend on the Pod API."""
 
 import re
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Final
@@ -10,7 +10,7 @@ from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import POD, Pod, PodCondition, PodSpec, PodStatus, pod_scheduled
 from berth_server.kinds.pod.model.owners import owners_of
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
-from berth_server.kinds.pod.model.spec import PodNeeds, parse_pod
+from berth_server.kinds.pod.model.spec import PodNeeds, needs_of, parse_pod
 from berth_server.objects.conditions import TRUE
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.resources import ObjectMeta
@@ -49,12 +49,21 @@ class Routing:
     """Whether this server allocates the Pod's devices, so that a hold of the Pod covers them."""
     is_ours: bool = False
     """Whether the Pod names this server. If not, its nomination counts as in kube-scheduler: on its Node alone."""
+    failed_by_node: bool = False
+    """Whether the kubelet has failed the Pod itself, as opposed to a container that failed or a deadline."""
 
 
 def routing_of(item: Item) -> Routing:
     """Return the Routing of a Pod."""
     routing: Routing = item.status
     return routing
+
+
+def claim_names(item: Item) -> Iterator[str]:
+    """Yield the `Kind/name` of the volume and device claims that a Pod names. Generated ones end with the Pod."""
+    needs = needs_of(item)
+    yield from (f"PersistentVolumeClaim/{use.name}" for use in needs.claims)
+    yield from (f"ResourceClaim/{entry.claim}" for entry in needs.resource_claims if entry.claim)
 
 
 def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] = ()) -> Item:
@@ -129,6 +138,8 @@ def _is_unready(conditions: Iterable[PodCondition]) -> bool:
 def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, schedulers: Container[str]) -> Routing:
     is_runtime = bool((metadata.labels or {}).get(RUNTIME_LABEL))
     routing = _shared_routing(needs.scheduler_name, needs.gates, is_runtime, needs.scheduler_name in schedulers)
+    if status.phase == "Failed" and status.reason and status.reason != "DeadlineExceeded":
+        routing = replace(routing, failed_by_node=True)
     made, extended = status.resource_claim_statuses, status.extended_resource_claim_status
     if not made and extended is None:
         return routing

@@ -84,6 +84,6 @@ def _provision(stored: Related, title: str, choice: VolumeChoice) -> PatchObject
         return Fail(f"{title} is being provisioned for another Node")
     if stored.version != choice.version:
         # A provisioner that cannot serve a Node removes the annotation.
-        return Fail(f"{title} was changed, or its provisioner has refused Node {choice.node}")
+        return Fail(f"{title} was changed, or its provisioner has refused Node {choice.node}", is_refusal=True)
     body = {"metadata": {"annotations": {SELECTED_NODE: choice.node}}}
     return PatchObject(CLAIM, stored.namespace, stored.name, stored.uid, stored.version, body)

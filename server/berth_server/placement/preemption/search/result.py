@@ -48,6 +48,7 @@ class Obstacle(Enum):
     """Why there is no preemption."""
 
     NEVER = "PolicyNever"
+    NAMESPACE_TERMINATING = "NamespaceTerminating"
     NO_VICTIMS = "NoLowerPriority"
     NOT_HELPFUL = "NotHelpful"
     BUDGETS_UNKNOWN = "BudgetsUnknown"

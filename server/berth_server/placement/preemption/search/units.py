@@ -31,6 +31,8 @@ class InFlight:
     """The evictions that a budget's status does not show yet, by the budget's UID and version."""
     protects: Callable[[Item], bool] = lambda _: False
     """Whether an item must not be chosen, for example because the API server has refused to evict it."""
+    pre_binding: AbstractSet[str] = frozenset()
+    """The UIDs of the reserved items that wait for their claims. Those of lower priority give way if needed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,219 @@
+"""A failed write does not give the place away, and an item that cannot be bound neither blocks nor evicts."""
+
+import asyncio
+
+import pytest
+
+from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
+from berth_server.config.queue import QueueConfig
+from berth_server.placement.binding.retries import HOLD_SECONDS
+from berth_server.placement.preemption import bind_check
+from testkit.builders import ago, metadata
+from testkit.devices import device_claim, device_class, device_slice, uses
+from testkit.group_objects import member_pod, pod_group
+from testkit.invariants import check_nothing_left
+from testkit.pods import class_json, node_json, node_of, pod_json
+from testkit.preempting import Preempting
+from testkit.replays import check_replay
+from testkit.volumes import HOSTNAME, complete, mounts, waiting_claim
+
+FORBIDDEN = RefusedError("denied", code=403, reason="Forbidden")
+WEBHOOK = OutcomeUnknownError("failed calling webhook")
+WEBHOOK.status = "500 InternalError"
+ERRORS = {
+    "refused": FORBIDDEN,
+    "webhook error": WEBHOOK,
+    "timeout": OutcomeUnknownError("timed out"),
+    "throttled": ThrottledError("slow down", retry_after=2),
+    "conflict": ConflictError("changed"),
+}
+NEVER = {"priority": 10, "preemptionPolicy": "Never"}
+DB = {"app": "db"}
+TERM = {"labelSelector": {"matchLabels": DB}, "topologyKey": HOSTNAME}
+APART = {"labels": DB, "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [TERM]}}}
+SLOW_DEVICE = [device_class(), device_slice("n1", bindingConditions=["Ready"], bindingFailureConditions=["Failed"])]
+
+
+@pytest.fixture
+async def stage():
+    started = []
+
+    async def start(*things, refuses=None, error=FORBIDDEN):
+        """Admission refuses the binds of the Pod `refuses`."""
+        harness = await Preempting(*things).start()
+        harness.store.admit = lambda name, _: error if name == refuses else None
+        started.append((harness, asyncio.create_task(harness.service.settler.run())))
+        return harness
+
+    yield start
+    for harness, settling in started:
+        settling.cancel()
+        await harness.service.stop()
+
+
+def admit_all(harness):
+    harness.store.admit = lambda *_: None
+
+
+@pytest.mark.parametrize("error", ERRORS.values(), ids=ERRORS)
+async def test_a_gang_keeps_the_place_of_a_member_whose_bind_fails(stage, error, tmp_path):
+    gang = [pod_group("g", 2, **NEVER), member_pod("a", **NEVER), member_pod("b", **NEVER)]
+    harness = await stage(node_json(), *gang, pod_json("small"))
+    errors = [error] * 3
+    harness.store.admit = lambda name, _: errors.pop() if name == "b" and errors else None
+    await harness.run_for(15)
+    assert [node_of(harness, name) for name in ("a", "b", "small")] == ["n1", "n1", ""]
+    assert not harness.service.state.nominations
+    await check_replay(harness, tmp_path)
+
+
+async def test_a_pod_keeps_the_node_that_its_volume_was_made_for(stage):
+    claims = class_json(), waiting_claim("a"), waiting_claim("b")
+    nodes = node_json(cpu="16"), node_json("n2")
+    harness = await stage(*nodes, *claims, pod_json("a", volumes=mounts("a"), **APART), refuses="a")
+    for arrivals in ([], [], [pod_json("b", volumes=mounts("b"), **APART)], []):
+        harness.api.load(arrivals)
+        await harness.run_for(2)
+        await complete(harness.api)
+    admit_all(harness)
+    await harness.run_for(20)
+    assert (node_of(harness, "a"), node_of(harness, "b")) == ("n1", "n2")
+
+
+async def test_a_pod_keeps_its_place_when_the_write_of_its_claim_fails(stage):
+    first = pod_json("first", cpu="2", resourceClaims=uses("gpu"), **NEVER)
+    harness = await stage(node_json(), device_class(), device_slice("n1"), device_claim("gpu"), first)
+    harness.store.failures.append(FORBIDDEN)
+    await harness.drive()
+    harness.put(pod_json("small"))
+    await harness.run_for(5)
+    assert (node_of(harness, "first"), node_of(harness, "small")) == ("n1", "")
+
+
+@pytest.mark.parametrize("error", [FORBIDDEN, WEBHOOK], ids=["refused", "webhook error"])
+async def test_a_pod_that_is_always_refused_lets_others_run_and_preempts_once_it_is_admitted(stage, error):
+    refused = pod_json("refused", cpu="2", priority=10)
+    harness = await stage(node_json(), refused, pod_json("small"), refuses="refused", error=error)
+    await harness.run_for(2 * HOLD_SECONDS)
+    assert node_of(harness, "small") == "n1"
+    await harness.run_for(1000, 20)
+    assert harness.evicted == []
+    assert "the API server refuses to bind Pod ns/refused" in harness.condition("refused")["message"]
+    admit_all(harness)
+    await harness.run_for(20)
+    assert harness.evicted == ["small"]
+
+
+async def test_a_pod_that_is_always_refused_gets_no_standing_reservation(stage):
+    harness = await stage(node_json(), pod_json("refused", cpu="2", **NEVER), pod_json("small"), refuses="refused")
+    await harness.run_for(3 * HOLD_SECONDS)
+    await harness.service.standing.check(QueueConfig(reserve_after=1))
+    assert (node_of(harness, "small"), len(harness.service.state.standings)) == ("n1", 0)
+
+
+async def test_a_hold_ends_with_its_owner(stage):
+    harness = await stage(node_json(), pod_json("refused"), refuses="refused")
+    await harness.drive()
+    assert "ns/refused" in harness.service.state.nominations
+    await harness.delete("Pod", "refused")
+    await harness.drive()
+    assert not harness.service.state.nominations
+    check_nothing_left(harness)
+
+
+TERMINATING = {
+    "apiVersion": "v1",
+    "kind": "Namespace",
+    "metadata": metadata("ns", "", "ns", 1, deletionTimestamp=ago(1)),
+}
+PREEMPTORS = {
+    "a Pod": [pod_json("a", cpu="2", priority=10)],
+    "a gang": [pod_group("g", 2, priority=10), member_pod("a", priority=10), member_pod("b", priority=10)],
+}
+
+
+@pytest.mark.parametrize("preemptor", PREEMPTORS.values(), ids=PREEMPTORS)
+@pytest.mark.parametrize(
+    ("things", "refuses", "want_message"),
+    [
+        pytest.param([], "a", "the API server refuses to bind Pod ns/a: 403 Forbidden", id="admission"),
+        pytest.param([TERMINATING], None, "its namespace is terminating", id="terminating namespace"),
+    ],
+)
+async def test_nobody_is_evicted_for_a_preemptor_that_cannot_be_bound(stage, preemptor, things, refuses, want_message):
+    victim = pod_json("victim", namespace="other", on="n1")
+    harness = await stage(node_json(), victim, *things, *preemptor, refuses=refuses)
+    await harness.run_for(20)
+    assert (harness.evicted, harness.nominated("a")) == ([], "")
+    assert want_message in harness.condition("a")["message"]
+
+    harness.put(pod_json("healthy", namespace="other", cpu="2", priority=10))
+    await harness.run_for(2)
+    assert harness.evicted == ["victim"]
+
+
+async def test_a_slow_dry_run_does_not_stop_a_preemption(stage, monkeypatch):
+    harness = await stage(node_json(), pod_json("victim", on="n1"), *PREEMPTORS["a Pod"])
+    monkeypatch.setattr(bind_check, "TIMEOUT_SECONDS", 0)
+    harness.store.dry_run_bind = lambda *_: asyncio.Event().wait()
+    await harness.run_for(1)
+    assert harness.evicted == ["victim"]
+
+
+def awaiting_volume(name, build=pod_json, **more):
+    return [waiting_claim(name), build(name, volumes=mounts(name), **more)]
+
+
+@pytest.mark.parametrize(
+    ("things", "urgent", "want_evicted", "want_waiting"),
+    [
+        pytest.param(awaiting_volume("low", cpu="2"), {}, [], [], id="a volume"),
+        pytest.param(
+            [*SLOW_DEVICE, device_claim("low"), pod_json("low", resourceClaims=uses("low")), device_claim("urgent")],
+            {"resourceClaims": uses("urgent"), "cpu": "0"},
+            [],
+            ["urgent"],
+            id="its device",
+        ),
+        pytest.param(
+            [pod_group("g", 2), *awaiting_volume("a", member_pod), *awaiting_volume("b", member_pod)],
+            {},
+            [],
+            [],
+            id="a whole gang",
+        ),
+        pytest.param([*awaiting_volume("a"), *awaiting_volume("b", priority=20)], {}, [], ["b"], id="only lower ones"),
+        pytest.param([*awaiting_volume("low"), pod_json("running", on="n1")], {}, [], [], id="before any eviction"),
+        pytest.param(
+            [*awaiting_volume("low"), pod_json("running", on="n1")], {"cpu": "2"}, ["running"], [], id="with a victim"
+        ),
+    ],
+)
+async def test_a_pod_that_waits_for_its_claims_gives_way(stage, things, urgent, want_evicted, want_waiting, tmp_path):
+    harness = await stage(node_json(), class_json(), *things)
+    await harness.run_for(3)
+    harness.put(pod_json("urgent", priority=10, **urgent))
+    await harness.run_for(3)
+    assert harness.evicted == want_evicted
+    await harness.terminate(*want_evicted)
+    await harness.run_for(3)
+    assert [held.item.name for held in harness.reservations] == want_waiting
+    assert node_of(harness, "urgent") or "urgent" in want_waiting
+    await check_replay(harness, tmp_path)
+
+
+@pytest.mark.parametrize(
+    "urgent",
+    [
+        pytest.param({"priority": 0}, id="equal"),
+        pytest.param(NEVER, id="Never"),
+        pytest.param({"priority": 10, "cpu": "3"}, id="in vain"),
+    ],
+)
+async def test_a_pod_that_waits_for_its_claims_keeps_its_place(stage, urgent):
+    harness = await stage(node_json(), class_json(), *awaiting_volume("low", cpu="2"))
+    await harness.run_for(2)
+    before = harness.reservations
+    harness.put(pod_json("urgent", **urgent))
+    await harness.run_for(3)
+    assert harness.reservations == before != []
