@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from berth_server.config.file import Config
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import follows
 from berth_server.kinds.pod.eligibility import Ownership
@@ -84,9 +85,15 @@ def member_pod(name: str, group: str = "g", **more: Any) -> Json:
     return pod_json(name, schedulingGroup={"podGroupName": group}, **more)
 
 
-async def stage(*things: Json, claims: Ownership = SCHEDULING, followed: bool = True, held: bool = False) -> Harness:
+async def stage(
+    *things: Json,
+    claims: Ownership = SCHEDULING,
+    followed: bool = True,
+    held: bool = False,
+    config: Config | None = None,
+) -> Harness:
     """Start a service with Runs, Pods and their groups."""
     kinds = Kinds([run_kind(), pod_kind(claims)], FOLLOWED if followed else ())
     return await Harness(
-        *things, kinds=kinds, engines=ENGINES, metrics=new_metrics(kinds, POD_PROFILE), held=held
+        *things, kinds=kinds, engines=ENGINES, metrics=new_metrics(kinds, POD_PROFILE), held=held, config=config
     ).start()

@@ -15,6 +15,7 @@ from berth_server.api import results
 from berth_server.api.ports import EventType, NoEvents, ObjectRef, Recorder, WatchEvent
 from berth_server.api.requests import BindRequest, ExistingItem, PlanRequest, ReserveRequest
 from berth_server.app.dump_records import RECORDS
+from berth_server.app.wiring import engines_of
 from berth_server.config.file import Config
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.driver.loop import OWNER, Driver
@@ -63,8 +64,8 @@ class Harness:
     """A service and its embedded API, with manual control of the events and writes between them.
 
     `standing` stops the heartbeat clock, so only holds, leases and backoffs expire. `held` blocks writes until the test
-    releases them. Pass `clock` and `store` for a cluster that outlives this service. `seen` maps kind -> (namespace,
-    name) -> the version of the object that was last delivered to the view.
+    releases them. Pass `clock` and `store` for a cluster that outlives this service. The profiles of `config`
+    replace `engines`. `seen` maps kind -> (namespace, name) -> the version that was last delivered to the view.
     """
 
     def __init__(
@@ -80,6 +81,7 @@ class Harness:
         leader: bool = True,
         kinds: Kinds = KINDS,
         engines: Mapping[str, Engine] | None = None,
+        config: Config | None = None,
         clock: FakeClock | None = None,
         store: GatedStore | None = None,
         preemption: PreemptionConfig | None = None,
@@ -96,12 +98,13 @@ class Harness:
         self.log = NullLog()
         self.standing_at = standing_at if standing else None
         self.writer = StatusWriter(self.store, lambda: instant(self.clock.wall()))
+        profiles = engines_of(config, kinds) if config else {"default": engines or {"Run": engine or Engine(PROFILE)}}
         self.service = PlacementService(
             Dependencies(
                 store=self.store,
                 writer=self.writer,
                 kinds=kinds,
-                engines={"default": engines or {"Run": engine or Engine(PROFILE)}},
+                engines=profiles,
                 clock=self.clock,
                 metrics=self.metrics,
                 log=self.log,
@@ -113,7 +116,7 @@ class Harness:
                 recorder=recorder or NoEvents(),
             )
         )
-        self.inspector = Inspector(self.service, Config(), None, RECORDS)
+        self.inspector = Inspector(self.service, config or Config(), None, RECORDS)
         self.driver = Driver(self.service, self.log, monotonic=self.clock.monotonic)
         self.seen: dict[str, dict[Named, Resource]] = {kind: {} for kind in kinds.followed}
         self._told: dict[str, int] = {}

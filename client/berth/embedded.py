@@ -33,6 +33,7 @@ async def running(
     *more: str,
     driver: bool,
     config: str = "",
+    scheduler_config: str = "",
     progress: Callable[[str], None] | None = None,
     note: Callable[[str], None] | None = None,
 ) -> AsyncIterator[Any]:
@@ -45,7 +46,15 @@ async def running(
     async with AsyncExitStack() as stack:
         try:
             served = await stack.enter_async_context(
-                server.serving(cluster, *more, driver=driver, config=config, progress=progress, note=note)
+                server.serving(
+                    cluster,
+                    *more,
+                    driver=driver,
+                    config=config,
+                    scheduler_config=scheduler_config,
+                    progress=progress,
+                    note=note,
+                )
             )
         except server.StartError as error:
             raise EmbeddedError(str(error)) from None
@@ -71,6 +80,7 @@ async def snapshot(
     seconds: float,
     progress: Callable[[str], None],
     config: str = "",
+    scheduler_config: str = "",
 ) -> AsyncIterator[tuple[str, list[str]]]:
     """List a real cluster once and serve it read-only. Yield the server's address and warnings for the user.
 
@@ -83,6 +93,7 @@ async def snapshot(
         seconds: The timeout of each list request.
         progress: Called with a line that describes the current step, or with "" to clear that line.
         config: A server configuration file, whose profiles and preemption settings are used.
+        scheduler_config: A KubeSchedulerConfiguration file, whose profiles apply to the Pods that name them.
     """
     server = _server_module("kubernetes")
     opened = server.serving(
@@ -93,6 +104,7 @@ async def snapshot(
         seconds=seconds,
         progress=progress,
         config_file=config,
+        scheduler_file=scheduler_config,
     )
     async with AsyncExitStack() as stack:
         try:

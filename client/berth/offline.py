@@ -53,6 +53,7 @@ class OfflineClient(Client):
         *more: str | os.PathLike[str],
         deadline: float = DEFAULT_DEADLINE,
         config: str = "",
+        scheduler_config: str = "",
         progress: Callable[[str], None] | None = None,
         note: Callable[[str], None] | None = None,
     ) -> None:
@@ -63,12 +64,13 @@ class OfflineClient(Client):
             more: Further sources to merge with it.
             deadline: The time limit of one call in seconds.
             config: A server configuration file, whose profiles and preemption settings are used.
+            scheduler_config: A KubeSchedulerConfiguration file, whose profiles apply to the Pods that name them.
             progress: Called with a line that describes the current step of reading.
             note: Called with each remark about the files. The default logs it as a warning.
         """
         super().__init__("", deadline=deadline)
         self._sources = [os.fspath(each) for each in (source, *more)]
-        self._config = config
+        self._files = {"config": config, "scheduler_config": scheduler_config}
         self._progress = progress
         self._note = note or _logger.warning
         self._server = AsyncExitStack()
@@ -76,7 +78,7 @@ class OfflineClient(Client):
         self._noted: set[str] = set()
 
     async def __aenter__(self) -> Self:
-        opened = running(*self._sources, driver=False, config=self._config, progress=self._progress, note=self._note)
+        opened = running(*self._sources, driver=False, progress=self._progress, note=self._note, **self._files)
         served = await self._server.enter_async_context(opened)
         self.target, self._lacking = served.target, served.lacking
         return await super().__aenter__()
@@ -151,12 +153,21 @@ class SyncOfflineClient(SyncClient):
         *more: str | os.PathLike[str],
         deadline: float = DEFAULT_DEADLINE,
         config: str = "",
+        scheduler_config: str = "",
         progress: Callable[[str], None] | None = None,
         note: Callable[[str], None] | None = None,
     ) -> None:
         """See OfflineClient."""
         super().__init__("")
-        self._client = OfflineClient(source, *more, deadline=deadline, config=config, progress=progress, note=note)
+        self._client = OfflineClient(
+            source,
+            *more,
+            deadline=deadline,
+            config=config,
+            scheduler_config=scheduler_config,
+            progress=progress,
+            note=note,
+        )
 
     def __enter__(self) -> Self:
         super().__enter__()

@@ -111,7 +111,7 @@ def _run(flags: Mapping[str, Any], command: str, **more: Any) -> None:
     try:
         settings, config = resolve(flags, os.environ)
         for warning in config.warnings:
-            click.echo(f"berth-server: warning: {settings.config}: {warning}", err=True)
+            click.echo(f"berth-server: warning: {warning}", err=True)
         run(settings, config, **more)
     except (ConfigError, StartError) as error:
         _fail(error)

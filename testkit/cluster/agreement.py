@@ -7,12 +7,15 @@ new Pod of the same shape.
 
 import asyncio
 import re
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import count
 from random import Random
 from typing import Final
+
+from typing_extensions import override
 
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.kruntimes import in_parallel
@@ -51,12 +54,11 @@ class Said:
     message: str
 
 
-class Agreement:
-    """Runs the comparisons on one API server, with kube-scheduler and its extender."""
+class Comparison(ABC):
+    """Creates and deletes random worlds on one API server. A subclass compares the schedulers on one Pod."""
 
-    def __init__(self, api: Api, extender: Extender) -> None:
+    def __init__(self, api: Api) -> None:
         self._api = api
-        self._extender = extender
         self._numbers = count()
         self.judged: Counter[str] = Counter()
         """Counts of the Pods evaluated, the Pods placed, and each rejection reason."""
@@ -67,21 +69,66 @@ class Agreement:
             metadata = {"name": title, "labels": labels}
             await self._api.create({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
 
-    async def check(self, seed: int) -> list[str]:
+    async def check(self, seed: int, shapes: int = SHAPES) -> list[str]:
         """Create a world, evaluate and place Pods in it, and delete it. Return the differences."""
         rng = Random(seed)
         there = world(rng)
-        shapes = [pod(rng, f"shape-{number}", there.claims) for number in range(SHAPES)]
+        pods = [pod(rng, f"shape-{number}", there.claims) for number in range(shapes)]
         found: list[str] = []
         try:
             await self._make(there)
-            for shape in shapes:
-                found += [f"world {seed}, {shape['metadata']['name']}: {each}" for each in await self._pod(shape)]
+            for shape in pods:
+                found += [f"world {seed}, {shape['metadata']['name']}: {line}" for line in await self._pod(shape, rng)]
         finally:
             await self._clear()
         return found
 
-    async def _pod(self, shape: JSON) -> list[str]:
+    @abstractmethod
+    async def _pod(self, shape: JSON, rng: Random) -> list[str]:
+        """Return the differences for Pods of this shape."""
+
+    async def _create_pod(self, shape: JSON, prefix: str) -> str:
+        name = f"{prefix}-{next(self._numbers)}"
+        await self._api.create(_new({**shape, "metadata": shape["metadata"] | {"name": name}}))
+        return name
+
+    async def _make(self, there: World) -> None:
+        await in_parallel(
+            self._create(each) for each in (*there.nodes, *there.volumes, *there.claims, *there.csi_nodes)
+        )
+        await in_parallel(self._create(each) for each in there.pods)
+
+    async def _create(self, raw: JSON) -> None:
+        await self._api.send("POST", _collection(raw), _new(raw))
+        if raw["kind"] == "Pod" and "status" in raw:
+            await self._api.patch(
+                "Pod", raw["metadata"]["namespace"], raw["metadata"]["name"], {"status": raw["status"]}
+            )
+        if "deletionTimestamp" in raw["metadata"]:
+            await self._api.send("DELETE", path_of_object(raw), {"gracePeriodSeconds": 3600})
+
+    async def _objects(self) -> list[JSON]:
+        lists = await in_parallel(self._api.send("GET", path) for path in PLURALS.values())
+        return [{**each, "kind": kind} for kind, found in zip(PLURALS, lists, strict=True) for each in found["items"]]
+
+    async def _clear(self) -> None:
+        for namespace in NAMESPACES:
+            for plural in ("pods", "persistentvolumeclaims"):
+                path = f"/api/v1/namespaces/{namespace}/{plural}"
+                await self._api.send("DELETE", path, {"gracePeriodSeconds": 0})
+        for kind in ("Node", "PersistentVolume", "CSINode"):
+            await self._api.send("DELETE", PLURALS[kind], {"gracePeriodSeconds": 0})
+
+
+class Agreement(Comparison):
+    """Compares the default profiles, with an extender that sees kube-scheduler's feasible Nodes."""
+
+    def __init__(self, api: Api, extender: Extender) -> None:
+        super().__init__(api)
+        self._extender = extender
+
+    @override
+    async def _pod(self, shape: JSON, rng: Random) -> list[str]:
         different, verdict = await self._look(shape)
         for _ in range(ASKED_ANEW):
             if not different:
@@ -103,7 +150,7 @@ class Agreement:
         got, chosen = await service.judge(shape["metadata"]["namespace"], look)
         asked = next(each for each in objects if each["kind"] == "Pod" and each["metadata"]["name"] == look)
         want = judge(_world_of(objects), asked)
-        await self._api.send("DELETE", _path(asked), {"gracePeriodSeconds": 0})
+        await self._api.send("DELETE", path_of_object(asked), {"gracePeriodSeconds": 0})
         words = _as_kube_scheduler_counts(asked, got)
         self.judged["judged"] += 1
         self.judged.update(words)
@@ -149,38 +196,6 @@ class Agreement:
                     return str(there["spec"]["nodeName"])
                 await asyncio.sleep(0.01)
 
-    async def _create_pod(self, shape: JSON, prefix: str) -> str:
-        name = f"{prefix}-{next(self._numbers)}"
-        await self._api.create(_new({**shape, "metadata": shape["metadata"] | {"name": name}}))
-        return name
-
-    async def _make(self, there: World) -> None:
-        await in_parallel(
-            self._create(each) for each in (*there.nodes, *there.volumes, *there.claims, *there.csi_nodes)
-        )
-        await in_parallel(self._create(each) for each in there.pods)
-
-    async def _create(self, raw: JSON) -> None:
-        await self._api.send("POST", _collection(raw), _new(raw))
-        if raw["kind"] == "Pod" and "status" in raw:
-            await self._api.patch(
-                "Pod", raw["metadata"]["namespace"], raw["metadata"]["name"], {"status": raw["status"]}
-            )
-        if "deletionTimestamp" in raw["metadata"]:
-            await self._api.send("DELETE", _path(raw), {"gracePeriodSeconds": 3600})
-
-    async def _objects(self) -> list[JSON]:
-        lists = await in_parallel(self._api.send("GET", path) for path in PLURALS.values())
-        return [{**each, "kind": kind} for kind, found in zip(PLURALS, lists, strict=True) for each in found["items"]]
-
-    async def _clear(self) -> None:
-        for namespace in NAMESPACES:
-            for plural in ("pods", "persistentvolumeclaims"):
-                path = f"/api/v1/namespaces/{namespace}/{plural}"
-                await self._api.send("DELETE", path, {"gracePeriodSeconds": 0})
-        for kind in ("Node", "PersistentVolume", "CSINode"):
-            await self._api.send("DELETE", PLURALS[kind], {"gracePeriodSeconds": 0})
-
 
 def _collection(raw: JSON) -> str:
     namespace = raw["metadata"].get("namespace")
@@ -188,7 +203,7 @@ def _collection(raw: JSON) -> str:
     return path.replace("/v1/", f"/v1/namespaces/{namespace}/") if namespace else path
 
 
-def _path(raw: JSON) -> str:
+def path_of_object(raw: JSON) -> str:
     return f"{_collection(raw)}/{raw['metadata']['name']}"
 
 

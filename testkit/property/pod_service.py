@@ -8,13 +8,12 @@ from itertools import count
 from berth_server.api.ports import Listing
 from berth_server.api.requests import ExistingItem, FilterRequest, ScoreRequest
 from berth_server.api.results import Diagnosis, FilterResult, FilterRow, ScoreResult
-from berth_server.framework.engine import Engine
+from berth_server.app.wiring import engines_of
+from berth_server.config.file import Config
 from berth_server.framework.kinds import Kinds
-from berth_server.framework.profile import build
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.messages import PHRASES
-from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader, Replica
 from berth_server.placement.cycle.reads import filter_candidates, score_candidates
@@ -32,7 +31,7 @@ ALL = 1000
 class PodService:
     """The read-only part of the service. Its caches for Pod classes last as long as this object."""
 
-    def __init__(self) -> None:
+    def __init__(self, config: Config | None = None) -> None:
         clock = FakeClock()
         kinds = Kinds([pod_kind(Ownership())])
         self._decoder = kinds.decoder
@@ -40,7 +39,7 @@ class PodService:
         self.kinds = set(self._kinds)
         self._versions = count(1)
         self._ingest = Ingest(DeafStore(), ClusterState(), kinds, clock, NullLog())
-        engines = {"default": {"Pod": Engine(build("default", (), PLUGINS))}}
+        engines = engines_of(config or Config(), kinds)
         self._reader = Reader(self._ingest, kinds, engines, clock, Replica("test"))
 
     def translate(self, objects: Iterable[Json]) -> None:
@@ -66,6 +65,14 @@ class PodService:
         filtered = await filter_candidates(self._reader, FilterRequest(item, page_size=ALL))
         scored = await score_candidates(self._reader, ScoreRequest(item, limit=ALL))
         return _verdict(filtered, scored), filtered.diagnosis
+
+    async def weighted_scores(self, namespace: str, name: str) -> dict[str, dict[str, int]]:
+        """Return the scores above 0 of a known Pod, by feasible Node and then by plugin."""
+        scored = await score_candidates(self._reader, ScoreRequest(ExistingItem("Pod", namespace, name), limit=ALL))
+        return {
+            row.candidate.name: {score.plugin: score.weighted for score in row.scores if score.weighted}
+            for row in scored.rows
+        }
 
     def decide(self, namespace: str, name: str) -> str:
         """Return the Node that the scheduling cycle chooses with its class cache, or "" if there is none."""

@@ -10,7 +10,8 @@ from testkit.builders import Json
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.group_objects import pod_group, stage
 from testkit.harness import Harness
-from testkit.pods import node_json, pod_json, storage_json
+from testkit.pods import OURS, node_json, pod_json, storage_json
+from testkit.property.scheduler_configs import config_of, random_profile
 from testkit.volumes import COMPLETED, HOSTNAME, free_volume, mounts, waiting_claim
 
 NAME: Final = "name"
@@ -31,7 +32,9 @@ class World:
 async def random_world(rng: Random) -> World:
     """Start a service on a new cluster. Its driver has not seen the pending Pods."""
     nodes = [f"n{number}" for number in range(rng.randint(2, 3))]
-    harness = await stage(device_class(), _quota(rng), *(thing for node in nodes for thing in _node(rng, node)))
+    things = [device_class(), _quota(rng), *(thing for node in nodes for thing in _node(rng, node))]
+    # The Pods of the other scheduler, and the calls that name no Pod, keep the default profile.
+    harness = await stage(*things, config=config_of(random_profile(rng, OURS)) if rng.random() < 0.25 else None)
     if rng.random() < 0.4:
         await _wait_for_a_standing_reservation(harness)
 

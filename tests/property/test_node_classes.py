@@ -3,8 +3,13 @@
 from random import Random
 from typing import TYPE_CHECKING
 
+from berth_server.app.plugins import profiles_of
 from berth_server.framework.engine import Engine
+from berth_server.framework.profile import Profile
+from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.model.node import candidate_of
+from testkit.property.scheduler_configs import config_of, random_profile
 from tests.conftest import base_seed
 from tests.unit.kinds.pod.nodes_builders import PROFILE, node, pod, state_of
 
@@ -90,9 +95,20 @@ class Churn:
 
 def test_what_is_kept_of_a_class_is_what_a_new_look_gives() -> None:
     """Every decision has the same row and counts as without the cache, and the cache is not always empty."""
+    assert check_cache(Random(base_seed()), PROFILE, STEPS)
+
+
+def test_the_cache_is_right_under_any_profile() -> None:
     rng = Random(base_seed())
-    churn, engine, kept = Churn(rng), Engine(PROFILE), 0
-    for _ in range(STEPS):
+    for _ in range(25):
+        profiles = profiles_of(config_of(random_profile(rng, "random")), [pod_kind(Ownership())])
+        check_cache(rng, profiles["random"]["Pod"], 40)
+
+
+def check_cache(rng: Random, profile: Profile, steps: int) -> int:
+    """Return the sum of the sizes of the cache."""
+    churn, engine, kept = Churn(rng), Engine(profile), 0
+    for _ in range(steps):
         for _ in range(rng.choice((0, 1, 1, 2, 7))):
             churn.happen()
         item = rng.choice(CLASSES)
@@ -100,7 +116,7 @@ def test_what_is_kept_of_a_class_is_what_a_new_look_gives() -> None:
         kept += len(engine.classes)
         decision = engine.decide(cached := engine.cycle(item, view))
         counts = list(decision.counts)
-        cycle = Engine(PROFILE).cycle(item, view)
+        cycle = Engine(profile).cycle(item, view)
         codes = cycle.filter().tolist()
 
         assert decision.row == cycle.choose()
@@ -108,4 +124,4 @@ def test_what_is_kept_of_a_class_is_what_a_new_look_gives() -> None:
         assert counts[0] == codes.count(0)
         assert all(counts[code] == codes.count(code) for code in set(codes))
         assert sum(counts) == len(codes)
-    assert kept
+    return kept

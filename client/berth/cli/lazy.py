@@ -18,6 +18,7 @@ _GLOBAL: Final = (
     "--cluster",
     "--kubeconfig",
     "--config",
+    "--scheduler-config",
     "--context",
     "--timeout",
 )

@@ -99,6 +99,13 @@ def _with_session(command: F, *, is_read: bool) -> F:
         help="Server configuration, for --cluster.",
     )
     @click.option(
+        "--scheduler-config",
+        default="",
+        hidden=not is_read,
+        metavar="FILE",
+        help="kube-scheduler's configuration, for --cluster.",
+    )
+    @click.option(
         "-s", "--server", metavar="HOST:PORT", help="Server address, or unix:///PATH.  [default: 127.0.0.1:50051]"
     )
     @click.option("--context", metavar="NAME", help=_CONTEXT_OF_READS if is_read else _CONTEXT)
@@ -110,6 +117,7 @@ def _with_session(command: F, *, is_read: bool) -> F:
         cluster: tuple[str, ...],
         kubeconfig: str,
         config: str,
+        scheduler_config: str,
         server: str | None,
         context: str | None,
         timeout: float,
@@ -129,9 +137,10 @@ def _with_session(command: F, *, is_read: bool) -> F:
         target = Target(cluster[0] if cluster else "", kubeconfig, server, context, kwargs.pop("namespace", None))
         everywhere = kwargs.get("everywhere", False)
         session = target.session(os.environ, timeout, may_fall_back=may_fall_back, everywhere=everywhere)
-        if config and not session.cluster:
-            raise click.UsageError("--config goes with --cluster: a server uses its own configuration")
-        return command(replace(session, more=cluster[1:], config=config), **kwargs)
+        if (config or scheduler_config) and not session.cluster:
+            flag = "--config" if config else "--scheduler-config"
+            raise click.UsageError(f"{flag} goes with --cluster: a server uses its own configuration")
+        return command(replace(session, more=cluster[1:], config=config, scheduler_config=scheduler_config), **kwargs)
 
     return wrapped  # type: ignore[return-value]  # click's decorators keep no signature
 

@@ -62,6 +62,7 @@ class Session:
         kubernetes: The real cluster to read, if `cluster` is `kubernetes`.
         more: The further values of a repeated --cluster.
         config: The server configuration file whose profiles apply to `cluster`; empty for the default profile.
+        scheduler_config: The KubeSchedulerConfiguration whose profiles apply to `cluster`, if any.
     """
 
     settings: Settings
@@ -70,6 +71,7 @@ class Session:
     kubernetes: Kubernetes | None = None
     more: tuple[str, ...] = ()
     config: str = ""
+    scheduler_config: str = ""
 
     def about(self, *subjects: str) -> Self:
         """Return a session that knows what the command will query, and so which permissions a direct read needs.
@@ -166,6 +168,7 @@ class Session:
             *self.more,
             deadline=self.timeout,
             config=self.config,
+            scheduler_config=self.scheduler_config,
             progress=progress.show,
             note=progress.note,
         )
@@ -179,6 +182,7 @@ class Session:
             seconds=self.timeout,
             progress=progress.show,
             config=self.config,
+            scheduler_config=self.scheduler_config,
         )
         target, warnings = await stack.enter_async_context(opened)
         for line in warnings:

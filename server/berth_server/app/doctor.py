@@ -16,8 +16,10 @@ from cryptography import x509
 from berth.cli.findings import Finding, State, print_findings
 from berth.manifests.limits import problem_of, read_bytes
 from berth_server.api.ports import KubeError
+from berth_server.app.kube_scheduler import RACE, preemption_warnings, remedy_of, rival_lease
 from berth_server.app.needs import needed_rights
-from berth_server.app.wiring import DEFAULT_NAMESPACE, USER_AGENT, StartError, groups_of, kinds_of
+from berth_server.app.plugins import filter_warnings
+from berth_server.app.wiring import USER_AGENT, StartError, engines_of, groups_of, kinds_of, lease_namespace
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.framework.kinds import Kinds
@@ -48,7 +50,7 @@ def doctor(settings: Settings, config: Config) -> None:
 
 async def examine(settings: Settings, config: Config, *, now: int | None = None) -> AsyncIterator[Finding]:
     """Run the checks and yield their findings. `now` is this machine's wall clock in microseconds."""
-    for finding in _certificates(settings):
+    for finding in (*_certificates(settings), *_profiles(settings, config)):
         yield finding
     source = Source(settings.kubeconfig, settings.context)
     try:
@@ -72,7 +74,7 @@ async def _cluster(
     yield Finding("connection", State.OK, f"{connection.server} is {version}")
     here = now if now is not None else round(datetime.now(UTC).timestamp() * SECOND)
     yield _clock(here, there)
-    namespace = settings.lease_namespace or source.namespace or DEFAULT_NAMESPACE
+    namespace = lease_namespace(settings, source)
     try:
         unserved = {each.api for each in kinds.followed.values() if not await serves(connection, each.api)}
         for followed in kinds.followed.values():
@@ -93,8 +95,10 @@ async def _cluster(
             if not granted and right.fallback and await checkup.may(replace(right, verb=right.fallback)):
                 limitation = f"Berth uses {right.fallback}, which no built-in FlowSchema prioritizes"
             yield _right(right, limitation, granted=granted, served=right.api not in unserved)
-        async for finding in _leases(settings, checkup, namespace, here if there is None else there):
+        async for finding in _leases(settings, checkup, namespace, there or here):
             yield finding
+        if (rival := rival_lease(settings, config, namespace)) is not None:
+            yield await _kube_scheduler(checkup, *rival, there or here)
     except KubeError as error:
         yield Finding("connection", State.FAILED, str(error), "Run doctor again: the API server did not answer.")
 
@@ -165,6 +169,26 @@ async def _leases(settings: Settings, checkup: Checkup, namespace: str, now: int
                 f"{where}/{KRUNTIMES_LEASE} is held by {_holder(record, now)}",
                 f"Stop that scheduler, or share its Lease: --lease-name {KRUNTIMES_LEASE} --lease-namespace {where}.",
             )
+
+
+async def _kube_scheduler(checkup: Checkup, namespace: str, name: str, now: int) -> Finding:
+    title, leases = f"{namespace}/{name}", await checkup.leases(name, namespace)
+    if leases is None:
+        remedy = f"To see whether kube-scheduler runs, allow Berth to get the Lease {title}."
+        return Finding("lease", State.WARNING, f"may not read {title}", remedy)
+    record = leases.get(namespace)
+    if record is not None and record.holder and _age(record, now) < ALIVE_SECONDS:
+        message = f"{RACE}: {title} is held by {_holder(record, now)}"
+        return Finding("lease", State.FAILED, message, remedy_of(namespace, name))
+    return Finding("lease", State.OK, f"kube-scheduler does not renew {title}")
+
+
+def _profiles(settings: Settings, config: Config) -> Iterator[Finding]:
+    """Build the profiles as `serve` does. Raises StartError."""
+    for warning in filter_warnings(engines_of(config, Kinds(kinds_of(settings, config)))):
+        yield Finding("profiles", State.WARNING, warning, "To turn off only a score, leave the plugin's filter on.")
+    for warning in preemption_warnings(settings, config):
+        yield Finding("profiles", State.WARNING, warning, "Set preemption.enabled to true or false.")
 
 
 def _holder(record: LeaseRecord, now: int) -> str:

@@ -20,6 +20,7 @@ from berth_server.app.decision_log import log_decisions
 from berth_server.app.demo.kubelet import Kubelet
 from berth_server.app.demo.play import Play
 from berth_server.app.dump_records import RECORDS
+from berth_server.app.kube_scheduler import preemption_warnings, rival_lease, watch_rival
 from berth_server.app.leadership import Candidacy
 from berth_server.app.plugins import filter_warnings, keep_metadata, names_in, observe_plugins, profiles_of
 from berth_server.app.traced import TracedEngine
@@ -59,6 +60,7 @@ from berth_server.placement.service import Dependencies, PlacementService
 
 if TYPE_CHECKING:
     from berth_server.kube.client.connection import Connection
+    from berth_server.kube.client.credentials import Source
 
 
 class StartError(Exception):
@@ -111,7 +113,8 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
     """Return the enabled adapters, for Runs, Pods or both. Raises StartError if both are off, or for a plugin."""
     kinds: list[Kind] = [] if config.run_mode == "off" else [run_kind(required=config.run_mode == "schedule")]
     pods = config.pods
-    on_cluster = "off" if settings.extender_listen is None else "read"
+    needs_pods = settings.extender_listen is not None or any(profile.scheduler_names for profile in config.profiles)
+    on_cluster = "read" if needs_pods else "off"
     mode = pods.mode or (on_cluster if settings.cluster == KUBERNETES else "schedule")
     if mode != "off":
         schedulers = frozenset(pods.scheduler_names if mode == "schedule" else ())
@@ -173,7 +176,7 @@ def build_parts(
     tracer = _tracer(settings)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     engines = engines_of(config, kinds, tracer)
-    for warning in filter_warnings(engines):
+    for warning in (*filter_warnings(engines), *preemption_warnings(settings, config)):
         log.warning(warning)
     registry = CollectorRegistry()
     metrics = metrics_of(registry, kinds, engines)
@@ -210,6 +213,8 @@ def build_parts(
         "upkeep": lambda: upkeep(service, config.queue, rescues=settings.rescue_scheduled),
         **cluster.background,
     }
+    if cluster.connection is not None:
+        background |= _rival_watch(settings, config, cluster.connection, clock, log)
     if settings.log_decisions:
         background["decision log"] = lambda: log_decisions(service, log)
     return Parts(
@@ -225,6 +230,23 @@ def build_parts(
         cluster.candidacy,
         _access_control(settings, config, cluster.connection, clock, log),
     )
+
+
+def lease_namespace(settings: Settings, source: "Source") -> str:
+    """Return the namespace of the leader election Lease."""
+    return settings.lease_namespace or source.namespace or DEFAULT_NAMESPACE
+
+
+def _rival_watch(
+    settings: Settings, config: Config, connection: "Connection", clock: Clock, log: Log
+) -> dict[str, Background]:
+    from berth_server.kube.client.credentials import Source  # noqa: PLC0415 - imports aiohttp
+    from berth_server.kube.election.lease import LeaseClient  # noqa: PLC0415
+
+    lease = rival_lease(settings, config, lease_namespace(settings, Source(settings.kubeconfig, settings.context)))
+    if lease is None:
+        return {}
+    return {"kube-scheduler's Lease": lambda: watch_rival(LeaseClient(connection, *lease).read, lease, clock, log)}
 
 
 def _access_control(
@@ -274,9 +296,7 @@ def _kubernetes(
     elector: Elector | None = None
     timeout = None
     if replica.elects:
-        lease = LeaseClient(
-            connection, settings.lease_namespace or source.namespace or DEFAULT_NAMESPACE, settings.lease_name
-        )
+        lease = LeaseClient(connection, lease_namespace(settings, source), settings.lease_name)
         # Slow writes ask for a longer Lease at once, and get only the time that it already covers.
         timeout = WriteTimeout(clock.monotonic, election.covered, grown=renew_lease)
         elector = Elector(lease, election, boot, log, wanted_extra=timeout.wanted)

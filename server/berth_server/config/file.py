@@ -4,7 +4,7 @@ Plugin names and arguments are validated later, when `app.wiring` builds the pro
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Annotated, Any, Final
 
 from msgspec import Meta
@@ -12,7 +12,7 @@ from msgspec import Meta
 from berth.manifests.schema import SchemaError, Text, convert
 from berth_server.config.faults import ConfigError
 from berth_server.config.groups import OFF, GroupsConfig
-from berth_server.config.kinds import PodsConfig, RunMode, SchedulerName
+from berth_server.config.kinds import KUBE_SCHEDULER_LEASE, PodsConfig, RunMode, SchedulerName
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.queue import QueueConfig
 from berth_server.config.settings import FILE_SETTINGS
@@ -20,6 +20,8 @@ from berth_server.config.strict_yaml import load_yaml
 from berth_server.config.values import Count
 
 DEFAULT_PROFILE: Final = "default"
+PLUGIN_GROUP: Final = "berth.plugins"
+"""The entry-point group of the custom plugins."""
 RENAMED: Final = {"certificates": "certificateUsers"}
 """Deprecated top-level keys, which still work, and their replacements."""
 _NO_DEFAULT: Final = (
@@ -65,6 +67,15 @@ class ProfileConfig:
 
 
 @dataclass(frozen=True, slots=True)
+class SchedulerImport:
+    """What Berth takes from a configuration file of kube-scheduler."""
+
+    profiles: tuple[ProfileConfig, ...]
+    lease: str
+    warnings: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class CertificateUser:
     """The Kubernetes user that a name in a client certificate maps to."""
 
@@ -91,6 +102,8 @@ class Config:
     run_mode: RunMode = "auto"
     queue: QueueConfig = field(default_factory=QueueConfig)
     preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
+    scheduler_lease: str = KUBE_SCHEDULER_LEASE
+    """The Lease of kube-scheduler, as namespace/name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +146,7 @@ class _Sections:
     certificate_users: Mapping[str, CertificateUser] = field(default_factory=dict)
 
 
-def parse_config(text: str) -> Config:
+def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
     """Parse the text of a configuration file. Raises ConfigError with all errors and their paths in the file."""
     try:
         data = load_yaml(text)
@@ -150,7 +163,7 @@ def parse_config(text: str) -> Config:
     if all(profile.name != DEFAULT_PROFILE for profile in profiles):
         warnings += [_NO_DEFAULT] if profiles else []
         profiles.insert(0, ProfileConfig(DEFAULT_PROFILE))
-    return Config(
+    config = Config(
         profiles=tuple(profiles),
         settings={key: value for key, value in (data or {}).items() if key in FILE_SETTINGS and value is not None},
         pods=sections.kinds.pod,
@@ -161,6 +174,33 @@ def parse_config(text: str) -> Config:
         queue=sections.queue,
         preemption=sections.preemption,
     )
+    if imported is None:
+        return config
+    match data:
+        case {"kinds": {"pod": {"schedulerNames": list()}}}:
+            return _with_imported(config, imported, config.pods.scheduler_names)
+        case _:
+            return _with_imported(config, imported, ())  # the default name may belong to another Berth
+
+
+def _with_imported(config: Config, imported: SchedulerImport, own_names: tuple[str, ...]) -> Config:
+    """Add kube-scheduler's profiles. In mode `schedule`, Berth schedules their names and `own_names`."""
+    names = [name for profile in imported.profiles for name in profile.scheduler_names]
+    taken = {own.name for own in config.profiles} - {DEFAULT_PROFILE}
+    taken.update(name for own in config.profiles for name in own.scheduler_names)
+    faults = [
+        f"profiles: {name!r} has a profile in the file of --scheduler-config too; keep only one of the two"
+        for name in names
+        if name in taken
+    ]
+    if config.pods.mode == "off":
+        faults.append("kinds.pod.mode: --scheduler-config is about Pods; set it to read or schedule")
+    if config.pods.mode == "schedule" and (both := set(names) & set(config.pods.extended_schedulers)):
+        faults.append(f"kinds.pod.extendedSchedulers: must not name {min(both)}, which Berth schedules")
+    if faults:
+        raise ConfigError(faults)
+    pods = replace(config.pods, scheduler_names=tuple(dict.fromkeys((*own_names, *names))))
+    return replace(config, profiles=config.profiles + imported.profiles, pods=pods, scheduler_lease=imported.lease)
 
 
 def _rename_deprecated(data: dict[Any, Any]) -> list[str]:

@@ -9,6 +9,8 @@ Mode = Literal["off", "read", "schedule"]
 RunMode = Literal["auto", "schedule", "off"]
 """With `auto`, Berth schedules Runs whenever their API is served. With `schedule`, it is also not ready until then."""
 DEFAULT_SCHEDULER_NAME: Final = "berth"
+KUBE_SCHEDULER_NAME: Final = "default-scheduler"
+KUBE_SCHEDULER_LEASE: Final = "kube-system/kube-scheduler"
 SchedulerName = Annotated[str, Meta(min_length=1, max_length=63, description="a name of 1 to 63 characters")]
 _SchedulerNames = Annotated[
     tuple[SchedulerName, ...],

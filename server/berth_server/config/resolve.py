@@ -1,12 +1,11 @@
 """Combines flags, environment variables and the configuration file into the server's settings."""
 
 from collections.abc import Iterator, Mapping
-from pathlib import Path
 from typing import Any
 
-from berth.manifests.limits import problem_of, read_bytes
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import Config, parse_config
+from berth_server.config.file import Config
+from berth_server.config.loading import load_config
 from berth_server.config.options import Given, flag_of, given_values, parse_values
 from berth_server.config.settings import FILE_SETTINGS, KUBERNETES, Settings
 
@@ -15,13 +14,17 @@ def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Setti
     """Return the settings and the parsed configuration file. Raises ConfigError with all errors."""
     faults: list[str] = []
     path = flags.get("config") or environ.get("BERTH_CONFIG")
-    config = _load(Path(path), faults) if path else Config()
+    try:
+        config = load_config(path, flags.get("scheduler_config") or environ.get("BERTH_SCHEDULER_CONFIG"))
+    except ConfigError as error:
+        config, faults = Config(), list(error.faults)
     given = {FILE_SETTINGS[key]: Given(f"{path}: {key}", raw) for key, raw in config.settings.items()}
     given |= given_values(Settings, {**flags, "config": str(path) if path else None}, environ)
     values = parse_values(Settings, given, faults)
     faults.extend(_contradictions(values))
     if not faults:
-        faults.extend(_extender_faults(Settings(**values), config))
+        settings = Settings(**values)
+        faults += [*_extender_faults(settings, config), *_unsupported(settings, config)]
     if faults:
         raise ConfigError(faults)
     if values.get("role") == "reader":
@@ -29,16 +32,13 @@ def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Setti
     return Settings(**values), config
 
 
-def _load(path: Path, faults: list[str]) -> Config:
-    try:
-        return parse_config(read_bytes(path).decode())
-    except ConfigError as error:
-        faults.extend(f"{path}: {fault}" for fault in error.faults)
-    except UnicodeDecodeError:
-        faults.append(f"{path}: is not UTF-8 text")
-    except OSError as error:
-        faults.append(f"{path}: {problem_of(error)}")
-    return Config()
+def _unsupported(settings: Settings, config: Config) -> Iterator[str]:
+    """A server must not place Pods by only a part of their rules. The CLI adds a caveat to its answers instead."""
+    for part in dict.fromkeys(part for profile in config.profiles for part in profile.unsupported):
+        yield (
+            f"{settings.scheduler_config}: Berth cannot run {part}: remove it from the file,"
+            " or install a plugin of Berth that does its work"
+        )
 
 
 def _contradictions(values: Mapping[str, Any]) -> Iterator[str]:

@@ -141,6 +141,7 @@ class Settings:
         flag_value="true",
     )
     config: Path | None = option(None, parse_path, "FILE", "The YAML configuration file.", in_file=False)
+    scheduler_config: Path | None = _file("A KubeSchedulerConfiguration, or its ConfigMap, whose profiles Berth uses.")
     log_format: Literal["json", "text"] | None = choice(None, "json|text", LOG_FORMAT_HELP)
     reflection: bool = option(True, _truth, "true|false", "Serve gRPC reflection, which grpcurl uses (default true).")
     kubeconfig: str = option(

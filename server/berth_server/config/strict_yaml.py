@@ -4,6 +4,7 @@ It returns only plain data (maps, lists, strings, numbers, booleans, null), neve
 """
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
 import yaml
@@ -31,9 +32,22 @@ class _Loader(settings_yaml.Loader):
 
 def load_yaml(text: str) -> Any:
     """Return the one document in `text`, or None if it is empty. Raises ValueError that names the line or the path."""
+    with _worded_errors(text):
+        return settings_yaml.load_yaml(text, _Loader)
+
+
+def load_yaml_documents(text: str) -> list[Any]:
+    """Return all documents in `text`. Raises ValueError as `load_yaml` does."""
+    with _worded_errors(text):
+        settings_yaml.check_size(text)
+        return list(yaml.load_all(text, _Loader))
+
+
+@contextmanager
+def _worded_errors(text: str) -> Iterator[None]:
     try:
         try:
-            return settings_yaml.load_yaml(text, _Loader)
+            yield
         except (yaml.scanner.ScannerError, yaml.parser.ParserError):
             # PyYAML's own parser is much slower than libyaml, but its errors say what it found.
             settings_yaml.check_size(text, yaml.SafeLoader)

@@ -9,7 +9,7 @@ from berth_server.config.kinds import PodsConfig
 
 KNOWN_KEYS = (
     "profiles, kinds, groups, queue, preemption, "
-    "certificateUsers, cluster, listen, metricsListen, driver, role, asOf, play, logFormat, "
+    "certificateUsers, cluster, listen, metricsListen, driver, role, asOf, play, schedulerConfig, logFormat, "
     "reflection, kubeconfig, context, events, logDecisions, rescueScheduled, traces, "
     "leaderElect, leaseName, leaseNamespace, advertise, tlsCertFile, tlsKeyFile, tlsClientCaFile, healthListen, "
     "metricsTokenFile, metricsTls, auth, extenderListen, extenderClientCaFile, extenderProfile"

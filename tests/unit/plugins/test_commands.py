@@ -125,7 +125,7 @@ def test_a_simulation_applies_the_plugin_to_new_items_and_copied_nodes(ask, tmp_
 def test_config_needs_a_cluster():
     assert "--config goes with --cluster" in berth("why", "a", "--config", "c.yaml").stderr
     assert (
-        "c.yaml: No such file"
+        "c.yaml: no such file"
         in berth("why", "a", "--cluster", str(EXAMPLE / "cluster.yaml"), "--config", "c.yaml").stderr
     )
 

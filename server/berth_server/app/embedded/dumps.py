@@ -1,7 +1,7 @@
 """Builds a service from a dump, for `berth replay` and `--cluster dump.json`. It connects to no cluster."""
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
@@ -10,7 +10,7 @@ import msgspec
 from prometheus_client import CollectorRegistry
 
 from berth.manifests.faults import Fault
-from berth.manifests.limits import OUT_OF_MEMORY, read_bytes
+from berth.manifests.limits import OUT_OF_MEMORY
 from berth.manifests.sources import File, files
 from berth_server.api.decisions import Result
 from berth_server.api.errors import PlacementError
@@ -19,7 +19,8 @@ from berth_server.app.embedded.log import StdlibLog
 from berth_server.app.plugins import observe_plugins, reads_in
 from berth_server.app.wiring import Parts, StartError, engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import Config, parse_config
+from berth_server.config.file import Config, ProfileConfig
+from berth_server.config.loading import load_config
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.contracts import CustomPluginError, PluginError
@@ -39,15 +40,19 @@ from berth_server.placement.context.reader import Replica
 from berth_server.placement.service import Dependencies, PlacementService
 
 
-def restored_parts(file: File, log: Log, note: Callable[[str], None], config: str = "") -> Parts:
+def restored_parts(
+    file: File, log: Log, note: Callable[[str], None], config: str = "", scheduler_config: str = ""
+) -> Parts:
     """Build a service that answers reads as the dumped server did, with a stopped clock. Raises StartError.
 
     The profiles and the settings of preemption in the file `config`, if any, replace those of the dump.
     """
-    given = read_config(config, note) if config else None
+    given = read_config(config, note, scheduler_config) if config or scheduler_config else None
     with _reading(file.name):
         dump = read(file.data, RECORDS)
         header = dump.header
+        if given is not None and not config:
+            given = replace(given, profiles=_overlaid(header.config.profiles, given.profiles[1:]))
         parts = _parts(header, given, StoppedClock(header.wall, header.monotonic), log)
         Restored(parts.service, _marked(dump, parts.service.kinds) if given else dump)
     if header.redacted:
@@ -100,13 +105,25 @@ def _plugin_notes(dump: Dump, service: PlacementService) -> Iterator[str]:
             yield f"plugin {name} reads annotations, and this dump has only those that its server's plugins read"
 
 
-def read_config(path: str, warn: Callable[[str], None]) -> Config:
-    """Return the defaults with the profiles and preemption settings of a configuration file. Raises StartError."""
-    with _reading(path):
-        config = parse_config(read_bytes(path).decode(errors="replace"))
+def read_config(path: str, warn: Callable[[str], None], scheduler_path: str = "") -> Config:
+    """Return the defaults with the profiles and preemption settings of the given files. Raises StartError."""
+    try:
+        config = load_config(path, scheduler_path)
+    except ConfigError as error:
+        raise StartError(str(error)) from None
     for warning in config.warnings:
-        warn(f"{path}: {warning}")
+        warn(warning)
     return Config(config.profiles, preemption=config.preemption)
+
+
+def _overlaid(dumped: Sequence[ProfileConfig], imported: Sequence[ProfileConfig]) -> tuple[ProfileConfig, ...]:
+    """Return the profiles of a dump with those of kube-scheduler's file, which win their names."""
+    taken = {name for profile in imported for name in profile.scheduler_names}
+    kept = (
+        replace(profile, scheduler_names=tuple(name for name in profile.scheduler_names if name not in taken))
+        for profile in dumped
+    )
+    return tuple({profile.name: profile for profile in (*kept, *imported)}.values())
 
 
 def _load(source: str) -> Dump:

@@ -14,6 +14,7 @@ from berth_server.api.ports import KubeError, RefusedError
 from berth_server.app.embedded.gaps import GapError, Gaps
 from berth_server.app.embedded.log import StdlibLog
 from berth_server.app.embedded.server import config_of, listening
+from berth_server.app.plugins import filter_warnings
 from berth_server.app.wiring import ClusterAccess, StartError, build_parts, groups_of, kinds_of
 from berth_server.config.groups import OFF, VERSIONS, GroupsConfig
 from berth_server.config.settings import Settings
@@ -51,11 +52,12 @@ async def serving(
     seconds: float,
     progress: Callable[[str], None],
     config_file: str = "",
+    scheduler_file: str = "",
 ) -> AsyncIterator[tuple[str, list[str]]]:
     """See `berth.embedded.snapshot`. Raises StartError."""
     source, total = Source(kubeconfig, context, like_kubectl=True), 0
     warnings: list[str] = []
-    given = config_of(config_file, warnings.append)
+    given = config_of(config_file, scheduler_file, warnings.append)
 
     def count(objects: int) -> None:
         nonlocal total
@@ -83,6 +85,7 @@ async def serving(
     # appear expired because this machine's clock is wrong.
     as_of = datetime.now(UTC) if server_time is None else instant(server_time)
     parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=ClusterAccess(store, f"a snapshot of {source}", as_of))
+    warnings += filter_warnings(parts.service.reader.engines)
     try:
         async with listening(parts, grace=1.0) as server:
             await server.set_synced(synced=True)

@@ -16,6 +16,7 @@ from tempfile import TemporaryDirectory
 from berth_server.app.embedded.cluster import EmbeddedCluster
 from berth_server.app.embedded.dumps import read_config, restored_parts
 from berth_server.app.embedded.log import StdlibLog
+from berth_server.app.plugins import filter_warnings
 from berth_server.app.wiring import ClusterAccess, Parts, StartError, build_parts, groups_of, kinds_of
 from berth_server.config.addresses import UnixAddress
 from berth_server.config.file import Config
@@ -37,6 +38,7 @@ async def serving(
     *more: str,
     driver: bool = False,
     config: str = "",
+    scheduler_config: str = "",
     progress: Callable[[str], None] | None = None,
     note: Callable[[str], None] | None = None,
 ) -> AsyncIterator[EmbeddedCluster]:
@@ -49,7 +51,7 @@ async def serving(
     reporter = LoadReporter(
         progress or LoadReporter().progress, note or partial(logging.getLogger(__name__).warning, "note: %s")
     )
-    parts, lacking = _build((cluster, *more), config, reporter, driver=driver)
+    parts, lacking = _build((cluster, *more), config, scheduler_config, reporter, driver=driver)
     tasks: list[asyncio.Task[None]] = []
     placing = Driver(parts.service, StdlibLog()) if driver else None
     driving = None
@@ -96,21 +98,21 @@ async def listening(parts: Parts, *, grace: float = 0.0) -> AsyncIterator[RpcSer
             await server.stop(grace)
 
 
-def config_of(path: str, warn: Callable[[str], None], *, driver: bool = False) -> Config:
-    """Return the configuration for the file at `path`, if any. Only a driver may evict. Raises StartError."""
-    config = read_config(path, warn) if path else Config()
+def config_of(path: str, scheduler_path: str, warn: Callable[[str], None], *, driver: bool = False) -> Config:
+    """Return the configuration of the given files, if any. Only a driver may evict. Raises StartError."""
+    config = read_config(path, warn, scheduler_path)
     return config if driver else replace(config, preemption=replace(config.preemption, enabled=None))
 
 
 def _build(
-    sources: tuple[str, ...], config_file: str, reporter: LoadReporter, *, driver: bool
+    sources: tuple[str, ...], config_file: str, scheduler_file: str, reporter: LoadReporter, *, driver: bool
 ) -> tuple[Parts, frozenset[str]]:
     """Return the server's parts, and the kinds about which the files say nothing."""
     if KUBERNETES in sources:
         raise StartError("an embedded server cannot use a live cluster: pass a file, a folder, or -")
     warnings: list[str] = []
     settings = Settings(cluster=sources[0], metrics_listen=None, driver="off")
-    config = config_of(config_file, warnings.append, driver=driver)
+    config = config_of(config_file, scheduler_file, warnings.append, driver=driver)
     kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     scheme = Scheme(kinds.followed, kinds.decoder)
     try:
@@ -118,7 +120,7 @@ def _build(
     except IsDumpError as error:
         if driver:
             raise StartError(f"{sources[0]}: a dump is read-only; serve it without a driver") from None
-        return restored_parts(error.file, StdlibLog(), reporter.note, config_file), frozenset()
+        return restored_parts(error.file, StdlibLog(), reporter.note, config_file, scheduler_file), frozenset()
     except ManifestError as error:
         raise StartError(str(error)) from None
     for warning in warnings:  # not earlier, because a dump reports them itself
@@ -127,4 +129,7 @@ def _build(
     store = EmbeddedStore(scheme)
     store.load(loaded.objects)
     cluster = ClusterAccess(store, ", ".join(sources), loaded.as_of)
-    return build_parts(settings, config, StdlibLog(), cluster=cluster), loaded.lacking
+    parts = build_parts(settings, config, StdlibLog(), cluster=cluster)
+    for warning in filter_warnings(parts.service.reader.engines):
+        reporter.note(warning)
+    return parts, loaded.lacking

@@ -14,12 +14,11 @@ from typing import Any, Final, get_type_hints
 import msgspec
 
 from berth import plugins
-from berth_server.config.file import PluginConfig
+from berth_server.config.file import PLUGIN_GROUP, PluginConfig
 from berth_server.framework.custom.adapters import Adapter, adapted
 from berth_server.framework.custom.calls import problem_of
 from berth_server.framework.profile import ProfileError
 
-GROUP: Final = "berth.plugins"
 MAX_REASONS: Final = 16
 _KINDS: Final = ("Pod", "Run")
 _REASON: Final = re.compile(r"[A-Z][A-Za-z0-9]{0,62}")
@@ -29,7 +28,7 @@ _ROLES: Final = (plugins.Filter, plugins.Score, plugins.ArrayFilter, plugins.Arr
 def load(choices: Iterable[PluginConfig], built_in: Collection[str]) -> list[Adapter]:
     """Return the enabled custom plugins among `choices`, in their order. `built_in` are the other plugins' names."""
     wanted = [choice for choice in choices if choice.name not in built_in]
-    installed = entry_points(group=GROUP) if wanted else ()
+    installed = entry_points(group=PLUGIN_GROUP) if wanted else ()
     found = []
     for choice in wanted:
         points = [point for point in installed if point.name == choice.name]
@@ -37,7 +36,7 @@ def load(choices: Iterable[PluginConfig], built_in: Collection[str]) -> list[Ada
             known = ", ".join([*built_in, *sorted({point.name for point in installed})])
             raise ProfileError(
                 f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {known}. "
-                f"To add one, install the package that has it in the entry-point group {GROUP}"
+                f"To add one, install the package that has it in the entry-point group {PLUGIN_GROUP}"
             )
         if len(values := sorted({point.value for point in points})) > 1:
             raise ProfileError(f"{choice.path}: several packages have this plugin ({', '.join(values)}); keep only one")

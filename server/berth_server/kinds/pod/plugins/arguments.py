@@ -1,12 +1,16 @@
 """The schemas of the plugins' arguments. Names and limits are those of kube-scheduler's `pluginConfig`."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Annotated, Any, Literal
 
+import numpy as np
 from msgspec import Meta
 
 from berth.manifests.schema import SchemaError, Text, convert
-from berth_server.framework.contracts import ArgumentError
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError
+from berth_server.state.pool import Int64s
 
 Percent = Annotated[int, Meta(ge=0, le=100)]
 StrategyType = Literal["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"]
@@ -51,3 +55,16 @@ def argument(name: str, value: object, schema: Any) -> Any:
         return convert(value, schema, name)
     except SchemaError as error:
         raise ArgumentError(error.faults[0]) from None
+
+
+def interpolated(name: str, shape: Sequence[ShapePoint]) -> Int64s:
+    """Return the score, 0 to 100, of each utilization from 0 to 100 percent. Raises ArgumentError."""
+    if not shape or any(left.utilization >= right.utilization for left, right in pairwise(shape)):
+        raise ArgumentError(f"{name}: needs points with rising utilization")
+    scores = np.full(MAX_NODE_SCORE + 1, 10 * shape[0].score, np.int64)
+    for left, right in pairwise(shape):
+        width, rise = right.utilization - left.utilization, 10 * (right.score - left.score)
+        for step in range(1, width + 1):
+            scores[left.utilization + step] = 10 * left.score + int(rise * step / width)  # Go rounds toward zero
+    scores[shape[-1].utilization :] = 10 * shape[-1].score
+    return scores

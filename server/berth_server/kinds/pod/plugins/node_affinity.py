@@ -6,9 +6,9 @@ from typing import Any, ClassVar
 
 import numpy as np
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes
-from berth_server.kinds.pod.model.node_masks import any_term, term_rows
-from berth_server.kinds.pod.model.node_selectors import compile_node_selector
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable
+from berth_server.kinds.pod.model.node_masks import Mask, any_term, term_rows
+from berth_server.kinds.pod.model.node_selectors import NodeTerm, compile_node_selector
 from berth_server.kinds.pod.model.spec import needs_of, preferred_nodes
 from berth_server.kinds.pod.plugins.arguments import argument
 from berth_server.kinds.pod.plugins.flat import Flat
@@ -36,7 +36,7 @@ class _Prepared:
     weights: Int64s
 
 
-class NodeAffinity(Flat):
+class NodeAffinity(Flat, Configurable):
     """Filter: nodeSelector and required node affinity. Score: the sum of the weights of the preferred terms."""
 
     NAME: ClassVar[str] = "NodeAffinity"
@@ -50,10 +50,15 @@ class NodeAffinity(Flat):
         "node(s) didn't match scheduler-enforced node affinity",
     )
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, CHANGED)
-    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"addedAffinity": ()}
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"addedAffinity": (), "onlyNodeNames": ()}
 
-    def __init__(self, addedAffinity: Any = None) -> None:  # noqa: N803 -- the name in kube-scheduler's profiles
-        """`addedAffinity` is a node affinity that applies to every Pod, on top of its own."""
+    def __init__(self, addedAffinity: Any = None, *, onlyNodeNames: object = False) -> None:  # noqa: N803 -- profile keys
+        """`addedAffinity` is a node affinity that applies to every Pod, on top of its own.
+
+        With `onlyNodeNames`, the filter checks only what kube-scheduler's PreFilter does.
+        """
+        self._only_names = argument("onlyNodeNames", onlyNodeNames, bool)
+        self.disabled_checks = (self.NAME,) if self._only_names else ()
         argument("addedAffinity", addedAffinity, _AddedAffinity)
         added, faults = addedAffinity or {}, Faults()
         self._required = compile_node_selector(added.get(_REQUIRED), f"addedAffinity.{_REQUIRED}", faults)
@@ -70,6 +75,8 @@ class NodeAffinity(Flat):
         weights = np.zeros(len(view.columns), np.int64)
         for weight, term in preferred:
             weights += weight * term_rows(view, term)
+        if self._only_names:
+            return _Prepared((~_named(view, needs.nodes or ())).astype(np.uint8), weights)
         codes = (~selected(view, needs)).astype(np.uint8)
         if self._required is not None:
             codes[~any_term(view, self._required)] = _ADDED  # kube-scheduler checks it first
@@ -103,3 +110,11 @@ class NodeAffinity(Flat):
         """Return the sum of weights."""
         del view
         return int(prepared.weights[row])
+
+
+def _named(view: View, terms: Sequence[NodeTerm]) -> Mask:
+    """Return the Nodes that the terms name with matchFields, or all Nodes unless every term names one."""
+    by_name = [NodeTerm(names=tuple((name, True) for name, equal in term.names if equal)) for term in terms]
+    if by_name and all(term.names for term in by_name):
+        return any_term(view, by_name)
+    return np.ones(len(view.columns), np.bool_)

@@ -2,7 +2,6 @@
 
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
 from typing import ClassVar, Final
 
 import numpy as np
@@ -22,7 +21,7 @@ from berth_server.framework.contracts import (
 from berth_server.kinds.pod.devices.extended import delegated, lacking
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.plugins.arguments import ScoringStrategy, ShapePoint, argument
+from berth_server.kinds.pod.plugins.arguments import ScoringStrategy, ShapePoint, argument, interpolated
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import ROOM
 from berth_server.kinds.pod.plugins.shares import (
@@ -106,7 +105,8 @@ class NodeResourcesFit(Flat, Configurable):
         self._strategy = strategy.type
         self._resources = strategy.resources or CPU_AND_MEMORY
         self._is_default = strategy.type == LEAST and self._resources == CPU_AND_MEMORY
-        self._score_by_utilization = _interpolated(_LINEAR if ratio is None else ratio.shape)
+        shape = _LINEAR if ratio is None else ratio.shape
+        self._score_by_utilization = interpolated("scoringStrategy.requestedToCapacityRatio.shape", shape)
         self._ignored = frozenset(argument("ignoredResources", ignoredResources or [], tuple[Text, ...]))
         self._ignored_groups = frozenset(
             argument("ignoredResourceGroups", ignoredResourceGroups or [], tuple[Text, ...])
@@ -292,16 +292,3 @@ def _left_now(view: View, rows: Rows | slice) -> Float64s:
     """Return the free cpu and memory for scoring, as float64[2, rows]. It is negative on an overcommitted Node."""
     have = capacities(view)
     return have.amounts[:, rows] - used(view, have.assumed, rows)
-
-
-def _interpolated(shape: Sequence[ShapePoint]) -> Int64s:
-    """Return the score, 0 to 100, of each utilization from 0 to 100 percent. Raises ArgumentError."""
-    if not shape or any(left.utilization >= right.utilization for left, right in pairwise(shape)):
-        raise ArgumentError("scoringStrategy.requestedToCapacityRatio.shape: needs points with rising utilization")
-    scores = np.full(MAX_NODE_SCORE + 1, 10 * shape[0].score, np.int64)
-    for left, right in pairwise(shape):
-        width, rise = right.utilization - left.utilization, 10 * (right.score - left.score)
-        for step in range(1, width + 1):
-            scores[left.utilization + step] = 10 * left.score + int(rise * step / width)  # Go rounds toward zero
-    scores[shape[-1].utilization :] = 10 * shape[-1].score
-    return scores

@@ -4,7 +4,7 @@ The NodeVolumes plugin checks all other claims. Nothing is rolled back: the volu
 already have acted on a write, so it stays, and restricts the Pod's next attempt.
 """
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
 
 import numpy as np
@@ -12,6 +12,7 @@ import numpy as np
 from berth_server.framework.binding import PreBindStep
 from berth_server.framework.contracts import Codes, Nearest
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING, needs_of
+from berth_server.kinds.pod.plugins.arguments import ShapePoint, argument, interpolated
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import STORAGE
 from berth_server.kinds.pod.volumes.choices import next_step
@@ -38,6 +39,12 @@ class VolumeBinding(Flat):
         "node(s) did not have enough free storage",
     )
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, STORAGE)
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"shape": ()}
+
+    def __init__(self, shape: object = None) -> None:
+        """`shape` gives the score for a utilization of storage. By default, less is better."""
+        points = argument("shape", shape or [], tuple[ShapePoint, ...])
+        self._score_by_utilization = interpolated("shape", points or (ShapePoint(0, 10), ShapePoint(100, 0)))
 
     def prepare(self, item: Item, view: View) -> VolumePlan | None:
         """Plan the waiting claims on all Nodes."""
@@ -70,7 +77,7 @@ class VolumeBinding(Flat):
     def score(self, prepared: VolumePlan, view: View, rows: Rows) -> Int64s:
         """See Score."""
         del view
-        return prepared.scores(rows)
+        return prepared.scores(rows, self._score_by_utilization)
 
     def normalize(self, keys: Int64s) -> Int64s:
         """Return the keys, which are percentages."""

@@ -133,8 +133,8 @@ class VolumePlan:
         """Return what each claim gets on a feasible row."""
         return tuple(Assumption(VOLUME_BINDING, claim.key, self._choice(claim, row)) for claim in self._claims)
 
-    def scores(self, rows: Rows) -> Int64s:
-        """Return the mean percentage of storage that stays unused, over the classes.
+    def scores(self, rows: Rows, by_utilization: Int64s) -> Int64s:
+        """Return the mean score over the classes. `by_utilization` has the score for each percentage of storage in use.
 
         The chosen volumes count if a row has any, and otherwise the capacity reports.
         """
@@ -145,13 +145,13 @@ class VolumePlan:
                 has = positions != NO_VOLUME
                 sums = np.array([has * claim.facts.request.size, has * claim.sizes[positions * has], has], np.float64)
                 chosen[claim.facts.storage_class] = chosen.get(claim.facts.storage_class, 0) + sums
-        total, terms = _unused(list(chosen.values()), len(rows))
+        total, terms = _summed(list(chosen.values()), len(rows), by_utilization)
         if self._provisioned:
             reported = [
                 np.array([sizes[rows], self._capacities[name].scored[rows], sizes[rows]], np.float64)
                 for name, sizes in self._provisioned.items()
             ]
-            total, terms = np.where(terms > 0, (total, terms), _unused(reported, len(rows)))
+            total, terms = np.where(terms > 0, (total, terms), _summed(reported, len(rows), by_utilization))
         found: Int64s = (2 * total + terms) // np.maximum(2 * terms, 1)
         return found
 
@@ -240,14 +240,14 @@ class VolumePlan:
         return VolumeChoice(claim.uid, volume.version, volume=volume.name)
 
 
-def _unused(classes: Sequence[Any], size: int) -> tuple[Int64s, Int64s]:
-    """Return each row's sum of the unused percentages, and the number of classes in that sum.
+def _summed(classes: Sequence[Any], size: int, by_utilization: Int64s) -> tuple[Int64s, Int64s]:
+    """Return each row's sum of the scores, and the number of classes in that sum.
 
     Each class is float64[3, size]: the requested bytes, the capacity, and a value above 0 where the class counts.
     """
     total, terms = np.zeros(size, np.int64), np.zeros(size, np.int64)
     for requested, capacity, counts in classes:
         used = np.minimum(MAX_NODE_SCORE * requested // np.maximum(capacity, 1), MAX_NODE_SCORE).astype(np.int64)
-        total += (MAX_NODE_SCORE - used) * (capacity > 0) * (counts > 0)
+        total += by_utilization[np.where(capacity > 0, np.maximum(used, 0), MAX_NODE_SCORE)] * (counts > 0)
         terms += counts > 0
     return total, terms

@@ -1,0 +1,157 @@
+"""Reads a KubeSchedulerConfiguration into the profiles that Berth's own file has too.
+
+Like kube-scheduler, it refuses unknown keys: a misspelled `pluginConfig` would silently change every placement.
+"""
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from berth.manifests.schema import SchemaError, Text, camel_case, convert
+from berth_server.config.faults import ConfigError
+from berth_server.config.file import SchedulerImport
+from berth_server.config.kinds import KUBE_SCHEDULER_LEASE, KUBE_SCHEDULER_NAME
+from berth_server.config.scheduler_profile import KubeProfile, ProfileTranslator
+from berth_server.config.strict_yaml import load_yaml_documents
+
+_KIND: Final = "KubeSchedulerConfiguration"
+_API_VERSION: Final = "kubescheduler.config.k8s.io/v1"
+_SKIPPED: Final = (
+    "apiVersion",
+    "kind",
+    "clientConnection",
+    "delayCacheUntilActive",
+    "enableContentionProfiling",
+    "enableProfiling",
+    "parallelism",
+    "percentageOfNodesToScore",
+    "percentageOfPlacementsToScore",
+    "podInitialBackoffSeconds",
+    "podMaxBackoffSeconds",
+)
+"""The keys that tune the process. Berth always scores all Nodes."""
+
+
+@dataclass(frozen=True, slots=True)
+class _ManagedResource:
+    name: Text
+    ignored_by_scheduler: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Extender:
+    url_prefix: str = ""
+    managed_resources: tuple[_ManagedResource, ...] = ()
+    filter_verb: Any = None
+    preempt_verb: Any = None
+    prioritize_verb: Any = None
+    bind_verb: Any = None
+    weight: Any = None
+    enable_https: Any = None
+    tls_config: Any = None
+    http_timeout: Any = None
+    node_cache_capable: Any = None
+    ignorable: Any = None
+
+
+@dataclass(frozen=True, slots=True)
+class _LeaderElection:
+    resource_namespace: str = ""
+    resource_name: str = ""
+    resource_lock: Any = None
+    leader_elect: Any = None
+    lease_duration: Any = None
+    renew_deadline: Any = None
+    retry_period: Any = None
+
+
+@dataclass(frozen=True, slots=True)
+class _Configuration:
+    profiles: tuple[KubeProfile, ...] = ()
+    extenders: tuple[_Extender, ...] = ()
+    leader_election: _LeaderElection = field(default_factory=_LeaderElection)
+
+
+def is_scheduler_config(text: str) -> bool:
+    """Whether `text` has a KubeSchedulerConfiguration, valid or not."""
+    try:
+        return _KIND in text and bool(_configurations("", text))
+    except ConfigError:
+        return False
+
+
+def parse_scheduler_config(text: str, source: str) -> SchedulerImport:
+    """Parse the file named `source`. Raises ConfigError with all errors, each of which starts with `source`."""
+    candidates = _configurations(source, text)
+    if not candidates:
+        raise ConfigError([f"{source}: has no {_KIND}, and no ConfigMap with one; Berth's own file goes to --config"])
+    if len(candidates) > 1:
+        raise ConfigError([f"{source}: has {len(candidates)} objects of kind {_KIND}; keep only one"])
+    where, data = candidates[0]
+    if data.get("apiVersion") != _API_VERSION:
+        raise ConfigError([f"{where}: apiVersion: must be {_API_VERSION}; convert the file to that version"])
+    try:
+        file = convert(data, _Configuration, key_of=_key_of, other_keys=_SKIPPED)
+    except SchemaError as error:
+        raise ConfigError([f"{where}: {fault}" for fault in error.faults]) from None
+    return _translated(file, where)
+
+
+def _translated(file: _Configuration, where: str) -> SchedulerImport:
+    entries = file.profiles or (KubeProfile(),)
+    if len(entries) == 1 and entries[0].scheduler_name is None:
+        entries = (replace(entries[0], scheduler_name=KUBE_SCHEDULER_NAME),)
+    managed = (resource for extender in file.extenders for resource in extender.managed_resources)
+    ignored = [resource.name for resource in managed if resource.ignored_by_scheduler]
+    # The name appears in answers, so leave out a password in the URL.
+    extenders = tuple(f"Extender {re.sub(r'//[^/]*@', '//', extender.url_prefix)}" for extender in file.extenders)
+    profiles, faults, warnings = [], [], []
+    names = [entry.scheduler_name for entry in entries]
+    for index, entry in enumerate(entries):
+        path = f"{where}: profiles[{index}]"
+        if entry.scheduler_name is None:
+            faults.append(f"{path}.schedulerName: must be set when there are several profiles")
+        elif names.index(entry.scheduler_name) < index:
+            faults.append(f"{path}.schedulerName: {entry.scheduler_name!r} already has a profile; rename one")
+        translator = ProfileTranslator(entry, path)
+        profile = translator.profile(ignored)
+        profiles.append(replace(profile, unsupported=profile.unsupported + extenders))
+        faults += translator.faults
+        warnings += translator.warnings
+    if faults:
+        raise ConfigError(faults)
+    namespace, name = KUBE_SCHEDULER_LEASE.split("/")
+    lease = f"{file.leader_election.resource_namespace or namespace}/{file.leader_election.resource_name or name}"
+    return SchedulerImport(tuple(profiles), lease, tuple(warnings))
+
+
+def _configurations(source: str, text: str) -> list[tuple[str, dict[str, Any]]]:
+    """Return each configuration in a file, with its location. Raises ConfigError."""
+    documents = [(source, document) for document in _documents(source, text)]
+    entries = [entry for _, document in documents for entry in _config_map_entries(source, document)]
+    documents += [(where, document) for where, content in entries for document in _documents(where, content)]
+    return [(where, data) for where, data in documents if isinstance(data, dict) and data.get("kind") == _KIND]
+
+
+def _documents(where: str, text: str) -> list[Any]:
+    try:
+        return load_yaml_documents(text)
+    except ValueError as error:
+        raise ConfigError([f"{where}: {error}"]) from error
+
+
+def _config_map_entries(where: str, document: Any) -> Iterator[tuple[str, str]]:
+    """Yield the entries that may be a configuration, of a ConfigMap or of those in a List."""
+    match document:
+        case {"kind": "ConfigMap", "data": dict(data)}:
+            for key, text in data.items():
+                if isinstance(text, str) and _KIND in text:
+                    yield f"{where}: data.{key}", text
+        case {"kind": "List", "items": list(items)}:
+            for index, item in enumerate(items):
+                yield from _config_map_entries(f"{where}: items[{index}]", item)
+
+
+def _key_of(name: str) -> str:
+    return "enableHTTPS" if name == "enable_https" else camel_case(name)

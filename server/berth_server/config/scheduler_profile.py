@@ -1,0 +1,212 @@
+"""Translates one profile of kube-scheduler: which plugins run at which extension points, and with what arguments."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from importlib.metadata import entry_points
+from typing import Annotated, Any, Final
+
+from msgspec import Meta
+
+from berth.manifests.schema import Text
+from berth_server.config.file import DEFAULT_PROFILE, PLUGIN_GROUP, PluginConfig, ProfileConfig
+from berth_server.config.kinds import SchedulerName
+
+_MULTI_POINT: Final = "multiPoint"
+_FILTER: Final = ("preFilter", "filter")
+_SCORE: Final = ("preScore", "score")
+_RESERVE: Final = ("reserve", "preBind")
+_POINTS: Final = (
+    *(_MULTI_POINT, "preEnqueue", "queueSort", *_FILTER, "postFilter", *_SCORE, *_RESERVE, "permit", "bind"),
+    *("postBind", "placementGenerate", "placementScore", "placementFeasible", "podGroupPostFilter"),
+)
+_SAME_NAME: Final = {
+    "NodeName": ("filter",),
+    "NodeUnschedulable": ("filter",),
+    "TaintToleration": ("filter", *_SCORE),
+    "NodeAffinity": (*_FILTER, *_SCORE),
+    "NodePorts": _FILTER,
+    "NodeResourcesFit": (*_FILTER, *_SCORE),
+    "VolumeBinding": (*_FILTER, *_SCORE, *_RESERVE),
+    "PodTopologySpread": (*_FILTER, *_SCORE),
+    "InterPodAffinity": (*_FILTER, *_SCORE),
+    "DynamicResources": (*_FILTER, "score", *_RESERVE),
+    "NodeResourcesBalancedAllocation": _SCORE,
+    "ImageLocality": ("score",),
+    "NodeDeclaredFeatures": _FILTER,
+}
+"""The default plugins that Berth has under the same name, with the extension points that decide a placement."""
+_VOLUME_CHECKS: Final = ("VolumeRestrictions", "NodeVolumeLimits", "VolumeBinding", "VolumeZone")
+"""Berth's NodeVolumes combines these filters."""
+_PREEMPTION: Final = "DefaultPreemption"
+_ALWAYS_ON: Final = (
+    *("SchedulingGates", "PrioritySort", "DefaultBinder", "DeferredPodScheduling"),
+    *("GangScheduling", "TopologyPlacementGenerator", "PodGroupPodsCount"),
+)
+"""The default plugins whose work is no plugin in Berth."""
+_RETIRED: Final = ("AzureDiskLimits", "CinderLimits", "EBSLimits", "GCEPDLimits")
+"""Files that older versions wrote list them. NodeVolumeLimits has taken over their work."""
+_IN_TREE: Final = frozenset((*_SAME_NAME, *_VOLUME_CHECKS, _PREEMPTION, *_ALWAYS_ON, *_RETIRED))
+_SKIPPED_ARGUMENTS: Final = {
+    "VolumeBinding": ("bindTimeoutSeconds",),
+    "DynamicResources": ("filterTimeout", "bindingTimeout"),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class _Plugin:
+    name: Text
+    weight: Annotated[int, Meta(ge=0, le=1_000_000)] = 0
+
+
+@dataclass(frozen=True, slots=True)
+class _PluginSet:
+    enabled: tuple[_Plugin, ...] = ()
+    disabled: tuple[_Plugin, ...] = ()
+
+    def entry(self, name: str) -> _Plugin | None:
+        return next((plugin for plugin in self.enabled if plugin.name == name), None)
+
+    def disables(self, name: str) -> bool:
+        return any(plugin.name in (name, "*") for plugin in self.disabled)
+
+
+@dataclass(frozen=True, slots=True)
+class _PluginArguments:
+    name: Text
+    args: Mapping[str, Any] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class KubeProfile:
+    """The schema of an entry of `profiles`."""
+
+    scheduler_name: SchedulerName | None = None
+    plugins: Mapping[str, _PluginSet] = field(default_factory=dict)
+    plugin_config: tuple[_PluginArguments, ...] = ()
+    percentage_of_nodes_to_score: Any = None
+    percentage_of_placements_to_score: Any = None
+
+
+class ProfileTranslator:
+    """Collects errors and warnings. The profile is valid only while `faults` is empty."""
+
+    def __init__(self, entry: KubeProfile, path: str) -> None:
+        self._entry, self._path = entry, path
+        self.faults: list[str] = []
+        self.warnings: list[str] = []
+
+    def profile(self, ignored_resources: Sequence[str]) -> ProfileConfig:
+        """Return the profile. `ignored_resources` are those that the extenders manage."""
+        self._check_points()
+        self._check_arguments()
+        sets = self._entry.plugins.values()
+        others = dict.fromkeys(plugin.name for point in sets for plugin in point.enabled if plugin.name not in _IN_TREE)
+        # A plugin that was ported to Berth under its old name runs, so that the file need not change.
+        installed = entry_points(group=PLUGIN_GROUP).names if others else set()
+        plugins = [self._plugin(name, self._arguments(name, ignored_resources)) for name in _SAME_NAME]
+        unchecked = [name for name in _VOLUME_CHECKS if not self._runs(name, "filter")]
+        plugins.append(PluginConfig("NodeVolumes", arguments={"disabledChecks": unchecked}, path=self._path))
+        plugins += [self._plugin(name, self._arguments(name)) for name in others if name in installed]
+        self.warnings += self._differences()
+        name = self._entry.scheduler_name or ""
+        return ProfileConfig(
+            f"scheduler/{name}" if name == DEFAULT_PROFILE else name,  # Berth's own first profile has that name
+            tuple(plugins),
+            scheduler_names=(name,),
+            preemption=self._runs(_PREEMPTION, "postFilter"),
+            unsupported=tuple(other for other in others if other not in installed),
+        )
+
+    def _set(self, point: str) -> _PluginSet:
+        return self._entry.plugins.get(point) or _PluginSet()
+
+    def _runs(self, name: str, point: str) -> bool:
+        """An extension point overrides multiPoint, which overrides the defaults. In each, `enabled` wins."""
+        for plugins in (self._set(point), self._set(_MULTI_POINT)):
+            if plugins.entry(name) is not None:
+                return True
+            if plugins.disables(name):
+                return False
+        return name in _IN_TREE
+
+    def _weight(self, name: str) -> int | None:
+        entry = self._set("score").entry(name) or self._set(_MULTI_POINT).entry(name)
+        if entry is None:
+            return None
+        if name not in _SAME_NAME:
+            return entry.weight or None
+        # A plugin that is listed without a weight gets 1 in kube-scheduler, and not its default weight.
+        return entry.weight or 1 if "score" in _SAME_NAME[name] else None
+
+    def _plugin(self, name: str, arguments: dict[str, Any]) -> PluginConfig:
+        filters = self._runs(name, "filter")
+        if name == "NodeAffinity" and not filters and self._runs(name, "preFilter"):
+            # Its PreFilter alone still keeps the Pod of a DaemonSet on the Node that it names.
+            filters, arguments = True, arguments | {"onlyNodeNames": True}
+        indexes = (index for index, config in enumerate(self._entry.plugin_config) if config.name == name)
+        return PluginConfig(
+            name,
+            weight=self._weight(name),
+            arguments=arguments,
+            path=f"{self._path}.plugins ({name})",
+            filter=filters,
+            score=self._runs(name, "score"),
+            arguments_path=f"{self._path}.pluginConfig[{next(indexes, 0)}].args",
+        )
+
+    def _arguments(self, name: str, ignored_resources: Sequence[str] = ()) -> dict[str, Any]:
+        given = next((config.args for config in self._entry.plugin_config if config.name == name), {})
+        skipped = ("apiVersion", "kind", *_SKIPPED_ARGUMENTS.get(name, ()))
+        arguments = {key: value for key, value in given.items() if key not in skipped and value is not None}
+        if name == "NodeResourcesFit" and ignored_resources:
+            arguments["ignoredResources"] = list(ignored_resources)  # kube-scheduler replaces the profile's list
+        if name == "PodTopologySpread":
+            constraints = arguments.pop("defaultConstraints", [])
+            if arguments.pop("defaultingType", "") == "List":
+                arguments["defaultConstraints"] = constraints
+        return arguments
+
+    def _check_points(self) -> None:
+        for point, plugins in self._entry.plugins.items():
+            path = f"{self._path}.plugins.{point}"
+            if point not in _POINTS:
+                self.faults.append(f"{path}: is not known; known are {', '.join(_POINTS)}")
+            seen: set[str] = set()
+            for index, plugin in enumerate(plugins.enabled):
+                if plugin.name in seen:
+                    self.faults.append(f"{path}.enabled[{index}]: names {plugin.name} again; remove one")
+                elif point in ("filter", "score") and point not in _SAME_NAME.get(plugin.name, (point,)):
+                    self.faults.append(f"{path}.enabled[{index}]: {plugin.name} has no {point}; remove it here")
+                seen.add(plugin.name)
+
+    def _check_arguments(self) -> None:
+        seen: set[str] = set()
+        for index, config in enumerate(self._entry.plugin_config):
+            path = f"{self._path}.pluginConfig[{index}]"
+            if config.name in seen:
+                self.faults.append(f"{path}: names {config.name} again; merge the two")
+            seen.add(config.name)
+            defaulting = config.args.get("defaultingType") or "System"
+            if config.name != "PodTopologySpread" or defaulting == "List":
+                continue
+            if defaulting != "System" or config.args.get("defaultConstraints"):
+                self.faults.append(f"{path}.args.defaultingType: must be List, or System without defaultConstraints")
+
+    def _differences(self) -> Iterator[str]:
+        """Yield a warning for each part of the profile that has no effect in Berth."""
+        for point, plugins in self._entry.plugins.items():
+            for plugin in plugins.disabled:
+                path = f"{self._path}.plugins.{point}.disabled"
+                if plugin.name in _ALWAYS_ON and not self._runs(plugin.name, point):
+                    yield f"{path}: a profile cannot turn {plugin.name} off in Berth, so this has no effect"
+                elif plugin.name != "*" and plugin.name not in _IN_TREE and not self._runs_anywhere(plugin.name):
+                    yield f"{path}: {plugin.name} is not a default plugin, so this has no effect"
+        for name, points in _SAME_NAME.items():
+            if "reserve" in points and self._runs(name, "filter") and not all(self._runs(name, at) for at in _RESERVE):
+                yield f"{self._path}.plugins: Berth runs reserve and preBind of {name} whenever it runs its filter"
+        for index, config in enumerate(self._entry.plugin_config):
+            if config.name not in _IN_TREE and not self._runs_anywhere(config.name):
+                yield f"{self._path}.pluginConfig[{index}]: {config.name} is not enabled, so this has no effect"
+
+    def _runs_anywhere(self, name: str) -> bool:
+        return any(plugins.entry(name) is not None for plugins in self._entry.plugins.values())

@@ -1,0 +1,157 @@
+"""Each Pod is scheduled, explained and preempted for by the profile of its schedulerName."""
+
+import asyncio
+import json
+
+import pytest
+
+from berth_server.api.preemption import PreviewRequest
+from berth_server.api.verdict import VerdictCode
+from berth_server.kinds.pod.eligibility import Ownership
+from testkit.group_objects import member_pod, pod_group, stage
+from testkit.pods import condition_of, named, node_json, node_of, pod_json
+from testkit.property.scheduler_configs import config_of, scheduler_config
+from testkit.replays import check_replay, dump_of
+from tests.unit.cli.asking import Cluster, berth
+
+GPU = "example.com/gpu"
+PACKING = {"scoringStrategy": {"type": "MostAllocated", "resources": [{"name": GPU, "weight": 5}]}}
+IN_POOL = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "pool", "operator": "Exists"}]}]}
+REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+
+
+def profile(name="berth", plugins=None, **arguments):
+    given = [{"name": plugin, "args": args} for plugin, args in arguments.items()]
+    return {"schedulerName": name, "plugins": plugins or {}, "pluginConfig": given}
+
+
+def off(point, name):
+    return {point: {"disabled": [{"name": name}]}}
+
+
+def gpu_node(name, count=8):
+    node = node_json(name, cpu="64")
+    node["status"]["allocatable"][GPU] = str(count)
+    return node
+
+
+def gpus(count):
+    return {"containers": [{"name": "main", "image": "main:1", "resources": {"requests": {GPU: str(count)}}}]}
+
+
+async def driven(profiles, *things):
+    config = config_of(*profiles)
+    harness = await stage(*things, claims=Ownership(frozenset(config.pods.scheduler_names)), config=config)
+    await harness.drive()
+    return harness
+
+
+GPU_CLUSTER = (gpu_node("n1"), gpu_node("n2"), pod_json("user", on="n2", **gpus(4)))
+
+
+async def test_each_name_has_its_own_profile(tmp_path):
+    profiles = [profile("spread"), profile("pack", NodeResourcesFit=PACKING)]
+    pods = [pod_json(name, scheduler=name, **gpus(1)) for name in ("spread", "pack", "neither")]
+    harness = await driven(profiles, *GPU_CLUSTER, *pods)
+    assert [node_of(harness, name) for name in ("spread", "pack", "neither")] == ["n1", "n2", ""]
+    assert await check_replay(harness, tmp_path) == {"identical": 2}
+
+
+async def test_the_members_of_a_gang_may_differ_in_their_profiles():
+    added = {"addedAffinity": {REQUIRED: IN_POOL}}
+    nodes = node_json("n1", cpu="9"), node_json("n2", cpu="1", labels={"pool": "a"})
+    members = [member_pod(f"m{number}", scheduler=name) for number, name in enumerate(("any", "any", "pooled"))]
+    harness = await driven([profile("any"), profile("pooled", NodeAffinity=added)], *nodes, pod_group("g", 3), *members)
+    assert [node_of(harness, f"m{number}") for number in range(3)] == ["n1", "n1", "n2"]
+
+
+@pytest.mark.parametrize(("point", "want"), [("score", ""), ("filter", "n1")])
+async def test_a_score_is_turned_off_without_its_filter(point, want):
+    tainted = node_json(taints=[{"key": "a", "effect": "NoSchedule"}])
+    assert node_of(await driven([profile(plugins=off(point, "TaintToleration"))], tainted, pod_json()), "a") == want
+
+
+@pytest.mark.parametrize(("point", "want"), [("filter", "n2"), ("multiPoint", "n1")])
+async def test_the_pre_filter_of_node_affinity_keeps_a_daemon_on_its_node(point, want):
+    term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n2"]}]}
+    daemon = pod_json(affinity={"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": [term]}}}, nodeSelector={"no": "such"})
+    harness = await driven([profile(plugins=off(point, "NodeAffinity"))], node_json("n1"), node_json("n2"), daemon)
+    assert node_of(harness, "a") == want
+
+
+@pytest.mark.parametrize("ignored", [{"ignoredResources": [GPU]}, {"ignoredResourceGroups": ["example.com"]}])
+@pytest.mark.parametrize("node", [gpu_node("n1", 1), node_json("n1")], ids=["too-few", "none"])
+async def test_an_ignored_resource_limits_neither_a_pod_nor_a_gang(ignored, node):
+    pods = [pod_json("a", **gpus(2)), member_pod("b", **gpus(2)), member_pod("c", **gpus(2))]
+    gang = pod_group("g", 2, key="kubernetes.io/hostname")
+    harness = await driven([profile(NodeResourcesFit=ignored)], node, gang, *pods)
+    assert [node_of(harness, name) for name in "abc"] == ["n1"] * 3
+
+
+async def test_a_new_label_wakes_a_pod_that_the_added_affinity_rejects():
+    harness = await driven([profile(NodeAffinity={"addedAffinity": {REQUIRED: IN_POOL}})], node_json(), pod_json())
+    await harness.advance(60)
+    assert "didn't match scheduler-enforced node affinity" in condition_of(harness, "a")["message"]
+    await harness.change("Node", "n1", {"metadata": {"labels": {"pool": "a"}}}, "")
+    harness.pump()
+    await harness.drive()
+    assert node_of(harness, "a") == "n1"
+
+
+@pytest.mark.parametrize("in_gang", [False, True], ids=["Pods", "gang"])
+async def test_a_default_constraint_can_reject(in_gang):
+    """Only two Pods of the Service fit, because the second zone has no room."""
+    constraint = {"topologyKey": "zone", "maxSkew": 2, "whenUnsatisfiable": "DoNotSchedule"}
+    spread = {"defaultingType": "List", "defaultConstraints": [constraint]}
+    metadata = {"name": "web", "namespace": "ns", "uid": "web"}
+    service = {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"selector": {"app": "web"}}}
+    nodes = node_json("n1", cpu="9", labels={"zone": "a"}), node_json("n2", cpu="0", labels={"zone": "b"})
+    pods = [(member_pod if in_gang else pod_json)(name, labels={"app": "web"}) for name in "abc"]
+    harness = await driven([profile(PodTopologySpread=spread)], service, *nodes, pod_group("g", 2), *pods)
+    assert sorted(node_of(harness, name) for name in "abc") == ["", "n1", "n1"]
+
+
+@pytest.mark.parametrize(
+    ("plugins", "want"), [({}, VerdictCode.FITS), (off("postFilter", "*"), VerdictCode.UNSCHEDULABLE)]
+)
+async def test_a_profile_without_default_preemption_evicts_nothing(plugins, want):
+    pods = pod_json("low", on="n1", cpu="2"), pod_json("high", priority=9)
+    harness = await driven([profile(plugins=plugins)], node_json(), *pods)
+    assert (await harness.inspector.preview_preemption(PreviewRequest(named("high")))).verdict.code is want
+
+
+@pytest.fixture
+def file_of(tmp_path):
+    def written(*profiles, **keys):
+        (tmp_path / "s.json").write_text(json.dumps(scheduler_config(*profiles, **keys)))
+        return "--scheduler-config", str(tmp_path / "s.json")
+
+    return written
+
+
+@pytest.mark.parametrize("verb", ["score", "plan --dry-run", "explain", "why", "simulate"])
+def test_every_verb_takes_the_file(tmp_path, file_of, verb):
+    cluster = Cluster(tmp_path, *GPU_CLUSTER[1:], pod_json("a", scheduler="theirs", **gpus(1)))
+    flags = file_of(profile("theirs", NodeAffinity={"addedAffinity": {REQUIRED: IN_POOL}}))
+    exit_codes = [cluster.ask(*verb.split(), "pod/a", "--exit-code", *given).exit_code for given in ((), flags)]
+    assert exit_codes == [0, 3]
+
+
+def test_what_berth_cannot_run_is_a_caveat(tmp_path, file_of):
+    cluster = Cluster(tmp_path, node_json(), pod_json("a", scheduler="theirs", **gpus(1)))
+    extender = {"urlPrefix": "http://gpus", "managedResources": [{"name": GPU, "ignoredByScheduler": True}]}
+    flags = file_of(profile("theirs", {"filter": {"enabled": [{"name": "Numa"}]}}), extenders=[extender])
+    answer = cluster.ask("filter", "pod/a", "-o", "json", *flags).stdout
+    assert "Numa (of theirs)" in answer
+    assert "Extender http://gpus (of theirs)" in answer
+    assert "Insufficient" not in answer
+
+
+async def test_the_file_applies_to_a_dump(tmp_path, file_of):
+    """It replaces the dump's profile of the same name, and keeps the others."""
+    nowhere = {"addedAffinity": {REQUIRED: IN_POOL}}
+    pods = [pod_json(name, scheduler=name) for name in "ab"]
+    harness = await driven([profile(name, NodeAffinity=nowhere) for name in "ab"], node_json(), *pods)
+    flags = "-n", "ns", "--exit-code", "--cluster", str(await dump_of(harness, tmp_path)), *file_of(profile("a"))
+    results = [await asyncio.to_thread(berth, "filter", f"pod/{name}", *flags) for name in "ab"]
+    assert [result.exit_code for result in results] == [0, 3]
