@@ -10,11 +10,17 @@ from typing import Final
 
 from testkit.machine import histories
 from testkit.machine.claims.machine import ClaimsMachine
+from testkit.machine.declared import DeclaredMachine
 from testkit.machine.machine import PlacementMachine
 from testkit.machine.preemption.machine import PreemptionMachine
 from testkit.machine.process import HASH_SEED
 
-MACHINES: Final = {"placement": PlacementMachine, "preemption": PreemptionMachine, "claims": ClaimsMachine}
+MACHINES: Final = {
+    "placement": PlacementMachine,
+    "preemption": PreemptionMachine,
+    "claims": ClaimsMachine,
+    "declared": DeclaredMachine,
+}
 BATCH: Final = 250
 """Histories per Hypothesis run. Limited because Hypothesis keeps every example in memory."""
 

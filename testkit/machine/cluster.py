@@ -62,10 +62,11 @@ class Cluster(EmbeddedStore):
 
     def put(self, thing: Json) -> Json:
         """Create and return an object with a new UID. An existing object of the same name is deleted first."""
-        if key_of(thing) in self.now(thing["kind"]):
+        kind = self._ref_of(thing).kind
+        if key_of(thing) in self.now(kind):
             self.remove(thing)
         self.load([merge_patch(thing, {"metadata": {"uid": f"{key_of(thing)[1]}#{self.version + 1}"}})])
-        return self.now(thing["kind"])[key_of(thing)]
+        return self.now(kind)[key_of(thing)]
 
     def edit(self, thing: Json, patch: Json) -> None:
         """Apply a JSON merge patch to any part of an object."""

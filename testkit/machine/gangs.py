@@ -2,9 +2,12 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import product
 
 from berth_server.state.reservations import Reservation
 from testkit.builders import Json
+from testkit.declared_gangs import MIN_COUNT, SOURCES, TOPOLOGY_KEY
+from testkit.group_objects import pod_group
 from testkit.machine.cluster import key_of, uid_of
 from testkit.machine.kinds import ENDED, is_waiting, seat_of
 from testkit.machine.replica import Replica
@@ -42,6 +45,22 @@ def placeable_trees(replica: Replica) -> list[str]:
     return [root.name for root in trees if oracle.decide(places, root)]
 
 
+def declared_groups(replica: Replica) -> dict[str, Json | None]:
+    """Return the gangs that Pods declare, each as the equivalent PodGroup, or as None if its own is missing."""
+    groups: dict[str, Json | None] = {}
+    pods = replica.view("Pod").values() if replica.kind.items == "Pod" else ()
+    for pod, source in product(pods, SOURCES):
+        name = source.group_of(pod)
+        if not name or ("ns", name) in replica.view("PodGroup"):
+            continue
+        groups[name] = None
+        if declaring := replica.view(source.kind).get(("ns", name)) if source.api_version else pod:
+            annotations = declaring["metadata"]["annotations"]
+            minimum = declaring["spec"].get("minMember") or int(annotations[MIN_COUNT])
+            groups[name] = pod_group(name, minimum, key=annotations.get(TOPOLOGY_KEY, ""))
+    return groups
+
+
 def _is_monotone(root: oracle.Group) -> bool:
     """Whether less capacity can never help. It can if one child's choice of domain decides whether the next fits."""
     if isinstance(root, oracle.PodGroup):
@@ -68,7 +87,7 @@ def _trees(replica: Replica, *, with_leaving: bool = False, whole_waves: bool = 
 
     With `whole_waves`, these only make up for members that do not exist.
     """
-    leaves = sorted(replica.view("PodGroup").values(), key=key_of)
+    leaves = sorted([*replica.view("PodGroup").values(), *filter(None, declared_groups(replica).values())], key=key_of)
 
     def children(parent: str | None) -> list[oracle.PodGroup]:
         below = (each for each in leaves if each["spec"].get("parentCompositePodGroupName") == parent)

@@ -67,9 +67,10 @@ class Network(GatedStore):
 
     def repeat(self, old: Json) -> None:
         """Deliver an old version of an object again, before any other event."""
-        self._repeated[old["kind"]] = old
-        self._gates.admit(old["kind"])
-        self._cluster._history(old["kind"]).wake()
+        kind = self._cluster._ref_of(old).kind
+        self._repeated[kind] = old
+        self._gates.admit(kind)
+        self._cluster._history(kind).wake()
 
     def tick(self) -> Sequence[HeldWrite]:
         """Count one step, and return the writes whose response is due."""
@@ -128,4 +129,4 @@ class Network(GatedStore):
         self.changes[made] = before, after
 
     def _decoded(self, thing: Json) -> Resource:
-        return self._cluster.decoder.decode(thing["kind"], msgspec.json.encode(thing))
+        return self._cluster.decoder.decode(self._cluster._ref_of(thing).kind, msgspec.json.encode(thing))

@@ -14,7 +14,7 @@ from berth_server.state.reservations import End, Reservation, State
 from testkit.builders import Json
 from testkit.invariants import check_judged, check_one, check_rebuilt
 from testkit.machine.cluster import uid_of, version_of
-from testkit.machine.gangs import check_gang
+from testkit.machine.gangs import check_gang, declared_groups
 from testkit.machine.kinds import is_waiting, seat_of
 from testkit.machine.network import target_of
 from testkit.machine.priority import check_priority
@@ -118,7 +118,10 @@ class Safety:
         items = replica.view(self._kind.items).values()
         groups = (*replica.view("PodGroup").values(), *replica.view("CompositePodGroup").values())
         want = {(uid_of(each), version_of(each)) for each in (*items, *replica.candidates().values(), *groups)}
-        known: list[Any] = [*state.items.values(), *state.candidates.values(), *state.groups]
+        known: list[Any] = [*state.items.values(), *state.candidates.values()]
+        known += [group for group in state.groups if not group.source]
+        derived = {group.name for group in state.groups if group.source}
+        assert derived == declared_groups(replica).keys(), f"SAME: the state has the declared groups {sorted(derived)}"
         got = {(each.uid, each.version) for each in known}
         assert got == want, f"SAME: the state has {sorted(got - want)} and lacks {sorted(want - got)}"
 

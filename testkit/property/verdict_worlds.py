@@ -7,6 +7,7 @@ from typing import Final
 
 from berth_server.config.queue import QueueConfig
 from testkit.builders import Json
+from testkit.declared_gangs import SOURCES
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.group_objects import pod_group, stage
 from testkit.harness import Harness
@@ -38,17 +39,30 @@ async def random_world(rng: Random) -> World:
     if rng.random() < 0.4:
         await _wait_for_a_standing_reservation(harness)
 
-    related: list[Json] = [pod_group(GANG, 2)]
+    related: list[Json] = []
     pending = [_pending(rng, f"p{number}", nodes, related) for number in range(5)]
-    cpu = str(rng.randint(1, 2))
-    pending += [
-        _pod(f"m{number}", cpu=cpu, schedulingGroup={"podGroupName": GANG}) for number in range(rng.randint(1, 3))
-    ]
+    pending += _gang(rng, related)
     manifests = [_manifest(rng, f"new{number}", nodes, related) for number in range(3)]
     for thing in (*related, *pending):
         harness.put(thing)
     harness.pump()
     return World(harness, pending, manifests)
+
+
+def is_member(pod: Json) -> bool:
+    """Whether a Pod belongs to the gang."""
+    return "schedulingGroup" in pod["spec"] or any(source.group_of(pod) for source in SOURCES)
+
+
+def _gang(rng: Random, related: list[Json]) -> list[Json]:
+    """Return the members of a gang of any source. Its PodGroup, which Berth may refuse, is added to `related`."""
+    cpu, names = str(rng.randint(1, 2)), [f"m{number}" for number in range(rng.randint(1, 3))]
+    source = rng.choice([None, *SOURCES])
+    if source is None:
+        related.append(pod_group(GANG, 2))
+        return [_pod(name, cpu=cpu, schedulingGroup={"podGroupName": GANG}) for name in names]
+    related += source.groups(GANG, 2, **rng.choice([{}, {}, {}, {"minTaskMember": {"worker": 2}}]))
+    return [source.join(_pod(name, cpu=cpu), GANG, 2) for name in names]
 
 
 def _pod(name: str, **fields: object) -> Json:

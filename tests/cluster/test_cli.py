@@ -139,7 +139,7 @@ def test_the_wheel_explains_a_pod_and_writes_nothing(bare_cluster_of, release, i
     assert "kruntimes" not in ask("top", narrow).stderr
     no_runs = "error: this cluster has no Runs: it does not serve runs.kruntimes.io; for a Pod, write pod/NAME\n"
     assert ask("why run/web", narrow).stderr == no_runs
-    assert "does not serve podgroups.scheduling.k8s.io" in ask("why group/g", narrow).stderr
+    assert "there is no " in ask("why group/g", narrow).stderr
 
 
 @pytest.fixture(scope="module")

@@ -85,6 +85,7 @@ async def test_what_is_missing_has_a_remedy(shared_cluster: Cluster) -> None:
         pytest.param(
             "{run: {mode: schedule}}", 1, "-> Install kruntimes, or set kinds.run.mode to auto.", id="required"
         ),
+        pytest.param("{pod: {mode: schedule}}", 0, "the API server drops spec.schedulingGroup", id="no-gate"),
         pytest.param("{run: {mode: off}, pod: {mode: schedule}}", 0, "may create pods/binding", id="off"),
     ],
 )

@@ -67,3 +67,12 @@ def test_no_history_of_claims_violates_an_invariant(histories: range) -> None:
         "PRE_BINDING ended: item_gone",
     ]
     assert [event for event in events if event not in ran.stdout] == []
+
+
+@pytest.mark.parametrize("histories", [range(10), pytest.param(range(10, 110), marks=pytest.mark.slow)], ids=span)
+def test_no_history_of_declared_gangs_violates_an_invariant(histories: range) -> None:
+    """Gangs of every source outside the Workload API are placed."""
+    ran = run_machine("--machine=declared", span(histories))
+    assert ran.returncode == 0, ran.stderr
+    events = ["source coscheduling", "source volcano", "source label", "trees of groups reserved"]
+    assert [event for event in events if event not in ran.stdout] == []

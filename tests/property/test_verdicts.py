@@ -28,7 +28,7 @@ from berth_server.objects.selectors import compile_selector
 from berth_server.state.fork import Fork
 from berth_server.state.trial import Trial
 from testkit.pods import named
-from testkit.property.verdict_worlds import GANG, NAME, random_world
+from testkit.property.verdict_worlds import GANG, NAME, is_member, random_world
 from testkit.replays import dump_of
 from testkit.sampling import sampled
 from tests.unit.cli.asking import berth
@@ -113,12 +113,12 @@ async def check_world(world):
     assert together.is_negative is one_by_one.is_negative
 
     for name, pod in zip(names, world.pending, strict=True):
-        if "schedulingGroup" not in pod["spec"]:
+        if not is_member(pod):
             codes.append(await check_item(harness, named(name), pod))
     for pod in world.manifests:
         manifest = HypotheticalItem("Pod", json.dumps(pod).encode(), "ns")
         codes.append(await check_item(harness, manifest, pod))
-    members = [name for name, pod in zip(names, world.pending, strict=True) if "schedulingGroup" in pod["spec"]]
+    members = [name for name, pod in zip(names, world.pending, strict=True) if is_member(pod)]
     return [*codes, await check_gang(harness, members)]
 
 
@@ -167,7 +167,7 @@ def test_all_verbs_and_the_page_agree(seed, tmp_path, number):
     subjects += [(pod, ["-f", "-"], json.dumps(pod)) for pod in world.manifests]
     for pod, subject, text in subjects:
         # `simulate` answers about the whole gang, which can fit without this member.
-        verbs = [verb for verb in VERBS if verb != "simulate" or "schedulingGroup" not in pod["spec"]]
+        verbs = [verb for verb in VERBS if verb != "simulate" or not is_member(pod)]
         exit_codes = {verb: ask(verb, *subject, text=text).exit_code for verb in verbs}
         if text is None and "deletionTimestamp" not in pod["metadata"]:
             exit_codes["why -l"] = ask("why", "-l", f"{NAME}={pod['metadata']['name']}").exit_code

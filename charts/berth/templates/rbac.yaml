@@ -52,6 +52,9 @@ rules:
   - apiGroups: [scheduling.k8s.io]
     resources: [priorityclasses]
     verbs: [list, watch]
+  - apiGroups: [scheduling.x-k8s.io, scheduling.volcano.sh]
+    resources: [podgroups]
+    verbs: [list, watch]
   {{- end }}
   {{- if ne .Values.groups.podGroup "off" }}
   - apiGroups: [scheduling.k8s.io]
@@ -85,6 +88,9 @@ rules:
   {{- end }}
   - apiGroups: [""]
     resources: [persistentvolumes, persistentvolumeclaims]
+    verbs: [patch]
+  - apiGroups: [scheduling.volcano.sh]
+    resources: [podgroups, podgroups/status]
     verbs: [patch]
   {{- end }}
   {{- if and (eq $pods "schedule") .Values.kinds.pod.allocateDevices }}

@@ -1,4 +1,4 @@
-"""Expresses Pod sets as Jobs, and the gangs and topologies of other projects as PodGroups."""
+"""Expresses Pod sets as Jobs, and the gangs and topologies of operators and of Kueue as PodGroups."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -8,16 +8,21 @@ from typing import Final
 from berth.application.kinds import KindRule
 from berth.application.model import Entry, Origin
 from berth.application.pod_sets import PodSet, Scope
-from berth.application.values import JSON, TEMPLATES, get, mapping, pod_count, put, sequence, text
-
-FOREIGN_GROUPS: Final = ("scheduling.x-k8s.io", "scheduling.sigs.k8s.io", "scheduling.volcano.sh")
-"""The API groups of other projects' PodGroups, whose minimum is `spec.minMember`."""
-_LINKS: Final = (
-    ("labels", "scheduling.x-k8s.io/pod-group"),
-    ("labels", "pod-group.scheduling.sigs.k8s.io"),
-    ("annotations", "scheduling.k8s.io/group-name"),
-    ("annotations", "scheduling.volcano.sh/group-name"),
+from berth.application.values import (
+    JSON,
+    TEMPLATES,
+    gang_of,
+    get,
+    has_berth_gang,
+    mapping,
+    pod_count,
+    put,
+    sequence,
+    template_of,
+    text,
 )
+from berth.manifests.gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KEY, GangLink
+
 _KUEUE: Final = "kueue.x-k8s.io/"
 _REQUIRED: Final = f"{_KUEUE}podset-required-topology"
 _MAX_DOMAINS: Final = 1000
@@ -68,12 +73,15 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str) ->
             job = _job(whole.origin, f"{own}-{unit}", made, each, size)
             gangs.setdefault(group, _Gang(topology)).members.append(job)
     total = copies * sum(each.replicas * each.size for each in sets)
-    minimum = whole.number(kind.minimum, 0) or (total if _is_gang(whole, kind, sets) else 0)
+    terms = _operator_terms(loose)
+    minimum = whole.number(kind.minimum, 0) or (total if terms or _is_gang(whole, kind, sets) else 0)
     for group, gang in gangs.items():
         size = sum(pod_count(each.manifest) for each in gang.members)
         minimum -= size
         yield from _grouped(group, size, gang.topology, gang.members, whole.origin)
-    yield from _grouped(name, minimum, "", loose, whole.origin) if minimum > 0 and loose else loose
+    if minimum > 0 and loose and terms is not None:
+        loose = list(_grouped(name, minimum, text(terms, TOPOLOGY_KEY), loose, whole.origin))
+    yield from loose
 
 
 def _is_gang(whole: Scope, kind: KindRule, sets: Sequence[PodSet]) -> bool:
@@ -84,36 +92,80 @@ def _is_gang(whole: Scope, kind: KindRule, sets: Sequence[PodSet]) -> bool:
 
 
 def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> list[Entry]:
-    """Join Pods to the other projects' PodGroups that they name, and apply Kueue's topology to built-in kinds."""
-    known = {(each.origin.namespace, each.origin.source.name): each for each in foreign}
-    found: list[Entry] = []
+    """Add the other projects' PodGroups that the entries name, and apply Kueue's topology to built-in kinds.
+
+    The server translates such a PodGroup, just as it does one of the cluster.
+    """
+    known = {(group.origin.namespace, group.origin.source.name): group for group in foreign}
+    result: list[Entry] = []
     made: set[tuple[str, str]] = set()
-    for each in entries:
-        manifest, origin = each.manifest, each.origin
-        template = mapping(manifest, *TEMPLATES[manifest["kind"]]) if manifest["kind"] in TEMPLATES else {}
-        metadata = mapping(template, "metadata")
-        _note_kueue(origin, metadata)
-        name = next(filter(None, (text(metadata, *path) for path in _LINKS)), "")
-        topology, minimum, owner = text(metadata, "annotations", _REQUIRED), 0, origin
-        if get(template, "spec", "schedulingGroup") or get(manifest, "spec", "scheduling"):
-            name = ""
-        elif group := known.get((origin.namespace, name)):
-            owner = group.origin
-            minimum = max(Scope(group.manifest, (), owner).number("spec.minMember", 1), 1)
-        elif name:
-            origin.caveats.append(f"its PodGroup {name}, which is not in the input")
-        elif topology and manifest["kind"] in ("Job", "CronJob", "StatefulSet"):
-            name = names.unique(origin.namespace, text(manifest, "metadata", "name") or "hypothetical")
-            manifest, minimum = put(manifest, ("metadata", "name"), name), pod_count(manifest)
-        elif topology and (total := text(metadata, "annotations", f"{_KUEUE}pod-group-total-count")).isdecimal():
-            name, minimum = text(metadata, "labels", f"{_KUEUE}pod-group-name"), int(total[:9])
-        if not name or minimum < 1:
-            found.append(each)
-            continue
-        head, member = _grouped(name, minimum, topology, [replace(each, manifest=manifest)], owner)
-        found += [member] if (origin.namespace, name) in made else [head, member]
-        made.add((origin.namespace, name))
-    return found
+    for entry in entries:
+        origin, link = entry.origin, gang_of(entry.manifest)
+        _note_kueue(origin, mapping(template_of(entry.manifest), "metadata"))
+        if link is None:
+            *heads, member = _kueue_gang(entry, names)
+        else:
+            heads, member = _declared_gang(entry, link, known.get((origin.namespace, link.name)))
+        for head in heads:
+            key = origin.namespace, text(head.manifest, "metadata", "name")
+            result += [] if key in made else [head]
+            made.add(key)
+        result.append(member)
+    return result
+
+
+def _declared_gang(entry: Entry, link: GangLink, group: Entry | None) -> tuple[list[Entry], Entry]:
+    """Return the PodGroup that the entry needs, if the input has it, and the entry with Kueue's topology as its own."""
+    manifest = entry.manifest
+    if group is None and not has_berth_gang(manifest):
+        entry.origin.caveats.append(f"its PodGroup {link.name}, which is not in the input")
+        return [], entry
+    path = (*TEMPLATES[manifest["kind"]], "metadata", "annotations")
+    annotations = mapping(manifest, *path)
+    if topology := text(annotations, _REQUIRED):
+        entry = replace(entry, manifest=put(manifest, path, {TOPOLOGY_KEY: topology, **annotations}))
+    if (
+        link.source == LABEL
+        and manifest["kind"] == "StatefulSet"
+        and get(manifest, "spec", "podManagementPolicy") != "Parallel"
+    ):
+        entry.origin.caveats.append("the order of its Pods: a gang never starts without podManagementPolicy: Parallel")
+    if group is None:
+        return [], entry
+    Scope(group.manifest, (), group.origin).number("spec.minMember", 1)  # raises InputError with the file and line
+    group.origin.translated = True
+    return [group], entry
+
+
+def _kueue_gang(entry: Entry, names: Names) -> list[Entry]:
+    """Return the entry, preceded by a PodGroup if Kueue must place its Pods in one topology domain."""
+    manifest, origin, template = entry.manifest, entry.origin, template_of(entry.manifest)
+    metadata = mapping(template, "metadata")
+    topology, name, minimum = text(metadata, "annotations", _REQUIRED), "", 0
+    if not topology or get(template, "spec", "schedulingGroup") or get(manifest, "spec", "scheduling"):
+        return [entry]
+    if manifest["kind"] in ("Job", "CronJob", "StatefulSet"):
+        name = names.unique(origin.namespace, text(manifest, "metadata", "name") or "hypothetical")
+        manifest, minimum = put(manifest, ("metadata", "name"), name), pod_count(manifest)
+    elif (total := text(metadata, "annotations", f"{_KUEUE}pod-group-total-count")).isdecimal():
+        name, minimum = text(metadata, "labels", f"{_KUEUE}pod-group-name"), int(total[:9])
+    if not name or minimum < 1:
+        return [entry]
+    return list(_grouped(name, minimum, topology, [replace(entry, manifest=manifest)], origin))
+
+
+def _operator_terms(members: Sequence[Entry]) -> JSON | None:
+    """Return the annotations with which the templates describe a gang that their operator declares.
+
+    Return None if the templates declare the gang themselves.
+    """
+    terms: JSON = {}
+    for member in members:
+        annotations = mapping(template_of(member.manifest), "metadata", "annotations")
+        if MIN_COUNT in annotations and gang_of(member.manifest):
+            return None
+        terms |= {key: annotations[key] for key in (TOPOLOGY_KEY, DISRUPTION_MODE) if key in annotations}
+    return terms
 
 
 def _note_kueue(origin: Origin, metadata: JSON) -> None:

@@ -2,13 +2,25 @@
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Literal
 
 from berth import items, whatif
 from berth.amounts import is_extended
-from berth.application.values import GROUPS, JSON, TEMPLATES, dotted, get, mapping, put, sequence, text
+from berth.application.values import (
+    GROUPS,
+    JSON,
+    TEMPLATES,
+    dotted,
+    gang_of,
+    get,
+    has_berth_gang,
+    mapping,
+    put,
+    sequence,
+    text,
+)
 from berth.manifests.faults import shown
 from berth.manifests.objects import Object
 from berth.manifests.places import Path
@@ -211,7 +223,7 @@ def _path(dotted_path: str) -> Path:
 
 def is_tree(manifests: Sequence[JSON]) -> bool:
     """Whether the manifests of a step must be sent as an inline group."""
-    return len(manifests) > 1 or manifests[0]["kind"] in GROUPS
+    return len(manifests) > 1 or manifests[0]["kind"] in GROUPS or has_berth_gang(manifests[0])
 
 
 def _parts(entries: Sequence[Entry]) -> Iterator[list[Entry]]:
@@ -219,7 +231,8 @@ def _parts(entries: Sequence[Entry]) -> Iterator[list[Entry]]:
     parents = {own: _parent(each.manifest) for each in entries if (own := _own(each.manifest))}
     steps: dict[_Key | int, list[Entry]] = {}
     for number, each in enumerate(entries):
-        at, chain = _own(each.manifest) or _parent(each.manifest), list[_Key]()
+        at = _own(each.manifest) or _parent(each.manifest) or _declared(each.manifest, parents)
+        chain: list[_Key] = []
         while at is not None and at not in chain:
             chain.append(at)
             at = parents.get(at)
@@ -230,6 +243,13 @@ def _parts(entries: Sequence[Entry]) -> Iterator[list[Entry]]:
 def _own(manifest: JSON) -> _Key | None:
     name = text(manifest, "metadata", "name")
     return (manifest["kind"], text(manifest, "metadata", "namespace"), name) if manifest["kind"] in GROUPS else None
+
+
+def _declared(manifest: JSON, groups: Collection[_Key]) -> _Key | None:
+    """Return the gang that a manifest names by a label or an annotation, if it is Berth's or in `groups`."""
+    link = gang_of(manifest)
+    key = None if link is None else ("PodGroup", text(manifest, "metadata", "namespace"), link.name)
+    return key if key in groups or has_berth_gang(manifest) else None
 
 
 def _parent(manifest: JSON) -> _Key | None:

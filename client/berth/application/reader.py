@@ -18,6 +18,7 @@ from berth.application.values import GROUPS, JSON, TEMPLATES, api_group, get, ma
 from berth.manifests import files, limits
 from berth.manifests.documents import Document
 from berth.manifests.faults import Fault
+from berth.manifests.gangs import API_GROUPS
 from berth.manifests.models import Model, as_json
 from berth.manifests.objects import Object, objects
 from berth.manifests.places import Path
@@ -138,8 +139,8 @@ class _Reader:
             self._entries.append(Entry(_in_namespace(body, origin), origin, path))
         elif group in _OWN_GROUPS and kind in _APPLIED:
             self._applied.append(Entry(_in_namespace(body, origin), origin))
-        elif group in gangs.FOREIGN_GROUPS and kind == "PodGroup":
-            self._foreign.append(Entry(body, origin))
+        elif group in API_GROUPS and kind == "PodGroup":
+            self._foreign.append(Entry(_in_namespace(body, origin), origin))
         elif meant := self._misspelled(group, kind):
             raise InputError(origin.say((*whole.path, "kind"), f"must be written {meant}"))
         elif group == trainer.GROUP and kind in trainer.RUNTIMES:

@@ -2,6 +2,7 @@
 
 from typing import Any, Final
 
+from berth.manifests.gangs import LABEL, GangLink, link_of
 from berth.manifests.places import Path
 
 JSON = dict[str, Any]
@@ -57,6 +58,28 @@ def dotted(path: Path) -> str:
 def api_group(manifest: Any) -> str:
     """Return the API group, which is empty for the core group."""
     return text(manifest, "apiVersion").rpartition("/")[0]
+
+
+def template_of(manifest: Any) -> JSON:
+    """Return the Pod template of a built-in kind, or an empty object for any other kind."""
+    path = TEMPLATES.get(text(manifest, "kind"))
+    return {} if path is None else mapping(manifest, *path)
+
+
+def gang_of(manifest: Any) -> GangLink | None:
+    """Return the gang that the Pods of a manifest name by a label or an annotation. The Workload API overrides it."""
+    template = template_of(manifest)
+    if get(template, "spec", "schedulingGroup") or get(manifest, "spec", "scheduling"):
+        return None
+    return link_of(mapping(template, "metadata", "labels"), mapping(template, "metadata", "annotations"))
+
+
+def has_berth_gang(manifest: Any) -> bool:
+    """Whether the Pods name a gang that is meant for Berth. The server then finds its PodGroup, if it needs one."""
+    link = gang_of(manifest)
+    return link is not None and (
+        link.source == LABEL or text(template_of(manifest), "spec", "schedulerName") == "berth"
+    )
 
 
 def pod_count(manifest: JSON) -> int:

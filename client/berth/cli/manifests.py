@@ -59,7 +59,8 @@ def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[
 def tree_of(items: "list[pb.Item]") -> "PlanGroupRequest | None":
     """Return a request to plan the manifests as one tree of groups, or None if they define no group.
 
-    A group is defined by a PodGroup, a CompositePodGroup, or a Job or CronJob that sets the Job's spec.scheduling.
+    A group is defined by a PodGroup, a CompositePodGroup, a Job or CronJob that sets the Job's spec.scheduling, or
+    Pods that declare a gang for Berth.
     """
     from berth.items import inline_group  # noqa: PLC0415 - imports protobuf
 
@@ -68,12 +69,14 @@ def tree_of(items: "list[pb.Item]") -> "PlanGroupRequest | None":
 
 
 def _defines_group(body: Any) -> bool:
+    from berth.application.values import has_berth_gang  # noqa: PLC0415 - imports yaml
+
     match body:
         case {"kind": "PodGroup" | "CompositePodGroup"} | {"kind": "Job", "spec": {"scheduling": {}}}:
             return True
         case {"kind": "CronJob", "spec": {"jobTemplate": {"spec": {"scheduling": {}}}}}:
             return True
-    return False
+    return has_berth_gang(body)
 
 
 def name_of(item: "pb.Item", number: int = 1) -> str:

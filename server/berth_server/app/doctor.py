@@ -14,6 +14,7 @@ from typing import Final
 from cryptography import x509
 
 from berth.cli.findings import Finding, State, print_findings
+from berth.manifests.gangs import LABEL, MIN_COUNT
 from berth.manifests.limits import problem_of, read_bytes
 from berth_server.api.ports import KubeError
 from berth_server.app.kube_scheduler import RACE, preemption_warnings, remedy_of, rival_lease
@@ -21,15 +22,17 @@ from berth_server.app.needs import needed_rights
 from berth_server.app.plugins import filter_warnings
 from berth_server.app.wiring import USER_AGENT, StartError, engines_of, groups_of, kinds_of, lease_namespace
 from berth_server.config.file import Config
+from berth_server.config.groups import OFF, VERSIONS
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.framework.kinds import Kinds
+from berth_server.groups.model.objects import API_GROUP
 from berth_server.kube.checkup import Checkup, NeededRight
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.discovery import serves
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.objects.clock import SECOND
-from berth_server.objects.followed import Followed, Role
+from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.timestamps import micros
 
 KRUNTIMES_LEASE: Final = "kruntimes-scheduler.kruntimes.com"
@@ -38,6 +41,12 @@ MOST_SKEW: Final = 10.0
 ALIVE_SECONDS: Final = 60.0
 """A Lease that has not been renewed for this long counts as expired."""
 ENDS_SOON_DAYS: Final = 14
+_NO_WORKLOAD_API: Final = Finding(
+    "gangs",
+    State.WARNING,
+    "the Workload API is off: without the gate GenericWorkload, the API server drops spec.schedulingGroup of Pods",
+    f"Such Pods are bound one by one. Declare gangs with the label {LABEL} and the annotation {MIN_COUNT}.",
+)
 
 
 def doctor(settings: Settings, config: Config) -> None:
@@ -82,6 +91,8 @@ async def _cluster(
         if all(each.api in unserved for each in kinds.followed.values() if each.role is Role.ITEM):
             remedy = "Install kruntimes, or set kinds.pod.mode to read or schedule."
             yield Finding("kinds", State.WARNING, "there is nothing to schedule: Pods are off", remedy)
+        if config.pods.mode == "schedule" and not await _has_workload_api(connection):
+            yield _NO_WORKLOAD_API
         unlisted = set()
         for right in needed_rights(settings, config, kinds, namespace):
             granted = await checkup.may(right)
@@ -101,6 +112,13 @@ async def _cluster(
             yield await _kube_scheduler(checkup, *rival, there or here)
     except KubeError as error:
         yield Finding("connection", State.FAILED, str(error), "Run doctor again: the API server did not answer.")
+
+
+async def _has_workload_api(connection: Connection) -> bool:
+    for version in VERSIONS["podGroup"]:
+        if version != OFF and await serves(connection, Api("PodGroup", API_GROUP, version, "podgroups")):
+            return True
+    return False
 
 
 def _served(followed: Followed, *, served: bool) -> Finding:

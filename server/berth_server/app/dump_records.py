@@ -48,6 +48,7 @@ from berth_server.kinds.run.workspace import Workspace
 from berth_server.objects.assumptions import Assumption
 from berth_server.objects.budget import Budget
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
+from berth_server.objects.declarations import Declaration
 from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField
 from berth_server.objects.group import ClaimEntry, Group
 from berth_server.objects.item import Item, Stage
@@ -77,6 +78,7 @@ RECORDS: Final = Registry(
     Record("CandidateRef", CandidateRef),
     Record("Pool", PoolKey),
     Record("Group", Group),
+    Record("GangDeclaration", Declaration),
     Record("RelatedObject", Related),
     Record("Reference", Referring),
     Record("LabelSelector", Selector),

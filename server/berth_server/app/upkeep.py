@@ -22,6 +22,7 @@ async def upkeep(
     while True:
         service.run_due_timers()
         service.partial_groups.check()
+        service.volcano_phases.check()
         if service.preemption is not None:
             service.preemption.resume()
         await service.standing.check(queue)

@@ -50,6 +50,7 @@ from berth_server.kube.write_timeout import WriteTimeout
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.access import User
 from berth_server.objects.clock import Clock, SinceBoot, SystemClock
+from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.followed import Followed
 from berth_server.objects.timestamps import format_time, micros
 from berth_server.observability.logging import Log
@@ -121,7 +122,10 @@ def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
         allocates = pods.allocate_devices or settings.cluster != KUBERNETES
         unsupported = {name: profile.unsupported for profile in config.profiles for name in profile.scheduler_names}
         extended = frozenset(pods.extended_schedulers)
-        kinds.append(pod_kind(Ownership(schedulers, pods.runtime_pods, extended, allocates, unsupported)))
+        ownership = Ownership(
+            schedulers, pods.runtime_pods, extended, allocates, unsupported, config.groups.accept_split
+        )
+        kinds.append(pod_kind(ownership))
     if not kinds:
         raise StartError("kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule")
     try:
@@ -162,7 +166,11 @@ def engines_of(config: Config, kinds: Kinds, tracer: Tracer | None = None) -> En
 def metrics_of(registry: CollectorRegistry, kinds: Kinds, engines: Engines) -> Metrics:
     """Build the metrics, with a series for each watched resource and each rejection reason of a filter plugin."""
     rejections = {pair for each in engines.values() for engine in each.values() for pair in engine.profile.reasons}
-    resources = {name: followed.api.plural for name, followed in kinds.followed.items()}
+    # Three resources have the plural `podgroups`.
+    resources = {
+        name: followed.api.resource if name in FOREIGN_KINDS else followed.api.plural
+        for name, followed in kinds.followed.items()
+    }
     return Metrics(registry, rejections=sorted(rejections), resources=resources, plugins=sorted(names_in(engines)))
 
 

@@ -25,3 +25,5 @@ class GroupsConfig:
     composite_pod_group: CompositeVersion | None = None
     partial_timeout: Annotated[float, duration(zero="no timeout")] = PARTIAL_TIMEOUT
     """The seconds for which a group may have some members bound, but fewer than its minimum; 0 means no limit."""
+    accept_split: bool = False
+    """Whether to place Pods that declare a gang which Berth cannot honour, although that may split the gang."""

@@ -64,6 +64,12 @@ class Group:
     """`spec.resourceClaims`. A member shares a claim if it has an equal entry."""
     has_priority: bool = True
     """False if `spec.priority` is unset, as on an API server that predates the field or has its gate closed."""
+    source: str = ""
+    """Empty for the Workload API. Otherwise the group is derived from its members: see `groups.model.declared`."""
+    refusal: str = ""
+    """Why Berth cannot honour what the members of a derived group declare, with the fix. Empty if it can."""
+    past_runs: frozenset[str] = frozenset()
+    """The controllers, such as `Job/train-1`, whose succeeded members do not count toward a derived group's minimum."""
 
     @property
     def title(self) -> str:

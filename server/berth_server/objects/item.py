@@ -12,6 +12,7 @@ from typing import Any, Final, TypeVar, dataclass_transform
 
 from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.declarations import Declaration
 from berth_server.objects.group import Group
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
@@ -72,6 +73,8 @@ class Item:
     assigned_uid: str = ""
     group: str | None = None
     """The name of the item's PodGroup, or None."""
+    declaration: Declaration | None = None
+    """The gang that a Pod names outside the Workload API. It has joined that gang only if `group` is set."""
     terms: tuple[Hashable, ...] = ()
     """The item's affinity terms, such as anti-affinity, that affect where other items go once this item is placed."""
     tally: Requests = ()

@@ -17,6 +17,8 @@ FORBIDDEN: Final = "ForbiddenResource"
 The marker's `name` is the kind of that resource. The marker is stored as a related object, so it wakes waiting items
 and is part of dumps, replays and simulations.
 """
+NOT_SERVED: Final = "UnservedResource"
+"""Like FORBIDDEN, for another project's PodGroups if the cluster lacks their CRD."""
 DEVICE_CLASS: Final = "DeviceClass"
 """A related object that can add capacity: it makes devices provide a resource that no candidate advertises."""
 

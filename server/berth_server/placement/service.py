@@ -77,6 +77,7 @@ from berth_server.placement.recovery.sweep import Sweeper
 from berth_server.placement.standing.keeper import StandingKeeper
 from berth_server.placement.status.group_reporter import GroupReporter
 from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.status.volcano_phases import VolcanoPhases
 from berth_server.queue.backoff import Jitter
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.queue.pending import PendingQueue
@@ -187,6 +188,7 @@ class PlacementService:
         self.group_sweeper = GroupSweeper(reader, queue, telemetry, keys, self._group_placer.would_fit)
         self.standing = StandingKeeper(reader, queue, ingest, notifier, telemetry, self.retries)
         self.conflicts = ConflictReporter(reader, telemetry)
+        self.volcano_phases = VolcanoPhases(reader, ingest, api, given.log)
         self.rescuer = Rescuer(reader, api, telemetry)
         self.partial_groups = PartialGroups(reader, api, telemetry, keys, timeout=given.partial_timeout)
 
@@ -240,6 +242,7 @@ class PlacementService:
         await self.rescuer.drain()
         await self.group_reporter.drain()
         await self.partial_groups.drain()
+        await self.volcano_phases.drain()
         await self.telemetry.recorder.drain()
 
     async def follow(self) -> None:

@@ -220,7 +220,7 @@ def _plugin(text: str) -> str:
         ),
         pytest.param(
             "groups: {workload: off}",
-            "groups.workload: is not known; known are podGroup, compositePodGroup, partialTimeout",
+            "groups.workload: is not known; known are podGroup, compositePodGroup, partialTimeout, acceptSplit",
             id="group-kind",
         ),
         pytest.param(

@@ -88,6 +88,6 @@ async def test_pages() -> None:
 
 
 async def test_a_server_that_follows_no_groups_says_so() -> None:
-    """An empty list would claim that there are none."""
+    """A server for Runs alone has no source of groups. An empty list would claim that there are none."""
     with pytest.raises(PlacementError, match="does not watch PodGroups"):
-        await row(await stage(followed=False))
+        await row(await Harness().start())

@@ -12,6 +12,7 @@ from typing import Final
 
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.snapshot import Listed
+from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.followed import Absence, Followed, Role
 from berth_server.objects.group import POD_GROUP
 
@@ -45,6 +46,7 @@ _EFFECTS: Final = {
     "PersistentWorkspace": "Runs that use a workspace appear not to fit",
     "Pod": "the members of groups are not counted",
     "Run": "the members of groups are not counted",
+    **dict.fromkeys(FOREIGN_KINDS, "the gangs that name them are not evaluated"),
     "PodGroup": "members of groups appear to wait for their group",
     "CompositePodGroup": "members of groups appear to wait for their group",
 }
@@ -89,6 +91,8 @@ class Gaps:
         kind = _LISTS.get(subject, subject)
         resource = self._resource(kind)
         if self._listed[kind].absent is Absence.NOT_SERVED:
+            if subject == "groups":
+                return ""  # Pods can declare groups without that API
             hint = "; for a Pod, write pod/NAME" if subject == "Run" else ""
             return f"this cluster has no {kind}s: it does not serve {resource}{hint}"
         if subject in _LISTS:
@@ -119,7 +123,7 @@ class Gaps:
             yield f"you may list {', '.join(found)} only in namespace {namespace}, so other namespaces appear empty"
 
     def _groups(self) -> list[Followed]:
-        return [each for each in self._kinds.followed.values() if each.role is Role.GROUP]
+        return [each for each in self._kinds.followed.values() if each.role is Role.GROUP or each.kind in FOREIGN_KINDS]
 
     def _resource(self, kind: str) -> str:
         return self._kinds.followed[kind].api.resource

@@ -12,7 +12,7 @@ from enum import Enum
 from operator import attrgetter
 from typing import Final
 
-from berth_server.groups.model.succeeded import count_succeeded, has_succeeded
+from berth_server.groups.model.succeeded import count_succeeded, has_succeeded, is_of_this_run
 from berth_server.groups.model.tree import Composite, Leaf, Tree
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
@@ -28,6 +28,7 @@ class IncompleteReason(Enum):
     GROUP_NOT_FOUND = "GroupNotFound"
     WAITING_FOR_MEMBERS = "WaitingForGroupMembers"
     GATED = "Gated"
+    NOT_JUDGED = "NotJudged"
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +93,8 @@ class Roster:
         for item in filter(None, map(self._state.items.get, uids)):
             members, seat = self.groups[item.group], seat_of(self._state, item)
             if item.stage is Stage.TERMINAL:
-                if has_succeeded(item):
+                group = self._state.groups.named(POD_GROUP, item.namespace, item.group or "")
+                if has_succeeded(item) and is_of_this_run(group, item):
                     members.succeeded.add(item.name)
             elif is_leaving(self._state, item):
                 self.aside.append(item)
@@ -116,8 +118,15 @@ class Roster:
         return len(self.groups[leaf.name].unfinished) + self.succeeded(leaf)
 
 
+def refusal_of(group: Group) -> str:
+    """Return the message for a group that has a `refusal`."""
+    return f"{group.title} is not placed, because {group.refusal}"
+
+
 def root_of(state: ClusterState, group: Group) -> Group | IncompleteTree | InvalidTree:
-    """Follow a group's parents up to the root of its tree."""
+    """Follow a group's parents up to the root of its tree. A group that Berth cannot honour has no root."""
+    if group.refusal:
+        return IncompleteTree(IncompleteReason.NOT_JUDGED, refusal_of(group))
     at = group
     for _ in range(MAX_DEPTH):
         if not at.parent:

@@ -6,7 +6,7 @@ A member that has succeeded still counts as scheduled. A member that has failed 
 from dataclasses import dataclass
 
 from berth_server.groups.model.assembly import is_leaving
-from berth_server.groups.model.succeeded import count_succeeded, has_succeeded
+from berth_server.groups.model.succeeded import count_succeeded, has_succeeded, is_of_this_run
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Stage
 from berth_server.state.cluster import ClusterState
@@ -60,7 +60,7 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
     unfinished: set[str] = set()
     for uid in state.groups.linked(group):
         item = state.items[uid]
-        if has_succeeded(item):
+        if has_succeeded(item) and is_of_this_run(group, item):
             succeeded.add(item.name)
         if item.stage is Stage.TERMINAL or is_leaving(state, item):
             continue

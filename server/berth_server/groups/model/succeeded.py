@@ -38,6 +38,16 @@ def has_succeeded(item: Item) -> bool:
     return item.succeeded and not item.terminating
 
 
+def controller_of(item: Item) -> str:
+    """Return the `Kind/name` of the item's direct controller, or "" if it has none."""
+    return item.owners[-1] if item.owners else ""
+
+
+def is_of_this_run(group: Group | None, item: Item) -> bool:
+    """Whether a member that has succeeded counts for its group."""
+    return group is None or controller_of(item) not in group.past_runs
+
+
 def record_of(group: Group) -> SucceededMembers:
     """Return the record that is stored on a PodGroup."""
     return _parsed(group.conditions) if MEMBERS_SUCCEEDED.encode() in group.conditions else _EMPTY
@@ -55,11 +65,12 @@ def count_succeeded(group: Group, succeeded: AbstractSet[str], unfinished: Abstr
 def condition_for(group: Group, succeeded: AbstractSet[str]) -> OwnCondition | None:
     """Return the condition that adds these names to the record, or None if no write is needed.
 
-    The record stops growing at the group's minimum. A root with a minimum of 1 never needs it.
+    The record stops growing at the group's minimum. A root with a minimum of 1 never needs it, and a derived
+    group has no object that could keep it.
     """
     record = record_of(group)
     names = [*sorted(record.names), *sorted(succeeded - record.names)][: group.minimum]
-    if len(names) <= record.count or (group.minimum == 1 and not group.parent):
+    if len(names) <= record.count or (group.minimum == 1 and not group.parent) or group.source:
         return None
     ends = accumulate(len(name) + 1 for name in names)
     listed = ",".join(name for name, end in zip(names, ends, strict=True) if end <= MAX_NAMES_LENGTH)

@@ -14,7 +14,7 @@ from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.eligibility import IneligibleReason, Member
 from berth_server.framework.kind import Kind
-from berth_server.groups.model.assembly import root_of
+from berth_server.groups.model.assembly import refusal_of, root_of
 from berth_server.inspection.explain.expected_start import expected_start
 from berth_server.inspection.explain.matrix import matrix
 from berth_server.inspection.explain.nearest import nearest_candidate
@@ -71,6 +71,9 @@ class Explainer:
         )
         blocked = evaluation.if_unjudged() is not None
         reason, message = reason_of(kind, item, plan, ineligibility, place, brake, blocked=blocked)
+        group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
+        if isinstance(ineligibility, Member) and group is not None and group.refusal:
+            reason, message = IneligibleReason.NOT_JUDGED.value, f"{refusal_of(group)}."
         is_foreign = reason == IneligibleReason.OTHER_SCHEDULER.value
         is_judged = isinstance(plan.result, Fits | Unschedulable)
         answer = ExplainResult(

@@ -9,6 +9,7 @@ from typing import Final
 
 from typing_extensions import override
 
+from berth.manifests.gangs import LABEL
 from berth_server.framework.eligibility import (
     AlreadyAssigned,
     Ineligibility,
@@ -51,6 +52,7 @@ class Ownership:
         extended: Other schedulers that apply rules unknown to Berth. Results for their Pods include a caveat.
         allocates_devices: Whether the server allocates devices to its Pods.
         unsupported: For each scheduler name, the parts of its profile that Berth cannot run. They are caveats.
+        accepts_split: Whether it places Pods that declare a gang which it cannot honour.
     """
 
     schedulers: frozenset[str] = frozenset()
@@ -58,6 +60,7 @@ class Ownership:
     extended: frozenset[str] = frozenset()
     allocates_devices: bool = True
     unsupported: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    accepts_split: bool = False
 
 
 class PodEligibility(KindEligibility):
@@ -178,7 +181,10 @@ class PodEligibility(KindEligibility):
         of_profile = [*self._ownership.unsupported.get(scheduler, ())]
         if scheduler in self._ownership.extended:
             of_profile.append("Extenders")
-        return *caveats(item, view), *spread_caveats(item, view), *(f"{part} (of {scheduler})" for part in of_profile)
+        own = [*caveats(item, view), *spread_caveats(item, view)]
+        if item.declaration is not None and item.declaration.source == LABEL and not self.is_ours(item):
+            own.append(f"Gang (only Berth reads {LABEL}: set spec.schedulerName)")
+        return *own, *(f"{part} (of {scheduler})" for part in of_profile)
 
     @override
     def failure_caveats(self, item: Item, view: View, reasons: Sequence[str]) -> Sequence[str]:

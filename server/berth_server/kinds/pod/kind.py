@@ -7,6 +7,7 @@ from berth_server.kinds.pod.devices.kept_counters import remember_counters
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.eligibility import Ownership, PodEligibility, with_ownership
 from berth_server.kinds.pod.messages import MESSAGES
+from berth_server.kinds.pod.model.gangs import with_gang
 from berth_server.kinds.pod.model.node import candidate_of
 from berth_server.kinds.pod.model.objects import FOLLOWS, POD, Node, Pod
 from berth_server.kinds.pod.model.pod import item_of
@@ -19,6 +20,7 @@ from berth_server.kinds.pod.volumes.capacity import no_longer_new
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.pod.writes import PodWrites
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.declarations import foreign_groups
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
@@ -43,13 +45,16 @@ class _PodDecoding(KindDecoding):
     def __init__(self, ownership: Ownership) -> None:
         self._ownership = ownership
         devices = device_resources(allocates=ownership.allocates_devices and bool(ownership.schedulers))
-        self.follows = (*policies.FOLLOWS, *devices, *STORAGE, BUDGETS, *FOLLOWS)
+        self._is_ours = PodEligibility(ownership).is_ours
+        gangs = foreign_groups(schedules=bool(ownership.schedulers))
+        self.follows = (*policies.FOLLOWS, *devices, *STORAGE, BUDGETS, *gangs, *FOLLOWS)
 
     @override
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         if isinstance(resource, Pod):
             item = item_of(resource, before=before, schedulers=self._ownership.schedulers)
             item = with_ownership(item, self._ownership)
+            item = with_gang(item, resource, self._is_ours, accepts_split=self._ownership.accepts_split)
             return self.kept.added_to(item, resource)
         if isinstance(resource, policies.PolicyResource):
             return policies.policy_of(resource)

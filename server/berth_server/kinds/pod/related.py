@@ -11,6 +11,7 @@ from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import Namespace
 from berth_server.kinds.pod.model.pod_selectors import Selecting
 from berth_server.kinds.pod.volumes.facts import storage_value
+from berth_server.objects.declarations import ForeignGroup, declaration_of_group
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
 from berth_server.state.view import View
@@ -27,6 +28,7 @@ def related_of(resource: Resource) -> Related | None:
     - Namespace: its labels.
     - Service or controller: its Selector.
     - Objects of resource.k8s.io: a DeviceObject.
+    - Another project's PodGroup: its Declaration.
     - Storage objects: see `storage_value`.
     """
     metadata = resource.metadata
@@ -36,6 +38,8 @@ def related_of(resource: Resource) -> Related | None:
             value = (metadata.labels or {}) | ({TERMINATING: ""} if metadata.deletion_timestamp else {})
         case Selecting():
             value = resource.selector()
+        case ForeignGroup():
+            value = declaration_of_group(resource)
         case _:
             value = storage_value(resource)
     if value is None:

@@ -19,15 +19,17 @@ from berth_server.api.ports import EventType, GoneError, KubeError, Listing, Sto
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import GroupResource, group_of
-from berth_server.objects.candidate import Candidate, PoolKey
+from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import Clock, ScheduleWakeup
 from berth_server.objects.decode import Undecodable
 from berth_server.objects.followed import Absence, Role
+from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
-from berth_server.objects.related import FORBIDDEN, Related
+from berth_server.objects.related import Related
 from berth_server.objects.resources import Identity, Resource
 from berth_server.observability.logging import Log
-from berth_server.placement.context.listings import KindView, Named, assigned_first, key_of
+from berth_server.placement.context.declared_groups import DeclaredGroups
+from berth_server.placement.context.listings import KindView, Named, assigned_first, key_of, mark_absence
 from berth_server.placement.context.related_objects import RelatedObjects
 from berth_server.state.cluster import ClusterState
 from berth_server.state.events import StateEvent
@@ -69,6 +71,7 @@ class Ingest:
     ) -> None:
         self.state = state
         self.views: dict[str, KindView] = {resource: KindView() for resource in kinds.followed}
+        self.declared = DeclaredGroups(state, lambda uid: self._publish(None, None, uid))
         self._kinds = kinds
         self._store = store
         self._clock = clock
@@ -256,16 +259,13 @@ class Ingest:
         self._advance_to(page.kind, page.version)
 
     def _set_absence(self, resource: str, absent: Absence | None) -> None:
-        """Record why a resource is treated as empty. A forbidden resource also gets a marker in the state."""
+        """Record why a resource is treated as empty."""
         if self.views[resource].absent is absent:
             return
         self.views[resource].absent = absent
         for kind, _ in self._kinds.followers(resource):
-            marker = Related(PoolKey(kind.name, "", ""), FORBIDDEN, "", resource, uid="", version=0, value=None)
-            if absent is Absence.FORBIDDEN:
-                self.state.put_related(marker)
-            else:
-                self.state.remove_related(marker.key)
+            mark_absence(self.state, kind.name, resource, absent)
+        self.declared.absence_changed(resource)
         self.flush_events()
 
     def apply(self, event: WatchEvent) -> None:
@@ -310,10 +310,13 @@ class Ingest:
 
     def _put(self, resource: Resource) -> None:
         if isinstance(resource, GroupResource):
+            if resource.kind == POD_GROUP:
+                self.declared.give_way(key_of(resource.metadata))
             self.state.put_group(group_of(resource))
             self._publish(None, None, resource.metadata.uid)
         for kind, role in self._kinds.followers(resource.kind):
             self._show(kind, role, resource)
+        self.declared.object_changed(resource.kind, key_of(resource.metadata))
 
     def _show(self, kind: Kind, role: Role, resource: Resource) -> None:
         metadata = resource.metadata
@@ -323,6 +326,7 @@ class Ingest:
             case Item() as observed:
                 self.state.put_item(item := self._amend(observed))
                 self._publish(before, item)
+                self.declared.member_changed(before, item)
             case Candidate() as candidate:
                 self.state.put_candidate(candidate, monotonic=monotonic, wall=self._clock.wall())
                 self._publish(None, None)
@@ -344,6 +348,7 @@ class Ingest:
             case Role.RELATED:
                 self._related.remove(kind, (kind.name, resource, *name))
         self._publish(before, None)
+        self.declared.member_changed(before, None)
 
     def _delete(self, kind: str, metadata: Identity) -> None:
         key = key_of(metadata)
@@ -360,6 +365,7 @@ class Ingest:
             self._publish(None, None, uid)
         for kind, role in self._kinds.followers(resource):
             self._hide(kind, role, resource, key, uid)
+        self.declared.object_changed(resource, key)
 
     def _publish(self, before: Item | None, after: Item | None, group: str = "") -> None:
         """Pass an update to the subscribers, followed by any events that they cause."""

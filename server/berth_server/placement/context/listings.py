@@ -5,10 +5,14 @@ from dataclasses import dataclass, field, replace
 
 from berth_server.api.ports import Listing
 from berth_server.framework.kind import Kind
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.decode import Undecodable
 from berth_server.objects.followed import Absence
 from berth_server.objects.item import Item
+from berth_server.objects.related import FORBIDDEN, NOT_SERVED, Related
 from berth_server.objects.resources import Identity, Resource
+from berth_server.state.cluster import ClusterState
 
 Named = tuple[str, str]
 """(namespace, name) of an object."""
@@ -49,6 +53,20 @@ class KindView:
 def key_of(metadata: Identity) -> Named:
     """Return the key of an object in a KindView."""
     return metadata.namespace, metadata.name
+
+
+def mark_absence(state: ClusterState, kind: str, resource: str, absent: Absence | None) -> None:
+    """Record in the state why a resource is empty, if that affects the items of `kind`."""
+    markers = {
+        FORBIDDEN: absent is Absence.FORBIDDEN,
+        NOT_SERVED: absent is Absence.NOT_SERVED and resource in FOREIGN_KINDS,
+    }
+    for name, applies in markers.items():
+        marker = Related(PoolKey(kind, "", ""), name, "", resource, uid="", version=0, value=None)
+        if applies:
+            state.put_related(marker)
+        else:
+            state.remove_related(marker.key)
 
 
 async def assigned_first(pages: AsyncIterator[Listing], kind: Kind) -> AsyncIterator[Listing]:

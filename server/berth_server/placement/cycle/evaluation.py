@@ -84,7 +84,7 @@ class Evaluation:
     def as_member(self) -> Verdict | None:
         """Return WITH_GROUP if only its group's evaluation can tell, because other members may help or hinder it."""
         item = self.item
-        if not item.group or POD_GROUP not in self._reader.kinds.followed:
+        if not item.group or (POD_GROUP not in self._reader.kinds.followed and item.declaration is None):
             return None
         return Verdict(VerdictCode.WITH_GROUP, MEMBER_OF_GROUP, f"{item.title} is placed with its group {item.group}.")
 

@@ -14,9 +14,11 @@ from berth_server.api.errors import invalid_field, not_watched
 from berth_server.api.requests import InlineGroup, InlineObject
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree, InvalidTree, root_of, seat_of
+from berth_server.groups.model.declared import declared_group, membership_of
 from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.objects.admission import Admitted
+from berth_server.objects.declarations import FOREIGN_KINDS, Declaration, ForeignGroup, declaration_of_group
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -65,12 +67,18 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
     members: dict[_Name, Item] = {}
     fields: dict[_Name, str] = {}  # for each group, the first manifest that defines or names it
     new_groups: list[Admitted] = []
+    foreign: dict[str, Declaration] = {}  # the PodGroups of other projects, by name
     pause, now = ShortSteps(reader.clock), reader.clock.wall()
     jobs = await pods_of_jobs(reader.state, inline, pause)
     generated: dict[str, str] = {}  # for each existing Job, the real name of its PodGroup
     for each in inline.objects:
         await pause()
         pods = jobs.get(each.job, [])
+        if each.what.kind in FOREIGN_KINDS:
+            declaration = _foreign_group(reader, each)
+            foreign[declaration.name] = declaration
+            fields.setdefault((POD_GROUP, declaration.name), each.field)
+            continue
         if each.what.kind in (POD_GROUP, COMPOSITE_POD_GROUP):
             group, admissions = _group(reader, each)
             new_groups += admissions
@@ -87,6 +95,9 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
             await pause()
             retained = _with_retained_claims(reader, each, index)
             _add(members, replace(retained, group=item.group) if retained else item, name, now, each.field)
+    for kind, name in [key for key in fields if key[0] == POD_GROUP and key not in groups]:
+        if derived := _derived(reader.state, inline.namespace, name, members, foreign.get(name)):
+            _add(groups, derived, name, now, fields[kind, name])
     state = copy(reader.state)
     state.groups = _groups(reader.state.groups, inline.namespace, groups, list(fields))
     state.items = _items(reader.state, state.groups, members)
@@ -128,9 +139,34 @@ def _group(reader: Reader, given: InlineObject) -> tuple[Group, list[Admitted]]:
     return group_of(resource), admissions
 
 
+def _foreign_group(reader: Reader, given: InlineObject) -> Declaration:
+    reader.check_kind("Pod", given.field)
+    resource = reader.decode(given.what, given.field)
+    assert isinstance(resource, ForeignGroup)
+    return declaration_of_group(resource)
+
+
+def _derived(
+    real: ClusterState, namespace: str, name: str, given: Mapping[_Name, Item], pod_group: Declaration | None
+) -> Group | None:
+    """Return the group that its new and stored members declare, as `DeclaredGroups` would derive it, if any."""
+    there = real.groups.named(POD_GROUP, namespace, name)
+    if there is not None and not there.source:
+        return None
+    members = {key: item for key, item in given.items() if item.group == name}
+    for item in [real.items[uid] for uid in real.groups.linked(there)] if there else ():
+        if (item.kind, item.name) not in members or seat_of(real, item) is not None:
+            members[item.kind, item.name] = item
+    memberships = set(filter(None, map(membership_of, members.values())))
+    return declared_group(real.related, namespace, name, memberships, pod_group) if memberships or pod_group else None
+
+
 def _member(reader: Reader, given: InlineObject) -> Item:
     reader.check_kind(given.what.kind, given.field)
     item = reader.hypothetical(given.what, given.field, is_copy=given.copies is not None)
+    if not item.group and item.declaration is not None:
+        # The Pod names another scheduler. The answer shows what Berth would do with its gang.
+        item = replace(item, group=item.declaration.name)
     if not item.group:
         link = "spec.schedulingGroup.podGroupName of a Pod, or the annotation berth.dev/pod-group-name of a Run"
         raise invalid_field(given.field, f"{item.title} names no PodGroup: set {link}")
@@ -175,7 +211,7 @@ def _groups(real: Groups, namespace: str, given: Mapping[_Name, Group], names: l
         names += [(COMPOSITE_POD_GROUP, group.parent), *((each.kind, each.name) for each in real.children(group))]
     # Admission fills in spec.priority on real groups. If a manifest omits it, use the priority of the existing tree, so
     # that the priorities match.
-    for group in [each for each in found if (each.kind, each.name) in given and not each.priority]:
+    for group in [each for each in found if (each.kind, each.name) in given and not (each.priority or each.source)]:
         found.put(replace(group, priority=priority))
     return found
 

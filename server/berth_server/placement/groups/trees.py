@@ -17,6 +17,7 @@ from berth_server.groups.model.assembly import (
     members_below,
     root_of,
 )
+from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -39,12 +40,15 @@ class Trees:
         self.check_followed()
         self._reader.check_view(read)
         if isinstance(what, GroupRef):
-            await self._reader.wait_for(what.kind, what.min_version, read)
+            if what.kind in self._reader.kinds.followed:
+                await self._reader.wait_for(what.kind, what.min_version, read)
             return self._named(what)
         item = await self._reader.locate(what, read)
         if not item.group:
             raise invalid_field("member", f"{item.title} is not in a group: call Plan with dry_run instead")
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group)
+        if group is None and item.declaration is None:
+            self._check_workload_api()
         missing = f"{item.title} names PodGroup {item.namespace}/{item.group}, which does not exist"
         return group or IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, missing)
 
@@ -108,7 +112,11 @@ class Trees:
         return below(self._reader.state, group)
 
     def check_followed(self) -> None:
-        """Raise PlacementError INVALID_FIELD unless this server watches PodGroups."""
+        """Raise PlacementError INVALID_FIELD if this server has no source of groups."""
+        if FOREIGN_KINDS.isdisjoint(self._reader.kinds.followed):
+            self._check_workload_api()
+
+    def _check_workload_api(self) -> None:
         if POD_GROUP not in self._reader.kinds.followed:
             raise not_watched(
                 "group", POD_GROUP, "this server does not watch PodGroups: see `groups` in its configuration"
@@ -120,6 +128,8 @@ class Trees:
         group = self._reader.state.groups.named(ref.kind, ref.namespace, ref.name)
         metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
         if group is None:
+            if not ref.uid:  # otherwise the group has existed
+                self._check_workload_api()
             there = f"there is no {ref.kind} {ref.name} in namespace {ref.namespace}."
             raise PlacementError(Reason.UNKNOWN_ITEM, there, metadata=metadata)
         if ref.uid and ref.uid != group.uid:

@@ -16,8 +16,10 @@ from berth_server.groups.status.conditions import EVENTS, INVALID
 from berth_server.objects.conditions import SCHEDULER_ERROR, TRUE, OwnCondition, read_conditions
 from berth_server.objects.group import Group
 from berth_server.objects.tasks import Tasks
+from berth_server.objects.timestamps import instant
 from berth_server.objects.writes import StatusPatch
 from berth_server.placement.context.api_client import ApiClient
+from berth_server.placement.context.declared_groups import DeclaredGroups
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.status.reporter import same_reasons
@@ -50,7 +52,10 @@ class _Sent:
 class GroupConditions:
     """Sends the status writes of groups. Not thread-safe."""
 
-    def __init__(self, reader: Reader, api: ApiClient, telemetry: Telemetry, again: Again) -> None:
+    def __init__(
+        self, reader: Reader, api: ApiClient, telemetry: Telemetry, again: Again, declared: DeclaredGroups
+    ) -> None:
+        self._declared = declared
         self._reader = reader
         self._api = api
         self._telemetry = telemetry
@@ -93,8 +98,7 @@ class GroupConditions:
         self, group: Group, sent: _Sent, news: Sequence[OwnCondition], texts: Sequence[OwnCondition]
     ) -> None:
         try:
-            patch = StatusPatch({}, [await self._known(each) for each in (*news, *texts)])
-            version = await self._api.writer.note(Outgoing(ref_of(group), group.version, group.conditions), patch)
+            version = await self._store(group, [*news, *texts])
         except KubeError as error:
             if not isinstance(error, NotFoundError):  # the watch will report a deletion
                 self._telemetry.log.warning(
@@ -113,6 +117,14 @@ class GroupConditions:
                     self._telemetry.recorder.record(ref_of(group), reason, each.message or note)
         finally:
             sent.under_way = False
+
+    async def _store(self, group: Group, conditions: Sequence[OwnCondition]) -> int | None:
+        """Set the conditions, and return the group's new version if it has one."""
+        if group.source:
+            self._declared.keep_conditions(group.uid, conditions, instant(self._reader.clock.wall()))
+            return None
+        patch = StatusPatch({}, [await self._known(condition) for condition in conditions])
+        return await self._api.writer.note(Outgoing(ref_of(group), group.version, group.conditions), patch)
 
     async def _known(self, condition: OwnCondition) -> OwnCondition:
         """Return the condition with a reason that this version of Kubernetes defines."""

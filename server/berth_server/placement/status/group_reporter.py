@@ -56,7 +56,7 @@ class GroupReporter:
         self._api = api
         self._telemetry = telemetry
         self._schedule_wakeup = schedule_wakeup
-        self._conditions = GroupConditions(reader, api, telemetry, self._look)
+        self._conditions = GroupConditions(reader, api, telemetry, self._look, ingest.declared)
         self._failures: dict[str, GroupFailure] = {}
         """The failure of each group's last attempt, by UID."""
         self._succeeded: dict[str, set[str]] = {}

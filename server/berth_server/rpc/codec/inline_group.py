@@ -7,8 +7,10 @@ objects form one tree of groups is checked later, together with the existing gro
 from dataclasses import replace
 from typing import Final
 
+from berth.manifests.gangs import COSCHEDULING, OLD_COSCHEDULING
 from berth.v1 import group_service_pb2 as pb
 from berth_server.api.requests import MAX_MEMBERS, InlineGroup, InlineObject
+from berth_server.objects.declarations import FOREIGN_GROUPS, FOREIGN_KINDS
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json, as_object
 from berth_server.rpc.codec.template import JSON, TEMPLATES, at
@@ -16,6 +18,7 @@ from berth_server.rpc.codec.violations import Violations
 
 MAX_OBJECTS: Final = 1000
 _GROUPS: Final = (POD_GROUP, COMPOSITE_POD_GROUP)
+_NO_MEMBERS: Final = (*_GROUPS, *FOREIGN_KINDS)
 _WORKLOAD: Final = "Workload"
 """Accepted and skipped: a group carries its own copy of everything that placement needs from its Workload."""
 _KINDS: Final = (*_GROUPS, _WORKLOAD, RUN, POD, *TEMPLATES)
@@ -41,7 +44,7 @@ def checked_tree(found: list[InlineObject], field: str, check: Violations) -> In
     for each in found:
         if each.what.namespace != namespace:
             check.add(f"{each.field}.metadata.namespace", f"must be {namespace}: a tree of groups has one namespace")
-    members = sum(1 if each.copies is None else each.copies for each in found if each.what.kind not in _GROUPS)
+    members = sum(1 if each.copies is None else each.copies for each in found if each.what.kind not in _NO_MEMBERS)
     if members > MAX_MEMBERS:
         check.add(field, f"must expand to at most {MAX_MEMBERS} members, not {members}")
     return InlineGroup(namespace, tuple(found))
@@ -95,7 +98,9 @@ def _with_policy(scheduling: JSON, parallelism: int) -> JSON:
 
 
 def _group(whole: JSON, field: str) -> InlineObject:
-    return InlineObject(field, as_object(whole, whole["kind"]))
+    api_group = str(whole.get("apiVersion")).partition("/")[0]
+    foreign = FOREIGN_GROUPS.get(COSCHEDULING if api_group == OLD_COSCHEDULING else api_group)
+    return InlineObject(field, as_object(whole, foreign.kind if foreign else whole["kind"]))
 
 
 def _number(spec: JSON, key: str, default: int, path: str, check: Violations) -> int:

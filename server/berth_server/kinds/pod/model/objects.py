@@ -108,6 +108,7 @@ class PodSpec(resources.BasePodSpec, frozen=True, rename="camel"):
     scheduler_name: str | None = None
     scheduling_gates: Any = None
     scheduling_group: Any = None
+    workload_ref: Any = None
     priority: int | None = None
     preemption_policy: Any = None
     active_deadline_seconds: Any = None

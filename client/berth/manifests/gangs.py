@@ -1,0 +1,42 @@
+"""The labels and annotations by which a Pod joins a gang without the Workload API. The server reads the same ones."""
+
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+COSCHEDULING: Final = "scheduling.x-k8s.io"
+OLD_COSCHEDULING: Final = "scheduling.sigs.k8s.io"
+VOLCANO: Final = "scheduling.volcano.sh"
+API_GROUPS: Final = (COSCHEDULING, OLD_COSCHEDULING, VOLCANO)
+"""The API groups of other projects' PodGroups."""
+LABEL: Final = "berth.dev/pod-group-name"
+MIN_COUNT: Final = "berth.dev/min-count"
+TOPOLOGY_KEY: Final = "berth.dev/topology-key"
+DISRUPTION_MODE: Final = "berth.dev/disruption-mode"
+
+LINKS: Final = {
+    "scheduling.x-k8s.io/pod-group": COSCHEDULING,
+    "scheduling.k8s.io/group-name": VOLCANO,
+    "scheduling.volcano.sh/group-name": VOLCANO,
+    "pod-group.scheduling.sigs.k8s.io": OLD_COSCHEDULING,
+    LABEL: LABEL,
+}
+"""The keys that name a Pod's group, in the order of precedence, each with its source."""
+
+
+class GangLink(NamedTuple):
+    """A Pod's reference to its gang."""
+
+    source: str
+    """The API group of the PodGroup, or LABEL if the members' annotations describe the gang."""
+    name: str
+
+
+def link_of(labels: Mapping[str, Any], annotations: Mapping[str, Any]) -> GangLink | None:
+    """Return the gang that a Pod names, if any. A key counts as a label or as an annotation: both mean a gang."""
+    # A Pod that describes its own gang needs no PodGroup, whatever else its operator adds.
+    keys = (LABEL, *LINKS) if MIN_COUNT in annotations else LINKS
+    for key in keys:
+        name = labels.get(key) or annotations.get(key)
+        if name and isinstance(name, str):
+            return GangLink(LINKS[key], name)
+    return None

@@ -1,0 +1,38 @@
+"""Joins a Pod to the gang that it declares outside the Workload API, or keeps it from being placed alone."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import lru_cache
+from typing import Final
+
+from berth_server.kinds.pod.model.objects import Pod
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.objects.declarations import USE_THE_LABEL, Declaration, declaration_of_pod
+from berth_server.objects.item import Item
+
+_WORKLOAD_REF: Final = Declaration(refusal=f"spec.workloadRef of Kubernetes 1.35 is not supported: {USE_THE_LABEL}")
+
+
+def with_gang(item: Item, pod: Pod, is_ours: Callable[[Item], bool], *, accepts_split: bool) -> Item:
+    """Add what the Pod declares. A Pod of another scheduler joins no group: that scheduler may ignore the labels."""
+    if item.group is not None:
+        return item
+    declaration = declaration_of_pod(pod.metadata)
+    if declaration is None and pod.spec is not None and pod.spec.workload_ref:
+        declaration = _WORKLOAD_REF
+    if declaration is None:
+        return item
+    declaration = _shared(declaration, accepts_split=accepts_split or not is_ours(item))
+    if declaration.name:
+        return replace(item, declaration=declaration, group=declaration.name if is_ours(item) else None)
+    if declaration.accepts_split:
+        return item
+    # There is no group that could wait, so the refusal is a constraint of the Pod itself.
+    needs = needs_of(item)
+    return replace(item, spec=replace(needs, caveats=(*needs.caveats, f"Gang ({declaration.refusal})")))
+
+
+@lru_cache(maxsize=1024)
+def _shared(declaration: Declaration, *, accepts_split: bool) -> Declaration:
+    """The result is cached, so that the members of a gang share it."""
+    return replace(declaration, accepts_split=accepts_split)

@@ -1,0 +1,210 @@
+"""Reads the gangs that are declared outside the Workload API: by other projects' PodGroups, or by Pods alone.
+
+Nothing here raises for a bad value. What Berth cannot honour becomes a `refusal`, so that the gang waits and is not
+split. `groups.model.declared` makes a Group of the declarations.
+"""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any, ClassVar, Final
+
+import msgspec
+
+from berth.manifests.gangs import (
+    COSCHEDULING,
+    DISRUPTION_MODE,
+    LABEL,
+    LINKS,
+    MIN_COUNT,
+    OLD_COSCHEDULING,
+    TOPOLOGY_KEY,
+    VOLCANO,
+    link_of,
+)
+from berth_server.objects.followed import Api, Followed, Role
+from berth_server.objects.resources import ObjectMeta, Resource
+from berth_server.objects.timestamps import micros
+
+USE_THE_LABEL: Final = f"set the label {LABEL} and the annotation {MIN_COUNT} on the Pods"
+_UNREAD: Final = {
+    "yunikorn.apache.org/task-groups": "YuniKorn",
+    "yunikorn.apache.org/task-group-name": "YuniKorn",
+    "pod-group-name": "KAI",
+    "kai.scheduler/batch-min-member": "KAI",
+    "gang.scheduling.koordinator.sh/name": "Koordinator",
+    "pod-group.scheduling.sigs.k8s.io/name": "coscheduling",
+    "scheduling.volcano.sh/group-min-member": "Volcano",
+}
+"""The keys of a Pod that declare a gang which Berth does not read, each with its scheduler."""
+_TERMS: Final = (MIN_COUNT, TOPOLOGY_KEY, DISRUPTION_MODE)
+_KEYS: Final = frozenset((*LINKS, *_UNREAD, *_TERMS))
+_COUNT: Final = re.compile(r"[1-9][0-9]{0,8}")
+_LABEL_KEY: Final = re.compile(r"([a-z0-9][-a-z0-9.]{0,252}/)?[A-Za-z0-9][-A-Za-z0-9_.]{0,62}")
+_NAME: Final = re.compile(r"[A-Za-z0-9][-A-Za-z0-9_.]{0,252}")
+
+
+@dataclass(frozen=True, slots=True)
+class Declaration:
+    """What one Pod or one PodGroup says about a gang. An empty value means that it does not say."""
+
+    source: str = ""
+    """See `GangLink.source`."""
+    name: str = ""
+    """Empty for a gang that Berth cannot identify. It then has a `refusal`."""
+    minimum: int = 0
+    key: str = ""
+    disruption_mode: str = ""
+    refusal: str = ""
+    """What Berth cannot honour, and the fix."""
+    accepts_split: bool = False
+    """Whether the Pod may be placed in spite of a refusal."""
+    arrival: int = 0
+    """The creationTimestamp of a PodGroup, in wall microseconds."""
+    phase: str = ""
+    """`status.phase` of a PodGroup."""
+    has_conditions: bool = False
+    """Whether a scheduler has written conditions to the PodGroup. Berth never does."""
+
+
+class ForeignGroupSpec(msgspec.Struct, frozen=True, rename="camel"):
+    """The `spec` of another project's PodGroup. Only Volcano's has more than the first field."""
+
+    min_member: Any = None
+    min_task_member: Any = None
+    sub_group_policy: Any = None
+    network_topology: Any = None
+    device_topology: Any = None
+
+
+class ForeignGroupStatus(msgspec.Struct, frozen=True):
+    """The `status` of another project's PodGroup."""
+
+    phase: Any = None
+    conditions: Any = None
+
+
+class ForeignGroup(Resource, frozen=True, rename="camel"):
+    """A PodGroup of another project."""
+
+    source: ClassVar[str]
+    spec: ForeignGroupSpec | None = None
+    status: ForeignGroupStatus | None = None
+
+
+class CoschedulingGroup(ForeignGroup, frozen=True, rename="camel"):
+    """A PodGroup of the scheduler-plugins project."""
+
+    source: ClassVar[str] = COSCHEDULING
+    kind: ClassVar[str] = f"PodGroup.{COSCHEDULING}"
+
+
+class VolcanoGroup(ForeignGroup, frozen=True, rename="camel"):
+    """A PodGroup of Volcano."""
+
+    source: ClassVar[str] = VOLCANO
+    kind: ClassVar[str] = f"PodGroup.{VOLCANO}"
+
+
+_MEMBERS_WAIT: Final = "Pods that name such a PodGroup are not bound"
+FOREIGN_GROUPS: Final = {
+    COSCHEDULING: Followed(
+        Api(CoschedulingGroup.kind, COSCHEDULING, "v1alpha1", "podgroups"),
+        CoschedulingGroup,
+        Role.RELATED,
+        addon=True,
+        limitation=_MEMBERS_WAIT,
+    ),
+    VOLCANO: Followed(
+        Api(VolcanoGroup.kind, VOLCANO, "v1beta1", "podgroups", has_status=False),
+        VolcanoGroup,
+        Role.RELATED,
+        addon=True,
+        limitation=_MEMBERS_WAIT,
+    ),
+}
+"""The resources to watch, by source."""
+FOREIGN_KINDS: Final = frozenset(followed.kind for followed in FOREIGN_GROUPS.values())
+
+
+def foreign_groups(*, schedules: bool) -> tuple[Followed, ...]:
+    """Return the resources to watch. A server that `schedules` Pods also writes the phase of Volcano's PodGroups."""
+    volcano = FOREIGN_GROUPS[VOLCANO]
+    if schedules:
+        limitation = "operators that wait for the phase Inqueue create no Pods"
+        volcano = replace(volcano, writes=(("patch", ""), ("patch", "status")), write_limitation=limitation)
+    return FOREIGN_GROUPS[COSCHEDULING], volcano
+
+
+def declaration_of_pod(metadata: ObjectMeta) -> Declaration | None:
+    """Return what a Pod's labels and annotations say about its gang, or None if they do not mention one."""
+    labels, annotations = metadata.labels or {}, metadata.annotations or {}
+    if _KEYS.isdisjoint(labels) and _KEYS.isdisjoint(annotations):
+        return None
+    link = link_of(labels, annotations)
+    if link is None:
+        # A label without a prefix belongs to the user.
+        return _unlinked({*annotations, *(key for key in labels if "/" in key)})
+    if not _NAME.fullmatch(link.name):
+        return Declaration(refusal="the name of its group is not valid: use letters, digits, '-', '_' and '.'")
+    if link.source == OLD_COSCHEDULING:
+        refusal = f"PodGroups of {OLD_COSCHEDULING} are not supported: use those of {COSCHEDULING}"
+        return _annotated(Declaration(COSCHEDULING, link.name, refusal=refusal), annotations)
+    declaration = _annotated(Declaration(link.source, link.name), annotations)
+    if link.source != LABEL or MIN_COUNT not in annotations:
+        return declaration
+    if not _COUNT.fullmatch(annotations[MIN_COUNT]):
+        return replace(declaration, refusal=f"the annotation {MIN_COUNT} must be a whole number of at least 1")
+    return replace(declaration, minimum=int(annotations[MIN_COUNT]))
+
+
+def declaration_of_group(resource: ForeignGroup) -> Declaration:
+    """Return what another project's PodGroup says."""
+    metadata, spec = resource.metadata, resource.spec or ForeignGroupSpec()
+    status = resource.status or ForeignGroupStatus()
+    declaration = Declaration(
+        resource.source,
+        metadata.name,
+        # Both projects omit a minMember of 0, which asks for no gang.
+        minimum=max(spec.min_member, 1) if type(spec.min_member) is int else 1,
+        refusal=_unsupported(spec),
+        arrival=micros(metadata.creation_timestamp) or 0,
+        phase=str(status.phase or ""),
+        has_conditions=bool(status.conditions),
+    )
+    return _annotated(declaration, metadata.annotations or {})
+
+
+def _unlinked(keys: set[str]) -> Declaration | None:
+    """Return the refusal for a Pod that has keys of a gang, but no name of a group that Berth reads."""
+    for key, scheduler in _UNREAD.items():
+        if key in keys:
+            return Declaration(refusal=f"{key} of {scheduler} is not supported: {USE_THE_LABEL}")
+    for key in _TERMS:
+        if key in keys:
+            return Declaration(refusal=f"it has {key}, but names no group: set the label {LABEL}")
+    return None
+
+
+def _annotated(declaration: Declaration, annotations: Mapping[str, str]) -> Declaration:
+    key, mode = annotations.get(TOPOLOGY_KEY, ""), annotations.get(DISRUPTION_MODE, "")
+    if key and not _LABEL_KEY.fullmatch(key):
+        return replace(declaration, refusal=f"the annotation {TOPOLOGY_KEY} must be the key of one Node label")
+    if mode not in ("", "single", "all"):
+        return replace(declaration, refusal=f"the annotation {DISRUPTION_MODE} must be single or all")
+    return replace(declaration, key=key, disruption_mode=mode)
+
+
+def _unsupported(spec: ForeignGroupSpec) -> str:
+    if spec.min_member is not None and (type(spec.min_member) is not int or spec.min_member < 0):
+        return "spec.minMember must be a whole number of at least 0"
+    for field, value in (("minTaskMember", spec.min_task_member), ("subGroupPolicy", spec.sub_group_policy)):
+        if value:
+            return f"spec.{field} is not supported: remove it, and count all required Pods in spec.minMember"
+    if spec.device_topology:
+        return "spec.deviceTopology is not supported: remove it, and use the constraints of a ResourceClaim"
+    # A soft topology is only a preference. The default mode is hard.
+    topology = spec.network_topology
+    if topology and not (isinstance(topology, dict) and topology.get("mode") == "soft"):
+        return f"spec.networkTopology is not supported: remove it, and set the annotation {TOPOLOGY_KEY}"
+    return ""

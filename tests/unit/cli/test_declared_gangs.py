@@ -1,0 +1,75 @@
+"""`-f` translates the gangs that are declared without the Workload API as the scheduler does."""
+
+import json
+
+import pytest
+
+from testkit.declared_gangs import COSCHEDULING, LABEL, SOURCES, TOPOLOGY_KEY, VOLCANO
+from testkit.pods import node_json, pod_json
+from tests.unit.cli.asking import Cluster
+
+NODES = [node_json("a", cpu="3", labels={"rack": "a"}), node_json("b", cpu="2", labels={"rack": "b"})]
+TEMPLATE = {"spec": pod_json()["spec"]}
+every_source = pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.name)
+
+
+def job(source, size, **terms):
+    spec = {"parallelism": size, "template": source.join(TEMPLATE, "g", size, **terms)}
+    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "train"}, "spec": spec}
+
+
+def ask(folder, verb, manifests, stored=()):
+    text = "\n".join(map(json.dumps, manifests))
+    return Cluster(folder, *NODES, *stored).ask(*verb.split(), "-f", "-", "--exit-code", text=text)
+
+
+@every_source
+@pytest.mark.parametrize(
+    ("verb", "size", "key", "want_exit"),
+    [("why", 5, "", 0), ("simulate", 6, "", 3), ("plan --dry-run", 4, "rack", 3), ("simulate", 3, "rack", 0)],
+)
+def test_a_job_and_its_pod_group(tmp_path, source, verb, size, key, want_exit):
+    result = ask(tmp_path, verb, [job(source, size, key=key), *source.groups("g", size)])
+    assert (result.exit_code, result.stderr) == (want_exit, ""), result.output
+
+
+@pytest.mark.parametrize(
+    ("manifests", "stored", "want_text"),
+    [
+        pytest.param([job(COSCHEDULING, 4, key="rack")], COSCHEDULING.groups("g", 4), "rack a lacks 1", id="stored"),
+        pytest.param([job(COSCHEDULING, 4)], [], "does not exist: create it", id="missing"),
+        pytest.param(
+            [job(VOLCANO, 4), *VOLCANO.groups("g", 4, minTaskMember={"a": 4})], [], "minTaskMember", id="unsupported"
+        ),
+    ],
+)
+def test_why_it_would_wait(tmp_path, manifests, stored, want_text):
+    result = ask(tmp_path, "why", manifests, stored)
+    assert result.exit_code == 3, result.output
+    assert want_text in result.stdout
+
+
+def test_the_topology_of_an_operator_s_gang(tmp_path):
+    """The operator adds the label of the PodGroup, so its templates have only the annotation."""
+    worker = {"replicas": 4, "template": TEMPLATE | {"metadata": {"annotations": {TOPOLOGY_KEY: "rack"}}}}
+    spec = {"mpiReplicaSpecs": {"Worker": worker}}
+    mpi = {"apiVersion": "kubeflow.org/v2beta1", "kind": "MPIJob", "metadata": {"name": "pi"}, "spec": spec}
+    assert "rack a lacks 1" in ask(tmp_path, "why", [mpi]).stdout
+
+
+@pytest.mark.parametrize(
+    ("kind", "scheduler", "want_caveat"),
+    [("StatefulSet", "berth", "podManagementPolicy: Parallel"), ("Job", None, "set spec.schedulerName")],
+)
+def test_a_label_that_would_not_work(tmp_path, kind, scheduler, want_caveat):
+    template = LABEL.join({"spec": TEMPLATE["spec"] | {"schedulerName": scheduler}}, "g", 1)
+    manifest = {"kind": kind, "metadata": {"name": "train"}, "spec": {"template": template}}
+    assert want_caveat in ask(tmp_path, "simulate", [manifest]).stdout
+
+
+@every_source
+def test_a_gang_of_the_cluster(tmp_path, source):
+    pods = [source.join(pod_json(f"g{at}"), "g", 4, key="rack") for at in range(4)]
+    cluster = Cluster(tmp_path, *NODES, *source.groups("g", 4), *pods)
+    for subject in ("group/g", "pod/g0"):
+        assert "rack a lacks 1" in cluster.ask("why", subject).stdout
