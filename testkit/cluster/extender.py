@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import berth
 from berth.v1.inspection_service_pb2 import GroupSummary
-from berth_server.placement.extender.checks import RESERVED
+from berth_server.placement.extender.guard import RESERVED
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.berth import PATIENCE
 

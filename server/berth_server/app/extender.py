@@ -12,10 +12,16 @@ from berth_server.extender.server import ExtenderServer
 from berth_server.extender.verbs import Verbs
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.plugins.dynamic_resources import DynamicResources
 from berth_server.kinds.pod.plugins.inter_pod_affinity import InterPodAffinity
 from berth_server.kinds.pod.plugins.node_ports import NodePorts
+from berth_server.kinds.pod.plugins.node_resources_fit import NodeResourcesFit
+from berth_server.kinds.pod.plugins.node_volumes import NodeVolumes
+from berth_server.kinds.pod.plugins.standing import NodeStandingReservations
+from berth_server.kinds.pod.plugins.volume_binding import VolumeBinding
 from berth_server.observability.exposition import Pair
 from berth_server.observability.logging import Log
+from berth_server.placement.extender.guard import GuardFilters
 from berth_server.placement.extender.service import ExtenderService
 from berth_server.placement.service import PlacementService
 
@@ -31,7 +37,12 @@ class ExtenderParts:
 def extender_of(service: PlacementService, profile: str = "") -> ExtenderService:
     """Return the extender's decisions for Pods, with the custom plugins of a profile."""
     custom = service.reader.engine(profile, POD).profile.only_custom()
-    return ExtenderService(service, POD, custom, build("conflicts", (), (NodePorts, InterPodAffinity)))
+    filters = GuardFilters(
+        capacity=build("capacity", (), (NodeResourcesFit, NodeStandingReservations)),
+        claims=build("claims", (), (NodeVolumes, VolumeBinding, DynamicResources)),
+        conflicts=build("conflicts", (), (NodePorts, InterPodAffinity)),
+    )
+    return ExtenderService(service, POD, custom, filters)
 
 
 def build_extension(settings: Settings, parts: Parts, limits: CallLimits, log: Log) -> ExtenderParts | None:

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import yaml
 
 from berth_server.app.extender import url_of
-from berth_server.app.wiring import StartError, engines_of, kinds_of
+from berth_server.app.wiring import StartError, engines_of, groups_of, kinds_of
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
@@ -57,13 +57,25 @@ def scheduler_configuration(settings: Settings, config: Config, side: SchedulerS
             "keyFile": side.scheduler_key_file,
         }
         extender |= {"enableHTTPS": True, "tlsConfig": {key: value for key, value in tls.items() if value}}
+    extenders = _with_own_preempt(extender) if groups_of(settings, config) else [extender]
     connection = {"clientConnection": {"kubeconfig": side.scheduler_kubeconfig}} if side.scheduler_kubeconfig else {}
     return {
         "apiVersion": "kubescheduler.config.k8s.io/v1",
         "kind": "KubeSchedulerConfiguration",
         **connection,
-        "extenders": [extender],
+        "extenders": extenders,
     }
+
+
+def _with_own_preempt(extender: dict[str, Any]) -> list[dict[str, Any]]:
+    """Move `preempt` to an ignorable entry.
+
+    kube-scheduler refuses an answer that names a victim on another Node, and no other answer keeps a group of mode
+    `all` whole. It then gives up the preemption, unless the entry is ignorable.
+    """
+    shared = {key: value for key, value in extender.items() if not key.endswith("Verb") and key != "weight"}
+    others = {key: value for key, value in extender.items() if key != "preemptVerb"}
+    return [others, shared | {"preemptVerb": "preempt", "ignorable": True}]
 
 
 def _faults(settings: Settings, side: SchedulerSide, url: str) -> Iterator[str]:

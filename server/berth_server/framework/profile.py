@@ -135,6 +135,11 @@ class Profile:
         return tuple((plugin.NAME, reason) for plugin in self.filters for reason in plugin.REASONS)
 
     @cached_property
+    def unresolvable(self) -> frozenset[int]:
+        """The codes of the rejections that other items cannot have caused."""
+        return frozenset(range(1, len(self.reasons) + 1)).difference(self.resolvable)
+
+    @cached_property
     def resolvable(self) -> Mapping[int, Lifted]:
         """The codes of the rejections that an eviction can lift."""
         declared = {plugin.NAME: plugin.RESOLVABLE for plugin in self.filters if isinstance(plugin, ResolvableFilter)}

@@ -13,7 +13,7 @@ A reservation counts as the placed item itself. The other holds wait for their p
 `View.holds`. Scores ignore those, and so does required affinity, because the owner may never come.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from berth_server.objects.item import Item
@@ -23,6 +23,8 @@ Hold = tuple[int, Item]
 """The row of a candidate, and the waiting item for which it is held."""
 RETRY_HOLD: Final = "RetryHold"
 """The `kind` of the related object."""
+_ABOVE_ALL: Final = 2**31
+"""Priorities are 32-bit integers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +37,11 @@ class RetryHold:
     def related(self, item: Item) -> Related:
         """Return the object that the state stores."""
         return Related(item.pool, RETRY_HOLD, item.namespace, item.uid, item.uid, 0, self)
+
+
+def above_holds(item: Item) -> Item:
+    """Return the item as another scheduler sees it: no waiting hold counts against it."""
+    return replace(item, priority=_ABOVE_ALL, group=None, nominated="")
 
 
 def retry_key(item: Item) -> RelatedKey:

@@ -18,7 +18,7 @@ from berth_server.extender.server import ExtenderError, ExtenderServer
 from berth_server.extender.verbs import Verbs
 from berth_server.objects.access import User
 from berth_server.observability.exposition import Pair
-from berth_server.placement.extender.checks import RESERVED
+from berth_server.placement.extender.guard import RESERVED
 from berth_server.rpc.admission import CallLimiter
 from testkit.fakes.log import NullLog
 from testkit.fakes.reviewer import FakeReviewer, access_control

@@ -74,6 +74,14 @@ def test_the_configuration(flags, side, want):
     assert scheduler_configuration(*resolve(flags, {}), SchedulerSide(**side))["extenders"] == [COMMON | want]
 
 
+def test_with_groups_only_preempt_is_ignorable(tmp_path):
+    (tmp_path / "berth.yaml").write_text("groups: {podGroup: v1beta1}")
+    flags = LOOPBACK | {"config": str(tmp_path / "berth.yaml")}
+    entries = scheduler_configuration(*resolve(flags, {}), SchedulerSide())["extenders"]
+    verbs = [([verb for verb in VERBS if verb in entry], entry["ignorable"]) for entry in entries]
+    assert verbs == [(["filterVerb", "bindVerb"], False), (["preemptVerb"], True)]
+
+
 @pytest.mark.parametrize(
     ("flags", "side", "want"),
     [

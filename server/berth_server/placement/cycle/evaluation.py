@@ -22,6 +22,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.cycle.diagnosis import diagnose, summarize
+from berth_server.state.view import Rows
 
 ASSIGNED: Final = "Assigned"
 RESERVED: Final = "Reserved"
@@ -107,6 +108,10 @@ class Evaluation:
         if self._codes is None:
             self._codes = self.cycle.filter()
         return self._codes
+
+    def codes_of(self, rows: Rows) -> Codes:
+        """Return the result of the filters for some rows. The filters see no other row."""
+        return self.cycle.filter(rows) if len(rows) else np.zeros(0, np.uint8)
 
     @property
     def ranked(self) -> Ranked:

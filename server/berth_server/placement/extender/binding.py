@@ -5,19 +5,22 @@ Berth's, so a bind waits briefly for the item, for the candidate, and for the it
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import BindRequest, ExistingItem
 from berth_server.api.results import BindOutcome
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.recheck import Rejected, refilter
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import sleep
 from berth_server.objects.item import Item, Stage
 from berth_server.placement.binding.binder import DEFAULT_HOLD_SECONDS, Binder
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.extender.checks import Checks
-from berth_server.placement.extender.guard import lacking
+from berth_server.placement.extender.guard import GuardFilters
+from berth_server.state.holds import above_holds
 from berth_server.state.reservations import EXTENDER, Reservation, Reservations
 
 WAIT_SECONDS: Final = 2.0
@@ -32,6 +35,7 @@ class ExtenderBinder:
     _reader: Reader
     _reservations: Reservations
     _checks: Checks
+    _filters: GuardFilters
     _binder: Binder
     _begin: Callable[[], None]
     """Requires leadership, and runs the timers that are due."""
@@ -90,15 +94,25 @@ class ExtenderBinder:
         if candidate is None:
             where = self._reader.kind(item).messages.describe(item.pool, node)
             raise PlacementError(Reason.UNKNOWN_CANDIDATE, f"there is no {where}.")
-        why = self._checks.rejections(item, [node]).get(node)
-        if why is None:
-            # Since the other scheduler's filter ran, a reservation may have become an assignment that it had not seen.
-            view = state.view(item)
-            if short := lacking(item, view, view.columns.row_of_name[node]):
-                why = f"node(s) had insufficient {', '.join(short)}"
+        why = self._checks.rejections(item, [node]).get(node) or self._taken_since(item, candidate)
         if why is not None:
             raise PlacementError(Reason.RESERVATION_CONFLICT, f"{item.title} cannot be bound to {node}: {why}.")
         return candidate
+
+    def _taken_since(self, item: Item, candidate: Candidate) -> str | None:
+        """Return why the item no longer fits. Berth may have bound an item there since the other scheduler's filter."""
+        # A resource that the candidate does not advertise is skipped: devices or another extender may provide it.
+        advertised = tuple(request for request in item.requests if (candidate.capacity or {}).get(request[0]))
+        checked = replace(above_holds(item), requests=advertised)
+        view = self._reader.state.view(checked)
+        for filters in (self._filters.capacity, self._filters.conflicts):
+            # What other items cannot have caused, such as a missing neighbour, is left to the other scheduler.
+            cycle = Cycle(filters, checked, view)
+            misfit = refilter(cycle, candidate.uid, filters.unresolvable)
+            if isinstance(misfit, Rejected):
+                short = ", ".join(lack.resource for lack in cycle.lacks(misfit.row, misfit.code))
+                return f"node(s) had insufficient {short}" if short else cycle.detail(misfit.row, misfit.code)
+        return None
 
 
 def _not_eligible(item: Item, why: str) -> PlacementError:

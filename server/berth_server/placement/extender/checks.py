@@ -1,6 +1,6 @@
-"""The extender's filter and score: the custom plugins of a profile, and the guard of reservations."""
+"""The extender's filter and score: the custom plugins of a profile, and the guard of holds."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
@@ -13,15 +13,14 @@ from berth_server.framework.contracts import MAX_NODE_SCORE, CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
-from berth_server.placement.extender.guard import ReservationGuard
-from berth_server.state.cluster import ClusterState
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.placement.extender.guard import HoldGuard
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
 
 SIGNATURE: Final = "Berth"
 """Every reason contains this word, so a new leader can find the items that its predecessor rejected."""
-RESERVED: Final = "node(s) had capacity reserved through Berth"
-CONFLICTS: Final = "node(s) had a host port or affinity conflict with a Pod reserved through Berth"
 UNKNOWN: Final = "node(s) were not yet known to Berth"
 
 
@@ -29,27 +28,29 @@ UNKNOWN: Final = "node(s) were not yet known to Berth"
 class Checks:
     """Evaluates an item on the candidates that its scheduler offers. `custom` has only the custom plugins."""
 
-    _state: ClusterState
-    _guard: ReservationGuard
+    _reader: Reader
+    _guard: HoldGuard
     _custom: Profile
 
-    def rejections(self, item: Item, names: Sequence[str], trial: Trial | None = None) -> dict[str, str]:
-        """Return the reason for each rejected candidate. Raises PlacementError INTERNAL if a plugin fails."""
-        guards, custom = self._guard.refresh(), self._custom
-        if not guards and not custom.filters:
+    def rejections(self, item: Item, names: Sequence[str], gone: Collection[str] = ()) -> dict[str, str]:
+        """Return the reason for each candidate that is rejected once the items with the UIDs `gone` are gone.
+
+        Raises PlacementError INTERNAL if a plugin fails.
+        """
+        state, custom = self._reader.state, self._custom
+        if not (custom.filters or state.holds or state.nominations or state.standings):
             return {}
-        view = self._state.view(item) if trial is None else trial.view(item)
+        view = Trial(state, without=gone).view(item) if gone else state.view(item)
         rows, known = _rows(view, names), view.columns.names
         rejected: dict[str, str] = {}
         with _naming_plugin(item):
-            if guards:
-                for reason, check in ((CONFLICTS, self._guard.conflicts), (RESERVED, self._guard.takes_capacity)):
-                    rejected.update((known[row], reason) for row in rows[check(item, view, rows)].tolist())
+            for reason, guarded in self._guard.rejections(item, view, rows, gone):
+                rejected.update((known[row], reason) for row in guarded.tolist())
             if custom.filters:
-                # A plugin's reason replaces the guard's, because it will outlast the reservation.
-                codes = Cycle(custom, item, view).filter(rows)
+                # A plugin's reason replaces the guard's, because it will outlast the hold.
+                codes = Evaluation(self._reader, Cycle(custom, item, view)).codes_of(rows)
                 if len(failed := np.flatnonzero(codes)):
-                    reasons = ["", *(_rejected_by(*each) for each in custom.reasons)]
+                    reasons = ["", *(_rejected_by(*pair) for pair in custom.reasons)]
                     pairs = zip(rows[failed].tolist(), codes[failed].tolist(), strict=True)
                     rejected.update((known[row], reasons[code]) for row, code in pairs)
                 if len(rows) < len(names):
@@ -61,14 +62,14 @@ class Checks:
         highest = MAX_NODE_SCORE * sum(weight for _, weight in self._custom.scores)
         if not highest:
             return [0] * len(names)
-        view = self._state.view(item)
+        view = self._reader.state.view(item)
         rows = _rows(view, names)
         scores = np.zeros(len(view.columns) + 1, np.int64)  # the last entry is for unknown candidates
         with _naming_plugin(item):
             scores[rows] = (Cycle(self._custom, item, view).score(rows).total * MAX_PRIORITY + highest // 2) // highest
         row_of = view.columns.row_of_name.get
-        found: list[int] = scores[[row_of(name, -1) for name in names]].tolist()
-        return found
+        offered: list[int] = scores[[row_of(name, -1) for name in names]].tolist()
+        return offered
 
 
 def _rejected_by(plugin: str, reason: str) -> str:

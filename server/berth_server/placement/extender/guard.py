@@ -1,98 +1,96 @@
-"""Finds the candidates on which another scheduler's item would invalidate one of Berth's reservations.
+"""Finds the candidates on which another scheduler's item would take what Berth holds. See `state.holds`.
 
-The other scheduler has run its own filters, and remains the authority on them. It only lacks Berth's reservations.
+The other scheduler has run its own filters, and remains the authority on them. It only lacks Berth's holds. So the
+guard runs the filters through which a hold can reject, and keeps only the rejections that a hold explains.
 """
 
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, replace
+from typing import Final
 
 import numpy as np
-from numpy.typing import NDArray
 
+from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
-from berth_server.state.cluster import ClusterState
-from berth_server.state.pool import Columns
-from berth_server.state.reservations import EXTENDER, Reservation, Reservations
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.state.holds import Hold
+from berth_server.state.reservations import EXTENDER, Reservations
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
 
-Mask = NDArray[np.bool_]
+RESERVED: Final = "node(s) had capacity reserved through Berth"
+CLAIMED: Final = "node(s) had devices or volumes reserved through Berth"
+CONFLICTS: Final = "node(s) had a host port or affinity conflict with a Pod reserved through Berth"
 
 
-@dataclass(slots=True)
-class _Held:
-    """The guarded reservations, and what is derived from them for one layout of the pool."""
+@dataclass(frozen=True, slots=True)
+class GuardFilters:
+    """The built-in filters through which a hold rejects, by what they compare."""
 
-    reservations: list[Reservation] = field(default_factory=list)
-    columns: Columns | None = None
-    resources: Mask = field(default_factory=lambda: np.zeros((0, 0), np.bool_))
-    """bool[R, N]: whether a reservation holds some of that resource on that row."""
-    has_terms: bool = False
-    without: Trial | None = None
-    """The cluster without the reservations."""
+    capacity: Profile
+    claims: Profile
+    conflicts: Profile
 
 
-class ReservationGuard:
-    """Protects the reservations of one kind of item. `conflicts` has the filters that compare items with each other."""
+class HoldGuard:
+    """Protects the holds of one kind of item."""
 
-    def __init__(self, state: ClusterState, reservations: Reservations, kind: str, conflicts: Profile) -> None:
-        self._state = state
+    def __init__(self, reader: Reader, reservations: Reservations, kind: str, filters: GuardFilters) -> None:
+        self._reader = reader
         self._reservations = reservations
         self._kind = kind
-        self._conflicts = conflicts
-        self._held = _Held()
+        self._filters = filters
+        self._without: tuple[set[str], Trial] | None = None
+        """The last cluster without holds, and the UIDs that it lacks. A large gang makes it slow to build."""
 
-    def refresh(self) -> bool:
-        """Read the reservations, and return whether there are any to guard. Call this before each check."""
-        # The other scheduler counts the items that it binds through the extender itself.
-        found = [each for each in self._reservations if each.owner != EXTENDER and each.item.kind == self._kind]
-        if found != self._held.reservations:
-            self._held = _Held(found, has_terms=any(each.item.terms for each in found))
-        return bool(found)
+    def rejections(self, item: Item, view: View, rows: Rows, gone: Collection[str]) -> Iterator[tuple[str, Rows]]:
+        """Yield each reason with the rows that it applies to. `view` lacks the items with the UIDs `gone`."""
+        holds = self._holds(view)
+        if not holds:
+            return
+        filters, is_held = self._filters, np.zeros(len(view.columns), np.bool_)
+        is_held[[row for row, _ in holds]] = True
+        yield CONFLICTS, self._only_by_holds(filters.conflicts, item, view, rows, holds, gone)
 
-    def takes_capacity(self, item: Item, view: View, rows: Rows) -> Mask:
-        """Return, for each row, whether the item needs some of a resource that a reservation holds there."""
-        columns, held = view.columns, self._held_resources(view.columns)
-        taken = np.zeros(len(rows), np.bool_)
-        for resource, amount in item.requests:
-            if (index := columns.resources.get(resource)) is not None:
-                taken |= held[index, rows] & (columns.capacity[index, rows] - view.used[index, rows] < amount)
-        return taken
+        # The other scheduler may see a victim go before Berth does. So on a held row, a shortage counts even if Berth
+        # still blames the victim for it.
+        held_rows = rows[is_held[rows]]
+        is_short = np.isin(self._codes(filters.claims, item, view, held_rows), list(filters.claims.resolvable))
+        yield CLAIMED, held_rows[is_short]
+        yield CLAIMED, self._only_by_holds(filters.claims, item, view, rows, holds, gone)
 
-    def conflicts(self, item: Item, view: View, rows: Rows) -> Mask:
-        """Return, for each row, whether the item conflicts with reserved items only, such as by a host port."""
-        held = self._held
-        if not (held.has_terms or item.terms):
-            return np.zeros(len(rows), np.bool_)
-        found: Mask = Cycle(self._conflicts, item, view).filter(rows) != 0
-        if found.any():
-            if held.without is None:
-                held.without = Trial(self._state, without=(each.item.uid for each in held.reservations))
-            found &= Cycle(self._conflicts, item, held.without.view(item)).filter(rows) == 0
-        return found
+        # The other scheduler may be configured to ignore a resource, so only those count that something is held of.
+        resources = {name for requests in {owner.requests for _, owner in holds} for name, _ in requests}
+        competing = replace(item, requests=tuple(request for request in item.requests if request[0] in resources))
+        yield RESERVED, held_rows[self._codes(filters.capacity, competing, view, held_rows) != 0]
 
-    def _held_resources(self, columns: Columns) -> Mask:
-        held = self._held
-        if held.columns is not columns:
-            held.columns, held.resources = columns, np.zeros(columns.capacity.shape, np.bool_)
-            for each in held.reservations:
-                row = columns.row_of_uid.get(self._state.reserved_on(each.item.uid) or "")
-                for resource, _ in each.item.requests:
-                    if row is not None and (index := columns.resources.get(resource)) is not None:
-                        held.resources[index, row] = True
-        return held.resources
+    def _holds(self, view: View) -> list[Hold]:
+        """Return the holds that count against the view's item. The other scheduler knows those of its own items."""
+        reader, row_of = self._reader, view.columns.row_of_uid
+        holds = [(row, owner) for row, owner in view.holds if reader.kind(owner).eligibility.is_ours(owner)]
+        for reservation in self._reservations:
+            if reservation.owner != EXTENDER and reservation.item.kind == self._kind:
+                row = row_of.get(reader.state.reserved_on(reservation.item.uid) or "")
+                if row is not None:
+                    holds.append((row, reservation.item))
+        return holds
 
+    def _only_by_holds(
+        self, filters: Profile, item: Item, view: View, rows: Rows, holds: list[Hold], gone: Collection[str]
+    ) -> Rows:
+        """Return the rows that the filters reject, and would accept without the holds and their victims."""
+        rejected: Rows = rows[self._codes(filters, item, view, rows) != 0]
+        if not len(rejected):
+            return rejected
+        victims = (uid for row in {row for row, _ in holds} for uid in view.leaving(row))
+        absent = {*gone, *victims, *(owner.uid for _, owner in holds)}
+        if self._without is None or self._without[0] != absent:
+            self._without = absent, Trial(self._reader.state, without=absent)
+        accepted: Rows = rejected[self._codes(filters, item, self._without[1].view(item), rejected) == 0]
+        return accepted
 
-def lacking(item: Item, view: View, row: int) -> list[str]:
-    """Return the resources of which the row has too little for the item.
-
-    A resource that the candidate does not advertise is skipped, because devices or another extender may provide it.
-    """
-    columns = view.columns
-    return [
-        resource
-        for resource, amount in item.requests
-        if (index := columns.resources.get(resource)) is not None
-        and 0 < columns.capacity.item(index, row) < view.used.item(index, row) + amount
-    ]
+    def _codes(self, filters: Profile, item: Item, view: View, rows: Rows) -> Codes:
+        return Evaluation(self._reader, Cycle(filters, item, view)).codes_of(rows)

@@ -9,32 +9,29 @@ from berth_server.api.errors import invalid_field
 from berth_server.api.requests import Consistency, ExistingItem, HypotheticalItem, ReadOptions
 from berth_server.api.results import BindOutcome
 from berth_server.framework.profile import Profile
+from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.placement.extender.binding import ExtenderBinder
-from berth_server.placement.extender.checks import CONFLICTS, RESERVED, UNKNOWN, Checks
-from berth_server.placement.extender.guard import ReservationGuard
+from berth_server.placement.extender.checks import UNKNOWN, Checks
+from berth_server.placement.extender.guard import CLAIMED, CONFLICTS, RESERVED, GuardFilters, HoldGuard
 from berth_server.placement.extender.waker import Waker
 from berth_server.placement.service import PlacementService
-from berth_server.state.trial import Trial
 
 _FROM_LEADER: Final = ReadOptions(consistency=Consistency.LEADER)
-_CAUSES: Final = {RESERVED: "reservation", CONFLICTS: "reservation", UNKNOWN: "unknown_node"}
+_CAUSES: Final = {RESERVED: "reservation", CLAIMED: "reservation", CONFLICTS: "reservation", UNKNOWN: "unknown_node"}
 
 
 class ExtenderService:
-    """Extends another scheduler for items of one kind.
+    """Extends another scheduler for items of one kind. `custom` has the profile's custom plugins."""
 
-    `custom` has the profile's custom plugins. `conflicts` has the filters that compare items with each other.
-    """
-
-    def __init__(self, service: PlacementService, kind: str, custom: Profile, conflicts: Profile) -> None:
+    def __init__(self, service: PlacementService, kind: str, custom: Profile, filters: GuardFilters) -> None:
         self._service = service
         self._reader = reader = service.reader
         self._kind = kind
-        guard = ReservationGuard(service.state, service.reservations, kind, conflicts)
-        self._checks = checks = Checks(service.state, guard, custom)
-        self._binder = ExtenderBinder(reader, service.reservations, checks, service.binder, self._begin)
-        self.waker = Waker(reader, checks, service.api, service.telemetry)
+        guard = HoldGuard(reader, service.reservations, kind, filters)
+        self._checks = checks = Checks(reader, guard, custom)
+        self._binder = ExtenderBinder(reader, service.reservations, checks, filters, service.binder, self._begin)
+        self.waker = Waker(reader, checks, service.api, service.telemetry, service.timers)
         service.ingest.subscribe(self.waker.updated)
 
     def filter(self, manifest: bytes, names: Sequence[str]) -> Mapping[str, str]:
@@ -57,13 +54,20 @@ class ExtenderService:
     def preempt(self, manifest: bytes, victims: Mapping[str, Sequence[str]]) -> Sequence[str]:
         """See ports.Extender."""
         item = self._item(manifest)
-        # One trial serves all candidates: the victims of one free nothing on another.
-        trial = Trial(self._service.state, without=chain.from_iterable(victims.values()))
         names = list(victims)
-        rejected = self._checks.rejections(item, names, trial)
+        # One trial serves all candidates: the victims of one free nothing on another.
+        rejected = self._checks.rejections(item, names, set(chain.from_iterable(victims.values())))
         if item.uid and rejected and len(rejected) == len(names):
             self.waker.rejected(item, names, set(rejected.values()))
-        return [name for name in names if name not in rejected]
+        accepted = [name for name in names if name not in rejected]
+        if POD_GROUP in self._reader.kinds.followed:
+            return accepted  # the printed configuration then lets kube-scheduler skip an answer that it refuses
+        # kube-scheduler refuses the whole answer if it names a victim on another Node, as that of an `all` unit does.
+        return [name for name in accepted if self._are_on(name, victims[name])] or accepted
+
+    def _are_on(self, name: str, victims: Sequence[str]) -> bool:
+        items = map(self._reader.state.items.get, victims)
+        return all(item is None or item.assigned_name in (name, "") for item in items)
 
     async def bind(self, namespace: str, name: str, uid: str, candidate: str) -> BindOutcome:
         """See ports.Extender."""

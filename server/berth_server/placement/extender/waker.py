@@ -1,14 +1,15 @@
 """Wakes the Pods that the extender rejected, once one of their candidates would pass.
 
-The end of a reservation is no event for kube-scheduler, which would retry the Pod only after five minutes. Any update
+The end of a hold is no event for kube-scheduler, which would retry the Pod only after five minutes. Any update
 of the Pod makes it retry at once, so the waker changes an annotation. It writes through the status subresource, which
 cannot change the Pod's spec.
 """
 
 import asyncio
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache, partial
+from functools import lru_cache
 from typing import Final
 
 from berth_server.api.errors import PlacementError
@@ -23,7 +24,9 @@ from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.extender.checks import CONFLICTS, SIGNATURE, Checks
+from berth_server.placement.context.timers import Timers
+from berth_server.placement.extender.checks import SIGNATURE, Checks
+from berth_server.placement.extender.guard import CLAIMED, CONFLICTS
 
 ANNOTATION: Final = "berth.dev/woken-at"
 MAX_WAITING: Final = 50_000
@@ -34,6 +37,10 @@ WRITERS: Final = 2
 RETRY_SECONDS: Final = 5.0
 PAUSE_SECONDS: Final = 0.25
 """How long a writer pauses after a failure, which limits the load on a failing API server."""
+FAILED_CALL_SECONDS: Final = 30.0
+"""When an item is woken whose `preempt` call has failed although Berth leads. The failure may last."""
+_FAILED_PREEMPT: Final = re.compile(r'/preempt":|failed preempt with extender')
+"""kube-scheduler's words for a failed call. It leaves no other trace, and does not retry the item."""
 _HELPFUL: Final = frozenset(
     {
         ChangeKind.CAPACITY_RELEASED,
@@ -52,14 +59,14 @@ class _Waiting:
     item: Item
     names: frozenset[str]
     """The candidates on which it was rejected."""
-    conflicts: bool
-    """Whether a reserved item conflicts with it. That reservation may be on any candidate."""
+    is_held_afar: bool
+    """Whether the hold that it waits for may be on another candidate: in a topology domain, or of a shared claim."""
 
 
 class Waker:
     """Remembers rejected items, and wakes them while `run` is running."""
 
-    def __init__(self, reader: Reader, checks: Checks, api: ApiClient, telemetry: Telemetry) -> None:
+    def __init__(self, reader: Reader, checks: Checks, api: ApiClient, telemetry: Telemetry, timers: Timers) -> None:
         self._reader = reader
         self._checks = checks
         self._api = api
@@ -70,6 +77,8 @@ class Waker:
         self._changed: set[str] = set()
         """The names of the candidates that changed since the last review."""
         self._has_departures = False
+        self._has_changed_everywhere = False
+        self._retries = timers.deadlines(self._retry)
         self._has_changes = asyncio.Event()
         self._has_due = asyncio.Event()
         self._is_failing = False
@@ -83,9 +92,10 @@ class Waker:
     def rejected(self, item: Item, names: Sequence[str], reasons: set[str]) -> None:
         """Record that the item was rejected on all offered candidates."""
         # The names add up, because a member of a group is offered one topology domain at a time.
-        before = self._waiting.pop(item.uid, None) or _Waiting(item, frozenset(), conflicts=False)
+        before = self._waiting.pop(item.uid, None) or _Waiting(item, frozenset(), is_held_afar=False)
         known = _shared(before.names.union(names))
-        self._waiting[item.uid] = _Waiting(item, known, before.conflicts or CONFLICTS in reasons)
+        is_held_afar = before.is_held_afar or not reasons.isdisjoint((CONFLICTS, CLAIMED))
+        self._waiting[item.uid] = _Waiting(item, known, is_held_afar)
         if len(self._waiting) > MAX_WAITING:
             del self._waiting[next(iter(self._waiting))]
         if len(names) >= MIN_SAMPLE and len(known) > len(before.names):
@@ -96,6 +106,8 @@ class Waker:
 
     def updated(self, change: Update) -> None:
         """Forget items that no longer wait, and note the candidates that may now pass. Subscribed to `Ingest`."""
+        if change.after is not None and change.after.message and self._has_failed_call(change.after):
+            self._retries.set_earliest(change.after.uid, self._reader.clock.monotonic() + FAILED_CALL_SECONDS)
         if not self._waiting and not self._due:
             return
         one = change.after or change.before
@@ -104,22 +116,28 @@ class Waker:
             self._due.pop(one.uid, None)
         candidates = self._reader.state.candidates
         for event in change.events:
-            if event.change is ChangeKind.TARGET_REMOVED:
+            if event.change in (ChangeKind.TARGET_REMOVED, ChangeKind.RELATED_CHANGED):
                 self._has_departures = True
                 self._has_changes.set()
             elif event.change in _HELPFUL and event.subject in candidates:
                 self._changed.add(candidates[event.subject].name)
                 self._has_changes.set()
+            elif event.change is ChangeKind.CAPACITY_RELEASED and not event.subject:
+                self._has_changed_everywhere = True  # a standing reservation has ended
+                self._has_changes.set()
+
+    def _has_failed_call(self, item: Item) -> bool:
+        return self._is_theirs(item) and _FAILED_PREEMPT.search(item.message) is not None
+
+    def _is_theirs(self, item: Item) -> bool:
+        return _is_pending(item) and not self._reader.kind(item).eligibility.is_ours(item)
 
     async def run(self) -> None:
         """Wake items until cancelled. Start this when the replica becomes the leader."""
-        # The previous leader's reservations ended with it.
+        # The previous leader's reservations ended with it, and calls have failed while there was no leader.
         for item in self._reader.state.items.values():
-            if (
-                SIGNATURE in item.message
-                and _is_pending(item)
-                and not self._reader.kind(item).eligibility.is_ours(item)
-            ):
+            if (SIGNATURE in item.message and self._is_theirs(item)) or self._has_failed_call(item):
+                self._retries.cancel(item.uid)
                 self._wake(item)
         async with asyncio.TaskGroup() as tasks:
             for number in range(WRITERS):
@@ -139,11 +157,12 @@ class Waker:
                 self._wake(item)
 
     def _affected(self) -> Iterator[tuple[_Waiting, frozenset[str]]]:
-        changed, departures = self._changed, self._has_departures
-        self._changed, self._has_departures = set(), False
-        for each in list(self._waiting.values()):
-            if names := each.names if each.conflicts and departures else each.names & changed:
-                yield each, names
+        changed, departures, everywhere = self._changed, self._has_departures, self._has_changed_everywhere
+        self._changed, self._has_departures, self._has_changed_everywhere = set(), False, False
+        for waiting in list(self._waiting.values()):
+            names = waiting.names if everywhere or (waiting.is_held_afar and departures) else waiting.names & changed
+            if names:
+                yield waiting, names
 
     def _passes(self, item: Item, names: Sequence[str]) -> bool:
         try:
@@ -163,7 +182,7 @@ class Waker:
                 await self._has_due.wait()
             item = self._due.pop(next(iter(self._due)))
             if not await self._annotate(item):
-                clock.call_at(clock.monotonic() + RETRY_SECONDS, partial(self._retry, item.uid))
+                self._retries.set(item.uid, clock.monotonic() + RETRY_SECONDS)
                 await sleep(clock, PAUSE_SECONDS)
 
     def _retry(self, uid: str) -> None:
