@@ -66,6 +66,8 @@ groups:
 preemption:
   # -- Evict Pods of lower priority for Pods and groups that fit nowhere. With `kinds.pod.mode: schedule`, it grants `delete` on Pods. The other settings go under `config.preemption`.
   enabled: false
+  # -- Keep other schedulers off the Nodes of a preemption with a taint. It grants `patch` on Nodes.
+  taintNodes: false
 
 # -- The rest of the configuration file, such as `profiles`. It is merged over what the chart writes.
 config: {}

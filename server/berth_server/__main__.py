@@ -61,6 +61,15 @@ def doctor(**flags: Any) -> None:
     _run(flags, "doctor")
 
 
+@main.command(cls=_Serve, params=_flags(Settings))
+def untaint(**flags: Any) -> None:
+    """Remove the taints that preemption has left on Nodes.
+
+    A leader does that by itself. Run this if you uninstall Berth after a crash, with preemption.taintNodes set.
+    """
+    _run(flags, "untaint")
+
+
 @main.command(params=_flags(drive_settings.DriveSettings))
 def drive(**flags: Any) -> None:
     """Run the scheduling loop for a separate Berth server.

@@ -17,6 +17,7 @@ from berth_server.config.file import Config
 from berth_server.config.resolve import resolve
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
+from berth_server.kinds.pod.model.taints import PREEMPTING
 from berth_server.objects.access import API_GROUP
 from berth_server.rpc.method_rights import READS, RIGHTS
 from testkit.chart.rendering import CHART, Chart, Json, Rendered
@@ -85,6 +86,20 @@ def test_only_preemption_grants_the_deletion_of_pods(chart: Chart, tmp_path: Pat
         rendered = chart.render(values)
         assert (("", "pods", "delete") in rendered.rights("ClusterRole", "berth")) == evicts
         assert bool(understood(rendered, tmp_path)[1].preemption.enabled) == ("preemption" in values)
+
+
+def test_only_the_taint_grants_the_patch_of_nodes_and_an_uninstall_removes_it(chart: Chart, tmp_path: Path) -> None:
+    """The hook has a role of its own, because that of the server is gone by then."""
+    for taints in (False, True):
+        rendered = chart.render(SCHEDULES | {"preemption": {"enabled": True, "taintNodes": taints}})
+        assert (("", "nodes", "patch") in rendered.rights("ClusterRole", "berth")) == taints
+        assert understood(rendered, tmp_path)[1].preemption.taint_nodes == taints
+        assert [job["metadata"]["annotations"]["helm.sh/hook"] for job in rendered.all("Job")] == [
+            "post-delete"
+        ] * taints
+    assert rendered.rights("ClusterRole", "berth-untaint") == {("", "nodes", "list"), ("", "nodes", "patch")}
+    pod = rendered["Job"]["spec"]["template"]["spec"]
+    assert (pod["containers"][0]["args"], pod["tolerations"][0]["key"]) == (["untaint"], PREEMPTING)
 
 
 def test_the_server_listens_where_the_objects_say(chart: Chart, tmp_path: Path) -> None:

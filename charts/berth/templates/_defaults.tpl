@@ -14,6 +14,13 @@ template here also has the default of its key.
 {{- toJson (ternary $given dict ($given.enabled | default false)) -}}
 {{- end -}}
 
+{{/* "true" if the server may taint Nodes, and otherwise empty. */}}
+{{- define "berth.taintsNodes" -}}
+{{- $wanted := or (.Values.preemption).taintNodes ((.Values.config).preemption).taintNodes -}}
+{{- $schedules := and (eq .Values.role "scheduler") (eq (include "berth.podMode" .) "schedule") -}}
+{{- if and $wanted $schedules (.Values.preemption).enabled }}true{{ end -}}
+{{- end -}}
+
 {{- define "berth.podMode" -}}
 {{- $mode := .Values.kinds.pod.mode | default "auto" -}}
 {{- $apis := .Capabilities.APIVersions -}}

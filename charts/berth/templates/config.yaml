@@ -22,6 +22,9 @@
 -}}
 {{- if (.Values.preemption).enabled -}}
 {{- $_ := set $own "preemption" (dict "enabled" true) -}}
+{{- if .Values.preemption.taintNodes -}}
+{{- $_ := set $own.preemption "taintNodes" true -}}
+{{- end -}}
 {{- end -}}
 {{- if .Values.socket.enabled -}}
 {{- $_ := set $own "listen" (append $own.listen "unix:///run/berth/berth.sock") -}}

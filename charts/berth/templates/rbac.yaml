@@ -86,6 +86,11 @@ rules:
     resources: [pods]
     verbs: [delete]
   {{- end }}
+  {{- if include "berth.taintsNodes" . }}
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [patch]
+  {{- end }}
   - apiGroups: [""]
     resources: [persistentvolumes, persistentvolumeclaims]
     verbs: [patch]

@@ -32,6 +32,12 @@ _TROUBLES: Final = (
         "look for a second scheduler, or for capacity that shrank",
     ),
     (
+        "unguarded_candidates",
+        "neighbours",
+        "Nodes that Berth shares with another scheduler without a guard",
+        "use the extender, set preemption.taintNodes, or give each scheduler Nodes of its own",
+    ),
+    (
         "partly_bound_groups",
         "groups",
         "groups bound below their minimum",

@@ -19,6 +19,7 @@ from berth.manifests.limits import problem_of, read_bytes
 from berth_server.api.ports import KubeError
 from berth_server.app.kube_scheduler import RACE, preemption_warnings, remedy_of, rival_lease
 from berth_server.app.needs import needed_rights
+from berth_server.app.neighbours import neighbours
 from berth_server.app.plugins import filter_warnings
 from berth_server.app.wiring import USER_AGENT, StartError, engines_of, groups_of, kinds_of, lease_namespace
 from berth_server.config.file import Config
@@ -110,6 +111,8 @@ async def _cluster(
             yield finding
         if (rival := rival_lease(settings, config, namespace)) is not None:
             yield await _kube_scheduler(checkup, *rival, there or here)
+        async for finding in neighbours(settings, config, kinds, checkup):
+            yield finding
     except KubeError as error:
         yield Finding("connection", State.FAILED, str(error), "Run doctor again: the API server did not answer.")
 

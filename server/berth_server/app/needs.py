@@ -30,6 +30,8 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
         if config.pods.mode == "schedule":
             if config.preemption.enabled:
                 yield NeededRight("delete", kinds.followed["Pod"].api)
+                if config.preemption.taint_nodes:
+                    yield NeededRight("patch", kinds.followed["Node"].api)
             for each in kinds.followed.values():
                 yield from (NeededRight(verb, each.api, subresource) for verb, subresource in each.writes)
         for followed in kinds.followed.values():

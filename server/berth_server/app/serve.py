@@ -159,6 +159,7 @@ async def _run_until(
     if driver is not None:
         await driver.settle()
     await parts.service.drain()
+    await service.tainter.remove_all()
     await closing
     if extension is not None:
         await extension.server.stop(EXTENDER_GRACE_SECONDS)

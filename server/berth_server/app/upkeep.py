@@ -23,6 +23,7 @@ async def upkeep(
         service.run_due_timers()
         service.partial_groups.check()
         service.volcano_phases.check()
+        service.tainter.resume()
         if service.preemption is not None:
             service.preemption.resume()
         await service.standing.check(queue)

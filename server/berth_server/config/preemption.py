@@ -8,7 +8,7 @@ from berth_server.config.values import Count, duration
 
 @dataclass(frozen=True, slots=True)
 class PreemptionConfig:
-    """Durations are in seconds. Previews use `hard_budgets`, `min_run_time` and `runs` even if preemption is off."""
+    """Durations are in seconds. Previews use the settings that choose victims even if preemption is off."""
 
     enabled: bool | None = None
     """Whether Berth evicts. None means only in a simulated cluster (`--play`)."""
@@ -25,3 +25,5 @@ class PreemptionConfig:
     repeat_pause: Annotated[float, duration()] = 600.0
     """The first such pause. Each further one is twice as long."""
     evictions_per_minute: Count = 1000
+    taint_nodes: bool = False
+    """Whether a taint keeps other schedulers off the Nodes of a preemption."""

@@ -21,7 +21,7 @@ from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
-from berth_server.objects.writes import EvictionWrites, StatusPatch, Write
+from berth_server.objects.writes import EvictionWrites, PatchObject, StatusPatch, Write
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows, View
 
@@ -136,6 +136,10 @@ class KindEligibility(Protocol):
         """Return the name of the scheduler that the item asks for, or "" if its kind has no such field."""
         return ""
 
+    def is_rival(self, item: Item) -> bool:
+        """Whether the item is pending, and another scheduler would place it as soon as it fits."""
+        return False
+
     def declined(self, item: Item) -> tuple[str, str] | None:
         """Return a reason and a message if the pending item names this scheduler, which will not schedule it."""
         return None
@@ -243,6 +247,14 @@ class KindPreemption(Protocol):
     def is_tied(self, item: Item) -> bool:
         """Whether an assigned item exists only for its candidate, so that no new candidate would take it."""
         return False
+
+    def tainting(self, candidate: Candidate, *, present: bool) -> PatchObject | None:
+        """Return the write that adds or removes the taint of a preemption, or None if none is needed."""
+        return None
+
+    def tolerates_taint(self, item: Item) -> bool:
+        """Whether that taint does not keep an item away."""
+        return True
 
     def may_block(self, placed: Item, pending: Item) -> bool:
         """Whether a placed item may keep a pending one away by anything but its requests."""

@@ -29,6 +29,7 @@ from berth_server.objects.followed import Absence
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.timestamps import format_time, instant, micros
+from berth_server.placement.context.rivals import Sharing
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.groups.trees import Trees
@@ -218,12 +219,13 @@ class Inspector:
     async def _counts(self) -> dict[str, int]:
         service = self._service
         state = service.state
-        by_kind, uncompiled = Counter[str](), 0
+        by_kind, uncompiled, sharing = Counter[str](), 0, Sharing(service.reader)
         async for item in ShortSteps(service.clock).each(list(state.items.values())):
             by_kind[item.kind] += 1
+            sharing.add(item)
             if state.occupancy.where(item.uid):
                 uncompiled += service.reader.kind(item).eligibility.uncompiled(item)
-        partly_bound = 0
+        partly_bound, preemption = 0, service.preemption_planner.config
         async for group in ShortSteps(service.clock).each(list(state.groups)):
             partly_bound += rank_of(state, service.kinds, group) is not Rank.FRESH
         by_state = dict.fromkeys((f"reservations_{each.value.lower()}" for each in State), 0)
@@ -233,6 +235,7 @@ class Inspector:
             "candidates": len(state.candidates),
             **{kind.messages.items: by_kind[kind.name] for kind in service.kinds},
             "overcommitted_candidates": len(state.overcommits),
+            "unguarded_candidates": 0 if preemption.enabled and preemption.taint_nodes else sharing.unguarded(),
             "partly_bound_groups": partly_bound,
             "device_conflicts": sum(len(kind.eligibility.conflicts(state)) for kind in service.kinds),
             "uncompiled_terms": uncompiled,

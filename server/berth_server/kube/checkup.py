@@ -1,14 +1,16 @@
-"""Queries for `berth-server doctor`: the API server's version and clock, this process's rights, and Leases.
+"""Queries for `berth-server doctor`: the API server's version and clock, this process's rights, and objects.
 
 It changes nothing: a SelfSubjectAccessReview uses the verb `create`, but is not stored.
 """
 
+from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from typing import Any, Final
 
 import msgspec
 
+from berth_server.api.ports import NotFoundError
 from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.exchange import Response
@@ -18,6 +20,7 @@ from berth_server.objects.followed import Api
 from berth_server.objects.timestamps import micros
 
 _SECONDS: Final = 5.0
+_PAGE: Final = 500
 _SELF_REVIEWS: Final = Api(
     "SelfSubjectAccessReview", "authorization.k8s.io", plural="selfsubjectaccessreviews", namespaced=False
 )
@@ -82,6 +85,20 @@ class Checkup:
             return None
         records = {each: await LeaseClient(self._connection, each, name).read(_SECONDS) for each in namespaces}
         return {each: record for each, record in records.items() if record is not None}
+
+    async def objects(self, api: Api, **params: str) -> AsyncIterator[dict[str, Any]]:
+        """Yield the objects of a resource in all namespaces, a page at a time. One that is not served has none."""
+        params["limit"] = str(_PAGE)
+        while True:
+            try:
+                page = _decoded(await self._get(api.path(), **params))
+            except NotFoundError:
+                return
+            for listed in page.get("items") or ():
+                yield listed
+            params["continue"] = page.get("metadata", {}).get("continue")
+            if not params["continue"]:
+                return
 
     async def _get(self, path: str, **params: str) -> Response:
         return _success(await self._connection.request("GET", path, params=params or None, seconds=_SECONDS))

@@ -47,6 +47,7 @@ from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader, Replica
 from berth_server.placement.context.refused_candidates import RefusedCandidates
+from berth_server.placement.context.rivals import Rivals
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.context.warm_ups import WarmUps
@@ -63,6 +64,7 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.default_preemption import DefaultPreemption
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.units import InFlight
+from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_keys import GroupKeys
@@ -148,6 +150,7 @@ class PlacementService:
         # Group conditions go before the messages of members, which would use up the write budget.
         timers.add(queue, breaker, self.group_reporter, reporter)
 
+        self.rivals = rivals = Rivals(reader, ingest)
         self.preemption_planner, self.preemption = self._preemption(given.preemption, notifier)
         self._reserver = Reserver(reader, held, attempts, decisions, telemetry)
         self.settler = Settler(reader, held, api, telemetry, given.jitter, self._bind_landed)
@@ -156,7 +159,9 @@ class PlacementService:
         ingest.subscribe(changes.updated)
         ingest.subscribe_rewound(writer.rewound)
         post_filter = ClaimReleaser(reader, writer, given.log, self.preemption)
-        self._planner = Planner(reader, held, attempts, decisions, telemetry, self._reserver, post_filter, warm_ups)
+        self._planner = Planner(
+            reader, held, attempts, decisions, telemetry, self._reserver, post_filter, warm_ups, rivals
+        )
         self._pre_binder = pre = PreBinder(
             reader, held, attempts, writer, changes, api, telemetry, refused_on, self.work.done
         )
@@ -168,20 +173,8 @@ class PlacementService:
         self._group_planner = planner = GroupPlanner(reader, trees)
         self._group_holds = holds = GroupHolds(reader, held, telemetry, trees)
         committer, decided = GroupCommitter(reader, held, attempts, decisions, trees), self.group_reporter.decided
-        self._group_placer = GroupPlacer(
-            reader,
-            held,
-            attempts,
-            given.tracer,
-            trees,
-            planner,
-            committer,
-            holds,
-            decided,
-            keys.report_later,
-            post_filter,
-            warm_ups,
-        )
+        parts = trees, planner, committer, holds, decided, keys.report_later, post_filter, warm_ups, rivals
+        self._group_placer = GroupPlacer(reader, held, attempts, given.tracer, *parts)
         self._group_binder = GroupBinder(reader, held, attempts, trees, holds, self.binder, pre)
 
         self.sweeper = Sweeper(reader, queue, telemetry, warm_ups)
@@ -196,12 +189,13 @@ class PlacementService:
         self, config: PreemptionConfig, notifier: Notifier
     ) -> tuple[PreemptionPlanner, DefaultPreemption | None]:
         """Build the planner, which previews need too, and the PostFilter if preemption is enabled."""
-        planner = PreemptionPlanner(self.reader, config, self._preemptions_in_flight)
+        self.tainter = Tainter(self.reader, self.ingest, self.api, self.telemetry.log, self.timers)
+        planner = PreemptionPlanner(self.reader, config, self._preemptions_in_flight, rivals=self.rivals)
         if not config.enabled:
             return planner, None
         wakeups = Wakeups(self.queue, notifier, self.clock, self.timers)
         parts = self.ingest, self.api, self.telemetry, self.decisions, wakeups, self.timers
-        return planner, DefaultPreemption(config, planner, *parts, self.reservations, self.retries)
+        return planner, DefaultPreemption(config, planner, *parts, self.reservations, self.retries, self.tainter)
 
     # These parts call parts that are built after them, so they call them through the service.
 
@@ -238,6 +232,7 @@ class PlacementService:
         await self.binder.drain()
         if self.preemption is not None:
             await self.preemption.tasks.drain()
+        await self.tainter.tasks.drain()
         await self.reporter.drain()
         await self.rescuer.drain()
         await self.group_reporter.drain()
@@ -253,6 +248,7 @@ class PlacementService:
         """Stop watching the cluster, and abandon the binds that wait for claims."""
         if self.preemption is not None:
             self.preemption.tasks.cancel()
+        self.tainter.tasks.cancel()
         self.warm_ups.cancel()
         await self._pre_binder.stop()
         await self.ingest.stop()

@@ -108,6 +108,7 @@ def test_doctor_without_a_server() -> None:
         pytest.param({"views": [{"age": {"seconds": 600}}]}, {"view": "failed"}, id="stale"),
         pytest.param({"views": [{"undecodable": 1}]}, {"objects": "warning"}, id="undecodable"),
         pytest.param({"counts": {"overcommitted_candidates": 1}}, {"capacity": "warning"}, id="overcommitted"),
+        pytest.param({"counts": {"unguarded_candidates": 1}}, {"neighbours": "warning"}, id="unguarded"),
         pytest.param({"counts": {"partly_bound_groups": 1}}, {"groups": "warning"}, id="partly-bound"),
         pytest.param({"counts": {"device_conflicts": 1}}, {"devices": "warning"}, id="device-twice"),
         pytest.param({"brake": "403"}, {"placement": "failed"}, id="brake"),

@@ -152,7 +152,7 @@ def test_the_rights_on_the_api_server_are_described() -> None:
     config = Config(
         pods=PodsConfig(mode="schedule", allocate_devices=True),
         groups=GroupsConfig("v1beta1", "v1beta1"),
-        preemption=PreemptionConfig(enabled=True),
+        preemption=PreemptionConfig(enabled=True, taint_nodes=True),
     )
     needed = needed_rights(settings, config, Kinds(kinds_of(settings, config), groups_of(settings, config)), "")
     assert found == {(each.api.group, each.resource, each.verb) for each in needed}

@@ -113,6 +113,14 @@ class PodEligibility(KindEligibility):
         return needs_of(item).scheduler_name
 
     @override
+    def is_rival(self, item: Item) -> bool:
+        """A scheduler with another name may not exist. It shows that it does by reporting why the Pod waits."""
+        routing = routing_of(item)
+        if routing.scheduler in self._ownership.schedulers or routing.gates or self.settled(item) is not None:
+            return False
+        return routing.scheduler == "default-scheduler" or bool(item.message)
+
+    @override
     def declined(self, item: Item) -> tuple[str, str] | None:
         """No other scheduler takes a Pod that names this one, so its status must explain the wait."""
         routing = routing_of(item)

@@ -34,7 +34,7 @@ def pod_kind(ownership: Ownership) -> Kind:
         plugins=PLUGINS,
         decoding=_PodDecoding(ownership),
         eligibility=PodEligibility(ownership),
-        preemption=PodPreemption(),
+        preemption=PodPreemption(ownership.schedulers),
         writes=PodWrites(),
         messages=MESSAGES,
         simulation=PodSimulation(),

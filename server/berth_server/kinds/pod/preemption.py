@@ -1,23 +1,26 @@
 """What preemption needs to know about Pods: when it might help, disruption budgets, and which Pods block others."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, ClassVar, Final
 
 import msgspec
 from typing_extensions import override
 
 from berth_server.framework.kind import KindPreemption
-from berth_server.kinds.pod.model.node import NODES
+from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.model.taints import NO_SCHEDULE, PREEMPTING, Taint, tolerated
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.related import NAMESPACE, TERMINATING
 from berth_server.objects.budget import BUDGET, Budget
+from berth_server.objects.candidate import Candidate
 from berth_server.objects.faults import Faults
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
 from berth_server.objects.selectors import NOTHING, compile_selector
+from berth_server.objects.writes import PatchObject
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import View
 
@@ -26,6 +29,10 @@ _RESOLVABLE: Final = frozenset(reason for plugin in PLUGINS for reason in getatt
 
 class PodPreemption(KindPreemption):
     """Pods preempt unless their policy is Never, and are evicted by deletion."""
+
+    def __init__(self, schedulers: Collection[str]) -> None:
+        # The value tells this server's taints from those of another Berth. It has the syntax of a label's value.
+        self._taint = Taint(PREEMPTING, min(schedulers, default="")[:63].rstrip("-."), NO_SCHEDULE)
 
     @override
     def preempts(self, item: Item) -> bool:
@@ -44,6 +51,21 @@ class PodPreemption(KindPreemption):
     @override
     def is_tied(self, item: Item) -> bool:
         return any(owner.startswith("DaemonSet/") for owner in item.owners)
+
+    @override
+    def tainting(self, candidate: Candidate, *, present: bool) -> PatchObject | None:
+        """A Node can have only one taint with the key. That of another Berth serves too, and is left to its owner."""
+        facts = facts_of(candidate)
+        is_needed = all(taint.key != PREEMPTING for taint in facts.taints) if present else self._taint in facts.taints
+        if not is_needed or facts.fault is not None:  # a malformed taint would be lost
+            return None
+        taints = [*facts.taints, self._taint] if present else [taint for taint in facts.taints if taint != self._taint]
+        body = {"spec": {"taints": list(map(_json_of, taints)) or None}}
+        return PatchObject(candidate.kind, "", candidate.name, candidate.uid, candidate.version, body)
+
+    @override
+    def tolerates_taint(self, item: Item) -> bool:
+        return tolerated(self._taint, needs_of(item).tolerations)
 
     @override
     def may_block(self, placed: Item, pending: Item) -> bool:
@@ -66,6 +88,11 @@ class PodPreemption(KindPreemption):
         ]
         keys += [term.topology_key for term in own.affinities.repelled if term.selector.matches(placed.labels)]
         return keys + [spread.topology_key for spread in own.spreads if spread.selector.matches(placed.labels)]
+
+
+def _json_of(taint: Taint) -> dict[str, str]:
+    fields = {"key": taint.key, "value": taint.value, "effect": taint.effect, "timeAdded": taint.time_added}
+    return {name: value for name, value in fields.items() if value}
 
 
 def preemption_caveats(item: Item, view: View, reasons: Sequence[str]) -> tuple[str, ...]:

@@ -21,6 +21,7 @@ from berth_server.framework.eligibility import (
     Member,
 )
 from berth_server.framework.recheck import unjudged
+from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempt, Attempts
@@ -28,6 +29,7 @@ from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.rivals import Rivals
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.warm_ups import WarmUps
@@ -73,6 +75,7 @@ class Planner:
     _reserver: Reserver
     _post_filter: PostFilter | None
     _warm_ups: WarmUps
+    _rivals: Rivals
 
     async def plan(self, request: PlanRequest, batch: _Batch | None = None) -> results.PlanResult:
         """See ports.Service."""
@@ -153,7 +156,12 @@ class Planner:
         if row < 0:
             return self._unschedulable(cycle, diagnosis, request.owner)
 
-        # 5. Reserve. Binding is a separate call.
+        # 5. An attempt gives way if another scheduler may be binding to the same capacity.
+        placed = [Placed(item, cycle.view.columns.uids[row])]
+        if request.attempt_id and (postponed := self._rivals.postponed(item.uid, placed, request.read.profile)):
+            return postponed
+
+        # 6. Reserve. Binding is a separate call.
         return self._reserve(cycle, row, diagnosis, request)
 
     def _snapshot(self, item: Item, profile: str) -> Cycle:

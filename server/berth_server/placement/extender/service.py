@@ -11,6 +11,7 @@ from berth_server.api.results import BindOutcome
 from berth_server.framework.profile import Profile
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
+from berth_server.placement.context.rivals import extender_marker
 from berth_server.placement.extender.binding import ExtenderBinder
 from berth_server.placement.extender.checks import UNKNOWN, Checks
 from berth_server.placement.extender.guard import CLAIMED, CONFLICTS, RESERVED, GuardFilters, HoldGuard
@@ -32,6 +33,7 @@ class ExtenderService:
         self._checks = checks = Checks(reader, guard, custom)
         self._binder = ExtenderBinder(reader, service.reservations, checks, filters, service.binder, self._begin)
         self.waker = Waker(reader, checks, service.api, service.telemetry, service.timers)
+        service.state.put_related(extender_marker(kind))
         service.ingest.subscribe(self.waker.updated)
 
     def filter(self, manifest: bytes, names: Sequence[str]) -> Mapping[str, str]:

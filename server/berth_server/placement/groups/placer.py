@@ -29,6 +29,7 @@ from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.rivals import Rivals
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.warm_ups import WarmUps
 from berth_server.placement.cycle.descriptions import not_eligible, reservation_info
@@ -63,6 +64,7 @@ class GroupPlacer:
     """Called with a tree's UID and a reason and message if it could not be evaluated, else empty strings."""
     _post_filter: PostFilter | None
     _warm_ups: WarmUps
+    _rivals: Rivals
     _locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     """One lock per root UID, so that a second call on a tree sees either the first call's whole hold or none."""
 
@@ -132,7 +134,11 @@ class GroupPlacer:
         if not outcome.fits:
             return await self._failed(decision, plan, rejections, attempt)
 
-        # 5. Reserve all placed members, or none if the cluster changed meanwhile.
+        # 5. An attempt gives way if another scheduler may be binding to the same capacity.
+        if attempt and (postponed := self._rivals.postponed(attempt.uid, outcome.placed, request.read.profile)):
+            return postponed
+
+        # 6. Reserve all placed members, or none if the cluster changed meanwhile.
         held = await self._commit(decision, pause)
         if held is None:
             return CycleResult(CycleStatus.CONFLICT, ReserveGroupResult(plan), size=_size(ready))

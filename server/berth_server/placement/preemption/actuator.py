@@ -1,6 +1,6 @@
 """Carries out preemptions, and holds the freed capacity until the preemptor is scheduled.
 
-    decide -> write the nominations -> announce the evictions -> check the plan again -> remove the victims -> wait
+    decide -> write the nominations and taints -> announce the evictions -> check again -> remove the victims -> wait
 
 No victim is removed unless all the earlier steps have succeeded for all victims. A step that fails is retried a few
 times. If it keeps failing, or the plan no longer holds, the remaining evictions are called off.
@@ -29,6 +29,7 @@ from berth_server.placement.preemption.marks import mark_of
 from berth_server.placement.preemption.nominator import Nominator, is_waiting
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.preemption.writes import WriteTasks, for_each
@@ -60,6 +61,8 @@ class Ongoing:
     awaited: set[str]
     """The victims and other items that are still leaving."""
     had_to_wait: bool
+    tainted: frozenset[str] = frozenset()
+    """The candidates that must have a taint before a victim is touched."""
     evictions: list[Eviction] = field(default_factory=list)
     is_writing: bool = False
     """Whether the writes are under way, or will be retried."""
@@ -90,6 +93,7 @@ class Actuator:
     _validator: Validator
     _limits: EvictionLimits
     _wakeups: Wakeups
+    _tainter: Tainter | None
     timers: InitVar[Timers]
     ongoing: dict[str, Ongoing] = field(default_factory=dict)
     """By the UID of the preemptor's queue key."""
@@ -132,6 +136,9 @@ class Actuator:
         awaited = set(filter(self._departures.is_leaving, (each.uid for each in (*plan.items, *plan.awaited))))
         ongoing = Ongoing(preemptor, plan, profile, {each.item.uid for each in plan.placed}, awaited, bool(awaited))
         self.ongoing[ongoing.uid] = ongoing
+        if self._tainter is not None and self._tainter.is_allowed:
+            ongoing.tainted = frozenset(member.candidate for member in plan.placed)
+            self._tainter.want(ongoing.tainted)
         self._of_member.update(dict.fromkeys(ongoing.waiting, ongoing))
         for uid in awaited:
             self._awaiting.setdefault(uid, []).append(ongoing)
@@ -143,6 +150,8 @@ class Actuator:
         if not self._is_current(ongoing):
             return
         del self.ongoing[ongoing.uid]
+        if self._tainter is not None:
+            self._tainter.release(ongoing.tainted)
         for uid in ongoing.awaited:
             self._awaiting[uid].remove(ongoing)
             if not self._awaiting[uid]:
@@ -191,6 +200,8 @@ class Actuator:
             return why
         if not await for_each(sorted(ongoing.waiting), self._nominator.write) or not self._is_current(ongoing):
             return None
+        if self._tainter is not None and not await self._tainter.confirm(ongoing.tainted):
+            return None if self._tainter.is_allowed else "the API server has refused the taint"
         if not await for_each(evictions, self._evictor.announce):
             return None
         if evictions and (why := await self._objection(ongoing)):
@@ -313,6 +324,10 @@ class Actuator:
             ongoing.has_progress |= item is not None and item.assigned
             if not ongoing.waiting:
                 self.end(ongoing, "it was scheduled" if ongoing.has_progress else "it no longer waits", "cancelled")
+            elif item is None or not item.assigned:
+                # The member's replacement would have no nomination. The next plan awaits the same victims.
+                self.end(ongoing, "a member no longer waits", "cancelled")
+                self._wakeups.now(ongoing.uid)
 
     def left(self, uid: str) -> None:
         """Stop waiting for an item that is gone, stuck or spared."""

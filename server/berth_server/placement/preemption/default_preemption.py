@@ -36,6 +36,7 @@ from berth_server.placement.preemption.planner import POLICY_NEVER, PreemptionPl
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.search.units import InFlight
+from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.preemption.writes import WriteTasks
@@ -45,7 +46,7 @@ MAX_VIEW_AGE_SECONDS: Final = 60.0
 """Nothing is evicted on an older view of the cluster. An idle watch is renewed about every 30 s."""
 SOON_SECONDS: Final = 1.0
 RECHECK_SECONDS: Final = 15.0
-"""When to plan again if time or a budget's status can make a victim available."""
+"""When to plan again if time, a budget's status or the end of a rival can make a victim available."""
 LATER_SECONDS: Final = 300.0
 """When to plan again otherwise. Queueing hints cover only the first filter that rejects each candidate."""
 _NEVER: Final = "not eligible due to preemptionPolicy=Never."
@@ -74,6 +75,7 @@ class DefaultPreemption:
         timers: Timers,
         reservations: Reservations,
         retries: Retries,
+        tainter: Tainter,
     ) -> None:
         self._config = config
         self._planner = planner
@@ -84,6 +86,7 @@ class DefaultPreemption:
         self._wakeups = wakeups
         self._reservations = reservations
         self._bind_check = BindCheck(reader, api, retries)
+        self._tainter = tainter
         self._lock = asyncio.Lock()
         """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
         self.tasks = tasks = WriteTasks(telemetry.log, api.clock)
@@ -92,8 +95,9 @@ class DefaultPreemption:
         self._validator = validator = Validator(reader, departures, reservations, config.hard_budgets)
         self._evictor = evictor = Evictor(reader, api, telemetry, departures, tasks, timers)
         self.nominator = nominator = Nominator(reader, ingest, api, tasks, telemetry.log, timers)
+        taints = tainter if config.taint_nodes else None
         self.actuator = Actuator(
-            reader, telemetry, tasks, nominator, evictor, departures, validator, limits, wakeups, timers
+            reader, telemetry, tasks, nominator, evictor, departures, validator, limits, wakeups, taints, timers
         )
         ingest.subscribe(departures.updated)
         ingest.subscribe(self.actuator.updated)
@@ -106,9 +110,8 @@ class DefaultPreemption:
     def in_flight(self) -> InFlight:
         """Return the effects of the preemptions in progress, which a new plan must allow for."""
         departures = self._departures
-        return InFlight(
-            frozenset(departures.evicting), departures.spent(), self._protects, self._reservations.pre_binding()
-        )
+        evicting, pre_binding = frozenset(departures.evicting), self._reservations.pre_binding()
+        return InFlight(evicting, departures.spent(), self._protects, pre_binding, self._tainter.is_allowed)
 
     def _victim_left(self, uid: str) -> None:
         self.actuator.left(uid)
@@ -248,7 +251,8 @@ class DefaultPreemption:
         if plan.reason is Obstacle.CLUSTER_CHANGED:
             return self._again(request, SOON_SECONDS, plan.message, own=True)
         state, priority = self._reader.state, subject_of(request.preemptor).priority
-        seconds = RECHECK_SECONDS if self._config.hard_budgets or self._config.min_run_time else LATER_SECONDS
+        may_change = self._config.hard_budgets or self._config.min_run_time or plan.reason is Obstacle.CONTESTED
+        seconds = RECHECK_SECONDS if may_change else LATER_SECONDS
         if any(state.groups.priority_of(state.items[uid]) < priority for uid in state.holds if uid in state.items):
             seconds = SOON_SECONDS  # an item that is being bound is no candidate yet, and its bind wakes nobody
         what = "pod" if isinstance(request.preemptor, Item) else "preemptor"

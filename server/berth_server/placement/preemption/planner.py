@@ -23,7 +23,9 @@ from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.rivals import Rivals, has_extender
 from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.preemption.contest import ROUNDS, Contest
 from berth_server.placement.preemption.search.choice import ClusterChangedError, choose
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules, disruption_root
@@ -54,6 +56,8 @@ class _Limits:
 
     seconds: float = inf
     """The longest that a victim or an awaited item may take to go."""
+    allows: Callable[[Item], bool] = lambda _: True
+    """Whether an item may be a victim."""
 
 
 @dataclass(eq=False)
@@ -65,6 +69,8 @@ class PreemptionPlanner:
     in_flight: Callable[[], InFlight] = InFlight
     now: int | None = None
     """The wall microseconds at which run times are measured, if not the clock's."""
+    rivals: Rivals | None = None
+    """Without them, the plans ignore other schedulers."""
 
     async def for_item(self, item: Item, *, profile: str = "", pause: Pause | None = None) -> Preemption | NoPreemption:
         """Plan for a pending item that is in no group. The item needs a UID."""
@@ -111,15 +117,41 @@ class PreemptionPlanner:
             return NoPreemption(Obstacle.BUDGETS_UNKNOWN, message)
         if not self._has_lower_priority(kinds, request.priority):
             return NoPreemption(Obstacle.NO_VICTIMS, f"nothing runs with a priority below {request.priority}")
-        plan = await self._search(request, _Limits())
-        if plan is None:
-            return self._not_helpful(kinds, request.priority)
-        return await self._quickest(request, plan) if isinstance(plan, Preemption) else plan
+        # A preview can be for another scheduler's item, and that scheduler respects its own nominations.
+        if self.rivals is not None and all(self.reader.kind(item).eligibility.is_ours(item) for item in pending):
+            plan = await self._uncontested(request, self.rivals)
+        else:
+            plan = await self._quickest(request, _Limits())
+        return plan or self._not_helpful(kinds, request.priority)
 
-    async def _quickest(self, request: _Request, plan: Preemption) -> Preemption:
-        """While a plan takes long, replace it by one that takes at most half as long and breaks no more budgets."""
+    async def _uncontested(self, request: _Request, rivals: Rivals) -> Preemption | NoPreemption | None:
+        """Return a plan whose freed capacity no other scheduler would take."""
+        taints = self.config.taint_nodes and self.in_flight().may_taint
+        contest = Contest(self.reader, rivals, request.priority, request.profile, request.pause, taints)
+        for _ in range(ROUNDS):
+            plan = await self._quickest(request, _Limits(allows=contest.allows))
+            if plan is None and contest.lost:
+                break
+            if not isinstance(plan, Preemption) or not plan.victims or not await contest.is_lost(plan):
+                return plan
+        kind = next(item.kind for leaf in leaves(request.tree) for item in leaf.pending)
+        if taints:
+            advice = " for a Pod that tolerates Berth's taint"
+        elif self.config.taint_nodes:
+            advice = ", and Berth may not patch nodes for preemption.taintNodes"
+        elif has_extender(self.reader.state, kind):
+            advice = " for a Pod of higher priority"
+        else:
+            advice = " (set preemption.taintNodes, or use Berth's extender)"
+        return NoPreemption(Obstacle.CONTESTED, f"another scheduler would take the freed capacity{advice}")
+
+    async def _quickest(self, request: _Request, limits: _Limits) -> Preemption | NoPreemption | None:
+        """Search. While the plan takes long, prefer one that takes at most half as long and breaks no more budgets."""
+        plan = await self._search(request, limits)
+        if not isinstance(plan, Preemption):
+            return plan
         while (seconds := self._longest((*plan.items, *plan.awaited))) > LONG_WAIT_SECONDS:
-            quicker = await self._search(request, _Limits(seconds / 2))
+            quicker = await self._search(request, replace(limits, seconds=seconds / 2))
             if not isinstance(quicker, Preemption) or len(quicker.placed) < len(plan.placed):
                 break
             # A long grace period must not shield a running item at the expense of a more important one.
@@ -181,7 +213,7 @@ class PreemptionPlanner:
                 return False
             if is_young or not kind.preemption.can_evict(item) or flight.protects(item):
                 return False
-            if item.grace_seconds > limits.seconds:
+            if item.grace_seconds > limits.seconds or not limits.allows(item):
                 return False
             if item.priority >= priority and not self._has_group_priority(item):
                 return False

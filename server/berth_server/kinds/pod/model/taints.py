@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from berth_server.kinds.pod.model.node_selectors import integer
@@ -27,6 +27,8 @@ class Taint:
     key: str
     value: str
     effect: str
+    time_added: str = field(default="", compare=False)
+    """Kept only to be written back, because a patch replaces all taints of a Node."""
 
     @property
     def repels(self) -> bool:
@@ -64,6 +66,9 @@ class Toleration:
 
 UNSCHEDULABLE: Final = Taint("node.kubernetes.io/unschedulable", "", NO_SCHEDULE)
 """The taint that a cordoned Node is assumed to have, even before the node controller adds it."""
+PREEMPTING: Final = "status-taint.cluster-autoscaler.kubernetes.io/berth-preempting"
+"""The key of a preemption's taint. With this prefix, Cluster Autoscaler leaves it out of its model of a new Node."""
+IGNORES_PREEMPTING: Final = Toleration(PREEMPTING, "Exists", "", NO_SCHEDULE)
 
 
 def tolerated(taint: Taint, tolerations: Iterable[Toleration]) -> bool:
@@ -107,7 +112,8 @@ def parse_taints(raw: Any, faults: Faults) -> tuple[Taint, ...]:
         if not texts[0] or texts[2] not in _EFFECTS[1:]:
             faults.invalid(INVALID_TAINT, f"{path}[{index}]", "a taint needs a key and a known effect")
             continue
-        found.append(Taint(*texts))
+        added = one.get("timeAdded")
+        found.append(Taint(texts[0], texts[1], texts[2], added if isinstance(added, str) else ""))
     return tuple(found)
 
 

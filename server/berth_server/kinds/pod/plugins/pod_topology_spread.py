@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, Lifted
 from berth_server.kinds.pod.model.affinity import HOSTNAME, Spread, TermOwner, parse_spreads
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
+from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING
 from berth_server.kinds.pod.plugins.default_spread import SYSTEM_DEFAULTS, default_selector
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import SELECTORS, TARGETS
@@ -235,7 +236,7 @@ def _included(spread: Spread, needs: PodNeeds, view: View) -> Mask:
     if spread.honors_affinity:
         mask &= selected(view, needs)
     if spread.honors_taints:
-        mask &= tolerated(view, needs.tolerations)
+        mask &= tolerated(view, (*needs.tolerations, IGNORES_PREEMPTING))
     return mask
 
 

@@ -7,8 +7,16 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
+from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.model.taints import PREFER_NO_SCHEDULE, Taint, Toleration, first_untolerated, tolerated
+from berth_server.kinds.pod.model.taints import (
+    IGNORES_PREEMPTING,
+    PREFER_NO_SCHEDULE,
+    Taint,
+    Toleration,
+    first_untolerated,
+    tolerated,
+)
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import CHANGED
 from berth_server.kinds.pod.plugins.nodes import Mask, by_taints
@@ -44,14 +52,14 @@ class TaintToleration(Flat):
 
     def prepare(self, item: Item, view: View) -> _Prepared:
         """Evaluate each distinct list of taints once."""
-        tolerations = needs_of(item).tolerations
+        tolerations = _tolerations(item)
         mild = tuple(each for each in tolerations if each.effect in ("", PREFER_NO_SCHEDULE))
         disliked = view.facet(("disliked", mild), lambda _: by_taints(view, lambda taints: _disliked(taints, mild)))
         return _Prepared(tolerations, tolerated_rows(view, tolerations), disliked)
 
     def class_key(self, item: Item) -> Hashable:
         """Return the tolerations."""
-        return needs_of(item).tolerations
+        return _tolerations(item)
 
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
@@ -83,6 +91,12 @@ class TaintToleration(Flat):
         """Return the number of untolerated PreferNoSchedule taints."""
         del view
         return int(prepared.disliked[row])
+
+
+def _tolerations(item: Item) -> tuple[Toleration, ...]:
+    """Berth's own Pods ignore the taint of a preemption, because its hold applies to them."""
+    own = needs_of(item).tolerations
+    return (*own, IGNORES_PREEMPTING) if routing_of(item).is_ours else own
 
 
 def _disliked(taints: tuple[Taint, ...], tolerations: tuple[Toleration, ...]) -> int:

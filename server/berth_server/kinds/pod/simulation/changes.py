@@ -16,7 +16,7 @@ from berth_server.kinds.pod.model.node import NodeFacts, facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import amounts, is_counted
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.model.taints import NO_SCHEDULE, Taint
+from berth_server.kinds.pod.model.taints import NO_SCHEDULE, PREEMPTING, Taint
 from berth_server.kinds.pod.plugins.nodes import selected, tolerated
 from berth_server.kinds.pod.related import NAMESPACE
 from berth_server.kinds.pod.simulation.admission.chain import admit, admit_group
@@ -39,6 +39,7 @@ _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _TRANSIENT: Final = (
     _CONDITION,
     "node.cloudprovider.kubernetes.io/",
+    PREEMPTING,
     "ToBeDeletedByClusterAutoscaler",
     "DeletionCandidateOfClusterAutoscaler",
     "karpenter.sh/disrupt",

@@ -53,6 +53,8 @@ class Obstacle(Enum):
     NOT_HELPFUL = "NotHelpful"
     BUDGETS_UNKNOWN = "BudgetsUnknown"
     """Budgets are a hard limit, and Berth may not list them."""
+    CONTESTED = "OtherScheduler"
+    """Another scheduler would take the freed capacity."""
     CLUSTER_CHANGED = "ClusterChanged"
     ERROR = "SchedulerError"
 

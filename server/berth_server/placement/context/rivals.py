@@ -1,0 +1,181 @@
+"""Follows the *rivals*: pending items of other schedulers, which compete with Berth for capacity as it is freed.
+
+Another scheduler ignores Berth's holds unless a *guard* keeps it away: the extender, or the taint of a preemption. The
+same event wakes both schedulers, and the API server accepts both binds. So without a guard, the rival goes first.
+"""
+
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
+from math import floor, inf
+from typing import Any, Final
+
+import numpy as np
+
+from berth_server.api.errors import POSTPONED, PlacementError, Reason
+from berth_server.framework.contracts import PluginError
+from berth_server.framework.recheck import refilter
+from berth_server.groups.model.outcome import Placed
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related
+from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.ingest import Ingest, Update
+from berth_server.placement.context.reader import Reader
+from berth_server.state.cluster import ClusterState
+from berth_server.state.holds import above_holds
+from berth_server.state.trial import Trial
+
+HEAD_START_SECONDS: Final = 3.0
+"""How long after capacity is freed a rival goes first. One that takes longer has seen Berth's bind by then."""
+LOOK_AGAIN_SECONDS: Final = 0.5
+MAX_YIELD_SECONDS: Final = 10.0
+"""How long one key gives way in all. On a busy candidate, one head start follows another."""
+_FREEING: Final = frozenset(
+    {
+        ChangeKind.CAPACITY_RELEASED,
+        ChangeKind.CANDIDATE_ADDED,
+        ChangeKind.CANDIDATE_AVAILABLE,
+        ChangeKind.CANDIDATE_CAPACITY,
+        ChangeKind.CANDIDATE_CHANGED,
+    }
+)
+
+
+def extender_marker(kind: str) -> Related:
+    """Return the related object which records that the extender is on. Dumps and simulations then know it too."""
+    return Related(PoolKey(kind, "", ""), "Extender", "", "", uid="", version=0, value=None)
+
+
+def has_extender(state: ClusterState, kind: str) -> bool:
+    """Whether the extender guards the holds of this kind of item."""
+    return extender_marker(kind).key in state.related
+
+
+class Rivals:
+    """Not thread-safe."""
+
+    def __init__(self, reader: Reader, ingest: Ingest) -> None:
+        ingest.subscribe(self._updated)
+        self._reader = reader
+        self._alike: dict[Hashable, dict[str, Item]] = {}
+        """The rivals by template and UID. One evaluation answers for all that do not fit."""
+        self._template_of: dict[str, Hashable] = {}
+        self._freed_at: dict[str, float] = {}
+        """When capacity was last freed while a rival was pending, by the candidate's UID."""
+        self._yielding_since: dict[str, float] = {}
+        """By the key's UID, the earliest first."""
+
+    def _updated(self, change: Update) -> None:
+        """Follow the rivals, and the candidates on which they may fit now."""
+        self.follow(change.before, change.after)
+        if not self._alike:
+            self._freed_at.clear()
+            return
+        for event in change.events:
+            if event.change in _FREEING:
+                self._freed_at[event.subject] = self._reader.clock.monotonic()
+            elif event.change is ChangeKind.CANDIDATE_REMOVED:
+                self._freed_at.pop(event.subject, None)
+
+    def follow(self, before: Item | None, after: Item | None) -> None:
+        """Follow the change of one item."""
+        if before is not None and before.uid in self._template_of:
+            template = self._template_of.pop(before.uid)
+            del self._alike[template][before.uid]
+            if not self._alike[template]:
+                del self._alike[template]
+        if after is not None and not after.assigned and self._reader.kind(after).eligibility.is_rival(after):
+            template = self._template_of[after.uid] = after.namespace, after.template
+            self._alike.setdefault(template, {})[after.uid] = after
+
+    def pending(self, pool: PoolKey) -> list[Collection[Item]]:
+        """Return the rivals in a pool, by template, the highest priority first. Valid until the next await."""
+        groups = [(next(iter(alike.values())), alike.values()) for alike in self._alike.values()]
+        groups.sort(key=lambda group: -group[0].priority)
+        return [alike for first, alike in groups if first.pool == pool]
+
+    def postponed(self, uid: str, placed: Sequence[Placed], profile: str) -> CycleResult[Any] | None:
+        """Return the result that puts a key back because a rival may be taking its place right now, or else None."""
+        if not (self._freed_at and placed) or has_extender(self._reader.state, placed[0].item.kind):
+            return None
+        now = self._reader.clock.monotonic()
+        fresh = [member for member in placed if now < self._freed_at.get(member.candidate, -inf) + HEAD_START_SECONDS]
+        if not fresh or now >= self._yielding_since.get(uid, now) + MAX_YIELD_SECONDS or not self._race(fresh, profile):
+            self._yielding_since.pop(uid, None)
+            return None
+        self._yielding_since.setdefault(uid, now)
+        while self._yielding_since[oldest := next(iter(self._yielding_since))] < now - 2 * MAX_YIELD_SECONDS:
+            del self._yielding_since[oldest]  # that key was deleted, or no longer fits
+        # All keys that wait for this capacity return at the same moment, so that the queue's order decides among them.
+        freed_at = max(self._freed_at[member.candidate] for member in fresh)
+        again = freed_at + (floor((now - freed_at) / LOOK_AGAIN_SECONDS) + 1) * LOOK_AGAIN_SECONDS
+        message = "another scheduler may be binding to the same capacity: call Done, and it returns to the queue."
+        error = PlacementError(Reason.RESERVATION_CONFLICT, message, metadata={"why": POSTPONED})
+        return CycleResult(CycleStatus.RETRY_DELAY, error, not_before=again)
+
+    def _race(self, placed: Sequence[Placed], profile: str) -> bool:
+        """Whether the rivals that fit on these members' candidates leave too little for the members."""
+        reader, trial = self._reader, Trial(self._reader.state)
+        candidates, taken = {member.candidate for member in placed}, set[str]()
+        for alike in self.pending(placed[0].item.pool):
+            first = next(iter(alike))
+            if not any(self._has_capacity(candidate, first) for candidate in candidates):
+                continue  # this saves a cycle for nearly every rival in a full cluster
+            # Items that their scheduler has not rejected yet may be a burst, which it will spread over all candidates.
+            for rival in alike if first.message else [first]:
+                candidate = place_rival(reader, trial, rival, candidates)
+                if candidate is None:
+                    break
+                taken.add(candidate)
+        return any(displaced(reader, trial, (member for member in placed if member.candidate in taken), profile))
+
+    def _has_capacity(self, uid: str, item: Item) -> bool:
+        state = self._reader.state
+        capacity, use = state.candidates[uid].capacity or {}, state.occupancy.ledger.use(uid)
+        return all(use.get(name, 0) + amount <= capacity.get(name, inf) for name, amount in item.requests)
+
+
+class Sharing:
+    """Finds the candidates that have items of both Berth and another scheduler."""
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+        self._own, self._foreign = set[tuple[str, str]](), set[tuple[str, str]]()
+
+    def add(self, item: Item) -> None:
+        """Note an item's candidate. Daemons do not count: every Node has them, and they rarely wait for capacity."""
+        kind = self._reader.kind(item)
+        if item.holds_capacity and not kind.simulation.is_daemon(item):
+            (self._own if kind.eligibility.is_ours(item) else self._foreign).add((item.kind, item.assigned_name))
+
+    def unguarded(self) -> int:
+        """Count the shared candidates, unless the extender guards them."""
+        return sum(not has_extender(self._reader.state, kind) for kind, _ in self._own & self._foreign)
+
+
+def place_rival(reader: Reader, trial: Trial, rival: Item, among: Iterable[str] | None = None) -> str | None:
+    """Place a rival in the trial as its scheduler would, and return its candidate's UID, or None if none fits."""
+    cycle = reader.new_cycle(above_holds(rival), "", trial)
+    row_of = cycle.view.columns.row_of_uid
+    rows = np.array(sorted(row_of[uid] for uid in (row_of if among is None else among) if uid in row_of), np.intp)
+    try:
+        row = cycle.score(rows[cycle.filter(rows) == 0]).best()
+        if row < 0:
+            return None
+        trial.place(rival, cycle.view.columns.uids[row], cycle.reserve(row))
+    except PluginError:
+        return None  # nothing is known about this rival, and it must not fail the attempt of another item
+    return cycle.view.columns.uids[row]
+
+
+def displaced(reader: Reader, trial: Trial, placed: Iterable[Placed], profile: str) -> Iterator[bool]:
+    """Place members in a trial that has rivals, and yield for each whether other items now keep it away."""
+    for member in placed:
+        cycle = reader.new_cycle(member.item, profile, trial)
+        try:
+            # The trial may lack the other members, so a missing neighbour proves nothing.
+            is_displaced = refilter(cycle, member.candidate, cycle.profile.unresolvable) is not None
+        except PluginError:
+            is_displaced = False  # the check of the placement itself reports it
+        trial.place(member.item, member.candidate, member.assumed)
+        yield is_displaced

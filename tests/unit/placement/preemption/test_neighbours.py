@@ -1,0 +1,247 @@
+"""Beside another scheduler, Berth does not evict in vain, does not bind into a race, and leaves no taint behind."""
+
+import pytest
+
+from berth_server.api.ports import RefusedError
+from berth_server.app.extender import extender_of
+from berth_server.kinds.pod.model.taints import PREEMPTING
+from berth_server.placement.context.rivals import HEAD_START_SECONDS, MAX_YIELD_SECONDS
+from berth_server.placement.preemption.default_preemption import RECHECK_SECONDS
+from berth_server.placement.preemption.tainter import ADOPTION_SECONDS, LINGER_SECONDS
+from testkit.group_objects import pod_group
+from testkit.pods import node_json, node_of, pod_json
+from testkit.preempting import GRACE_SECONDS, Preempting
+from tests.unit.placement.preemption.test_right_victim import owned
+
+N1, N2 = node_json("n1"), node_json("n2")
+SMALL = node_json("small", cpu="1")
+URGENT = pod_json("urgent", cpu="2", priority=100)
+GANG = [
+    pod_group("g", 2, priority=100),
+    *(pod_json(name, priority=100, schedulingGroup={"podGroupName": "g"}) for name in ("urgent", "second")),
+]
+REJECTED = {"conditions": [{"type": "PodScheduled", "status": "False", "message": "0/1 nodes are available"}]}
+TAINT = {"key": PREEMPTING, "value": "berth", "effect": "NoSchedule"}
+UNREACHABLE = {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z"}
+EVERYTHING = [{"operator": "Exists"}]
+PREEMPTORS = pytest.mark.parametrize("preemptor", [[URGENT], GANG], ids=["Pod", "gang"])
+
+
+def theirs(name, cpu="2", scheduler="default-scheduler", **more):
+    return pod_json(name, cpu=cpu, scheduler=scheduler, **more)
+
+
+def replica(name="web", on="n1", **more):
+    return owned(theirs(name, on=on, **more), "ReplicaSet")
+
+
+def ours(name="low", on="n1", **more):
+    return pod_json(name, cpu="2", on=on, **more)
+
+
+def rival(name="rival", **more):
+    return theirs(name, status=REJECTED, **more)
+
+
+def taints(harness, node="n1"):
+    return harness.api.get(harness.ref("Node", node, ""))["spec"].get("taints") or []
+
+
+async def started(*objects, guard="", **settings):
+    harness = await Preempting(*objects, taint_nodes=guard == "taint", **settings).start()
+    if guard == "extender":
+        extender_of(harness.service)
+    harness.service.tainter.resume()
+    await harness.run_for(1)
+    return harness
+
+
+@PREEMPTORS
+@pytest.mark.parametrize(
+    ("objects", "want"),
+    [
+        pytest.param([replica()], [], id="the replacement fits nowhere else"),
+        pytest.param([theirs("web", on="n1")], ["web"], id="no controller"),
+        pytest.param([owned(ours(), "ReplicaSet")], ["low"], id="the replacement is Berth's"),
+        pytest.param([replica(), N2, ours(on="n2", priority=5)], ["low"], id="another victim"),
+        pytest.param([ours(), rival()], [], id="a Pod is Pending already"),
+        pytest.param([ours(), rival(cpu="3")], ["low"], id="it does not fit there"),
+        pytest.param([ours(), theirs("rival", gates=["gate"])], ["low"], id="it is gated"),
+        pytest.param([ours(), theirs("rival", scheduler="typo")], ["low"], id="its scheduler does not exist"),
+        pytest.param([ours(), rival(scheduler="volcano")], [], id="a third scheduler"),
+        pytest.param(
+            [ours(), N2, ours("other", "n2", priority=5), rival(nodeSelector={"kubernetes.io/hostname": "n1"})],
+            ["other"],
+            id="another Node",
+        ),
+    ],
+)
+async def test_without_a_guard_nobody_is_evicted_for_another_schedulers_pod(preemptor, objects, want):
+    harness = await started(N1, *objects, *preemptor)
+    assert harness.evicted == want
+    assert ("set preemption.taintNodes" in harness.condition("urgent")["message"]) == (not want)
+
+
+@pytest.mark.parametrize(
+    ("victims", "want"),
+    [
+        pytest.param([replica(cpu="1")], ["web"], id="the replacement fits elsewhere"),
+        pytest.param([replica(cpu="1"), replica("web2", cpu="1")], [], id="only one of two does"),
+    ],
+)
+async def test_replacements_share_the_capacity_elsewhere(victims, want):
+    urgent = pod_json("urgent", priority=100, cpu="1500m")
+    filler = [theirs("filler", "500m", on="n1", priority=500)] if len(victims) == 1 else []
+    assert (await started(N1, SMALL, *victims, *filler, urgent)).evicted == want
+
+
+async def test_many_contested_nodes_do_not_hide_the_one_that_is_safe():
+    zone = {"zone": "a"}
+    contested = [thing for n in range(20) for thing in (node_json(f"a{n}", labels=zone), ours(f"low{n}", f"a{n}"))]
+    harness = await started(*contested, N1, ours(priority=5), rival(nodeSelector=zone), URGENT)
+    assert harness.evicted == ["low"]
+
+
+async def test_the_preemption_goes_ahead_once_the_rival_is_gone():
+    harness = await started(N1, ours(), rival(), URGENT)
+    await harness.delete("Pod", "rival")
+    await harness.run_for(RECHECK_SECONDS)
+    assert harness.evicted == ["low"]
+
+
+@pytest.mark.parametrize(
+    ("guard", "spec", "want"),
+    [
+        pytest.param("taint", {"priority": 500}, ["web"], id="taint"),
+        pytest.param("taint", {"tolerations": EVERYTHING}, [], id="a rival that tolerates it"),
+        pytest.param("extender", {"tolerations": EVERYTHING}, ["web"], id="extender"),
+        pytest.param("extender", {"priority": 500}, [], id="a rival that outranks the hold"),
+    ],
+)
+async def test_a_guard_allows_the_eviction_if_it_keeps_the_rivals_away(guard, spec, want):
+    assert (await started(N1, replica(), rival(**spec), URGENT, guard=guard)).evicted == want
+
+
+@PREEMPTORS
+@pytest.mark.parametrize(
+    ("other", "guard", "want_at_once"),
+    [
+        pytest.param(rival(), "", False, id="a rival fits too"),
+        pytest.param(rival(), "taint", False, id="the Node is not tainted"),
+        pytest.param(rival(), "extender", True, id="the extender decides the race"),
+        pytest.param(rival(cpu="0"), "", True, id="both fit"),
+        pytest.param(rival(nodeSelector={"zone": "b"}), "", True, id="the rival does not fit there"),
+    ],
+)
+async def test_a_rival_goes_first_when_capacity_is_freed(preemptor, other, guard, want_at_once):
+    harness = await started(N1, ours(priority=500), other, *preemptor, guard=guard)
+    await harness.run_for(20, step=10)
+    await harness.delete("Pod", "low")
+    await harness.run_for(HEAD_START_SECONDS - 1)
+    assert bool(node_of(harness, "urgent")) is want_at_once
+    await harness.run_for(1)
+    assert node_of(harness, "urgent") == "n1"
+
+
+async def test_the_queue_order_decides_after_a_head_start():
+    harness = await started(N1, ours(priority=500), rival(), pod_json("lesser", cpu="2"))
+    await harness.delete("Pod", "low")
+    await harness.run_for(0.2, step=0.2)
+    harness.put(URGENT)
+    await harness.run_for(HEAD_START_SECONDS + 1, step=0.1)
+    assert (node_of(harness, "urgent"), node_of(harness, "lesser")) == ("n1", "")
+
+
+async def test_a_busy_node_does_not_keep_a_pod_waiting_for_ever():
+    tiny = [theirs(f"tiny{number}", "0", on="n1", priority=500) for number in range(8)]
+    harness = await started(N1, ours(priority=500), rival(), *tiny, URGENT)
+    await harness.delete("Pod", "low")
+    for pod in tiny[: round(MAX_YIELD_SECONDS / 2) + 1]:
+        await harness.delete("Pod", pod["metadata"]["name"])
+        await harness.run_for(2)
+    assert node_of(harness, "urgent") == "n1"
+
+
+async def _bound(harness):
+    await harness.terminate("web")
+    assert node_of(harness, "urgent") == "n1"
+
+
+async def _deleted(harness):
+    await harness.delete("Pod", "urgent")
+
+
+async def _timed_out(harness):
+    await harness.run_for(GRACE_SECONDS + 10, step=5)
+
+
+@PREEMPTORS
+@pytest.mark.parametrize("end", [_bound, _deleted, _timed_out])
+async def test_the_taint_lasts_as_long_as_the_preemption(preemptor, end):
+    node = node_json("n1", taints=[UNREACHABLE])
+    tolerant = [
+        thing | {"spec": thing["spec"] | {"tolerations": [{"key": UNREACHABLE["key"], "operator": "Exists"}]}}
+        for thing in (replica(), rival(), *preemptor)
+    ]
+    harness = await started(node, *tolerant, guard="taint", termination_timeout=5)
+    assert (harness.evicted, taints(harness)) == (["web"], [UNREACHABLE, TAINT])
+    await end(harness)
+    await harness.run_for(LINGER_SECONDS + 1)
+    assert taints(harness) == [UNREACHABLE]
+
+
+async def test_nobody_is_evicted_before_the_taint_is_written():
+    harness = await Preempting(N1, replica(), URGENT, taint_nodes=True).start()
+    apply = harness.api.apply
+
+    async def refuse_nodes(write):
+        if write.kind == "Node":
+            raise RefusedError("forbidden", code=403, reason="Forbidden")
+        return await apply(write)
+
+    harness.api.apply = refuse_nodes
+    await harness.run_for(5)
+    assert (harness.evicted, harness.nominated("urgent")) == ([], "")
+    assert "may not patch nodes" in harness.condition("urgent")["message"]
+
+
+async def test_a_taint_that_someone_removes_comes_back():
+    harness = await started(N1, replica(), URGENT, guard="taint")
+    await harness.change("Node", "n1", {"spec": {"taints": None}}, "")
+    await harness.run_for(1)
+    assert taints(harness) == [TAINT]
+
+
+@pytest.mark.parametrize(
+    ("settings", "has_preemptor", "want"),
+    [
+        pytest.param({"taint_nodes": True}, True, [TAINT], id="the preemption goes on"),
+        pytest.param({"taint_nodes": True}, False, [], id="the preemptor is gone"),
+        pytest.param({"enabled": False}, True, [], id="preemption is off now"),
+    ],
+)
+async def test_the_next_leader_keeps_only_the_taints_that_it_needs(settings, has_preemptor, want):
+    crashed = await started(N1, replica(), URGENT, guard="taint")
+    if not has_preemptor:
+        await crashed.delete("Pod", "urgent")
+    harness = await Preempting(after=crashed, **settings).start()
+    harness.service.tainter.resume()
+    await harness.run_for(ADOPTION_SECONDS + 1)
+    assert taints(harness) == want
+
+
+@pytest.mark.parametrize(
+    ("taint", "want"), [(TAINT, []), (TAINT | {"value": "other"}, ["other"])], ids=["a late write", "another Berth's"]
+)
+async def test_only_its_own_stray_taint_is_removed(taint, want):
+    harness = await started(N1)
+    await harness.change("Node", "n1", {"spec": {"taints": [taint]}}, "")
+    await harness.run_for(2)
+    assert [taint["value"] for taint in taints(harness)] == want
+
+
+async def test_a_leader_that_stops_removes_its_taints():
+    harness = await started(N1, replica(), URGENT, guard="taint")
+    await harness.service.tainter.remove_all()
+    await harness.run_for(2)
+    assert taints(harness) == []
