@@ -60,6 +60,18 @@ def claim_template(name: str, count: int = 1, *, namespace: str = "ns", **reques
     return _resource("ResourceClaimTemplate", name, namespace, {"spec": device_claim(name, count, **request)["spec"]})
 
 
+def in_v1beta1(thing: Json) -> Json:
+    """Return an object of resource.k8s.io as Kubernetes 1.32 serves it."""
+    older: Json = json.loads(json.dumps(thing)) | {"apiVersion": "resource.k8s.io/v1beta1"}
+    spec = older["spec"].get("spec", older["spec"])
+    if thing["kind"] == "ResourceSlice":
+        spec["devices"] = [{"name": device.pop("name"), "basic": device} for device in spec["devices"]]
+    elif "devices" in spec:
+        for request in spec["devices"]["requests"]:
+            request.update(request.pop("exactly"))
+    return older
+
+
 def allocated(claim: Json, node: str, devices: Sequence[str] = ("d0",), users: Iterable[Json] = ()) -> Json:
     """Return the claim with devices of a Node's pool, and reserved for the Pods `users`."""
     results = [{"request": "gpu", "driver": DRIVER, "pool": node, "device": each} for each in devices]

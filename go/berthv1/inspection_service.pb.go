@@ -2798,10 +2798,10 @@ type ViewInfo struct {
 	// The number of objects whose current version cannot be decoded. The server logs their names and keeps the last good
 	// version of each, if any.
 	Undecodable int64 `protobuf:"varint,5,opt,name=undecodable,proto3" json:"undecodable,omitempty"`
-	// Why the server treats the kind as empty: `NotServed` (the cluster has no such API) or `Forbidden` (the server may
-	// not list it). Empty if the server lists the kind.
+	// Why the server treats the kind as empty: `NotServed` (the cluster has no such API), `Forbidden` (the server may
+	// not list it) or `OtherVersion` (the server cannot read its API version). Empty if the server lists the kind.
 	Absent string `protobuf:"bytes,6,opt,name=absent,proto3" json:"absent,omitempty"`
-	// With `Forbidden`, what the server cannot do without that permission.
+	// With `Forbidden` or `OtherVersion`, what the server cannot do without the kind.
 	Limitation    string `protobuf:"bytes,7,opt,name=limitation,proto3" json:"limitation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

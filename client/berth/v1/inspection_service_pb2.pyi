@@ -1536,11 +1536,11 @@ class ViewInfo(_message.Message):
     version of each, if any.
     """
     absent: _builtins.str
-    """Why the server treats the kind as empty: `NotServed` (the cluster has no such API) or `Forbidden` (the server may
-    not list it). Empty if the server lists the kind.
+    """Why the server treats the kind as empty: `NotServed` (the cluster has no such API), `Forbidden` (the server may
+    not list it) or `OtherVersion` (the server cannot read its API version). Empty if the server lists the kind.
     """
     limitation: _builtins.str
-    """With `Forbidden`, what the server cannot do without that permission."""
+    """With `Forbidden` or `OtherVersion`, what the server cannot do without the kind."""
     @_builtins.property
     def age(self) -> _duration_pb2.Duration: ...
     def __init__(

@@ -30,7 +30,7 @@ from berth_server.groups.model.objects import API_GROUP
 from berth_server.kube.checkup import Checkup, NeededRight
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
-from berth_server.kube.client.discovery import serves
+from berth_server.kube.client.discovery import older_api, serves
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.objects.clock import SECOND
 from berth_server.objects.followed import Api, Followed, Role
@@ -86,9 +86,12 @@ async def _cluster(
     yield _clock(here, there)
     namespace = lease_namespace(settings, source)
     try:
-        unserved = {each.api for each in kinds.followed.values() if not await serves(connection, each.api)}
+        unserved = set()
         for followed in kinds.followed.values():
-            yield _served(followed, served=followed.api not in unserved)
+            api = followed.served_as(await older_api(connection, followed))
+            if not await serves(connection, api):
+                unserved.add(followed.api)
+            yield _served(followed, api.version, served=followed.api not in unserved)
         if all(each.api in unserved for each in kinds.followed.values() if each.role is Role.ITEM):
             remedy = "Install kruntimes, or set kinds.pod.mode to read or schedule."
             yield Finding("kinds", State.WARNING, "there is nothing to schedule: Pods are off", remedy)
@@ -124,8 +127,11 @@ async def _has_workload_api(connection: Connection) -> bool:
     return False
 
 
-def _served(followed: Followed, *, served: bool) -> Finding:
-    api = f"{followed.api.resource} {followed.api.version}"
+def _served(followed: Followed, version: str, *, served: bool) -> Finding:
+    api = f"{followed.api.resource} {version}"
+    if version != followed.api.version and (followed.writes or not followed.reads(version)):
+        problem = f"only {api} is served, so {followed.limitation}"
+        return Finding("served", State.WARNING, problem, f"Upgrade Kubernetes until it serves {followed.api.version}.")
     if served:
         return Finding("served", State.OK, f"{api} is served")
     if followed.role is Role.GROUP:

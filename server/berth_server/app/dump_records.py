@@ -50,6 +50,7 @@ from berth_server.objects.budget import Budget
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.declarations import Declaration
 from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField
+from berth_server.objects.followed import OlderApi
 from berth_server.objects.group import ClaimEntry, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Referring, Related
@@ -81,6 +82,7 @@ RECORDS: Final = Registry(
     Record("GangDeclaration", Declaration),
     Record("RelatedObject", Related),
     Record("Reference", Referring),
+    Record("OlderApi", OlderApi),
     Record("LabelSelector", Selector),
     Record("LabelRequirement", Requirement),
     Record("LabelOperator", Operator),

@@ -25,7 +25,6 @@ from berth_server.inspection.replay.registry import Registry
 from berth_server.inspection.simulate.simulator import Simulator
 from berth_server.inspection.standing import standing_rows
 from berth_server.objects.candidate import Candidate, CandidateRef
-from berth_server.objects.followed import Absence
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.timestamps import format_time, instant, micros
@@ -187,7 +186,7 @@ class Inspector:
                 service.ingest.age(kind),
                 view.undecodable,
                 view.absent,
-                service.kinds.followed[kind].limitation if view.absent is Absence.FORBIDDEN else "",
+                service.kinds.followed[kind].limitation if view.absent and view.absent.hides_objects else "",
             )
             for kind, view in service.ingest.views.items()
         ]

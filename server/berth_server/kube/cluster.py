@@ -5,7 +5,6 @@ during a write, the outcome is unknown and the caller must resolve it.
 """
 
 import asyncio
-import re
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
 from typing import Any, Final
@@ -22,6 +21,7 @@ from berth_server.api.ports import (
 )
 from berth_server.kube.client.api_errors import UnavailableError, read_failure, write_failure
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Connection
+from berth_server.kube.client.discovery import minor_version
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
 from berth_server.kube.scheme import Scheme
@@ -40,7 +40,6 @@ BUSY_WRITES: Final = 16
 _BUSY_SECONDS: Final = 0.1
 """Bridges the gap between two batches of binds."""
 _OK: Final = 200
-_MINOR: Final = re.compile(r"[0-9]+")
 _CREATED: Final = 201
 _ACCEPTED: Final = 202
 _INVALID: Final = 422
@@ -120,13 +119,7 @@ class KubernetesStore:
 
     async def minor(self) -> int:
         """See Store. The result is not cached, because the API server may be upgraded at any time."""
-        answer = await self._connection.request("GET", "/version")
-        if answer.code != _OK:
-            raise read_failure(answer.code, answer.body, answer.retry_after)
-        found = _MINOR.match(str(msgspec.json.decode(answer.body).get("minor")))
-        if found is None:
-            raise UnavailableError("/version has no minor version")
-        return int(found[0])
+        return await minor_version(self._connection)
 
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
         """See Store."""

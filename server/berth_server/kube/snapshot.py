@@ -5,13 +5,13 @@ It sends only GET requests. Unlike an informer, it does not wait for an unavaila
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from berth_server.api.ports import FencedError, KubeError, Listing, NotFoundError, ObjectRef, RefusedError, WatchEvent
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, Connection
-from berth_server.kube.client.discovery import serves
+from berth_server.kube.client.discovery import older_api, serves
 from berth_server.kube.informer.informer import PAGE, list_pages
 from berth_server.kube.informer.pages import ListPage, page_of
 from berth_server.kube.scheme import Scheme
@@ -116,6 +116,16 @@ class Lister:
         return SnapshotStore({kind: task.result() for kind, task in tasks.items()})
 
     async def _listed(self, followed: Followed) -> Listed:
+        try:
+            older = await older_api(self.connection, followed)
+            if older is not None and not followed.reads(older.version):
+                return Listed([Listing(followed.kind, 0, (), absent=Absence.OTHER_VERSION, older=older)])
+            listed = await self._listed_as(replace(followed, api=followed.served_as(older)))
+        except KubeError as error:
+            raise UnavailableError(f"cannot list {followed.api.resource}: {error}") from None
+        return replace(listed, parts=[replace(part, older=older) for part in listed.parts])
+
+    async def _listed_as(self, followed: Followed) -> Listed:
         api, absence = followed.api, Absence.FORBIDDEN
         try:
             if (parts := await self._list(followed, "")) is not None:
@@ -127,8 +137,6 @@ class Lister:
                 return Listed(parts, self.namespace)
         except NotFoundError:
             absence = Absence.NOT_SERVED
-        except KubeError as error:
-            raise UnavailableError(f"cannot list {api.resource}: {error}") from None
         return Listed([Listing(followed.kind, 0, (), absent=absence)])
 
     async def _list(self, followed: Followed, namespace: str) -> list[Listing] | None:

@@ -7,7 +7,7 @@ The adapter for each kind of item (Pod or Run) declares the resources that it ne
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from enum import Enum
-from typing import Any
+from typing import Any, NamedTuple
 
 from berth_server.objects.resources import Resource
 
@@ -65,6 +65,22 @@ class Absence(Enum):
     """The cluster has no such API, so it has no such objects."""
     FORBIDDEN = "Forbidden"
     """Berth may not list it. Objects may exist, so answers that depend on them get a caveat."""
+    OTHER_VERSION = "OtherVersion"
+    """The cluster serves it only in a version that Berth cannot read. Answers get the same caveats."""
+
+    @property
+    def hides_objects(self) -> bool:
+        """Whether the cluster may have such objects."""
+        return self is not Absence.NOT_SERVED
+
+
+class OlderApi(NamedTuple):
+    """How an older cluster serves a resource."""
+
+    version: str
+    """The API version in which it is served. That may be the declared one."""
+    minor: int
+    """The minor version of Kubernetes, such as 33."""
 
 
 def no_heartbeat(_resource: Any) -> str | None:
@@ -98,6 +114,18 @@ class Followed:
     """The (verb, subresource) pairs that PreBind needs. A new leader waits until this watch has caught up."""
     write_limitation: str = ""
     """A description of what Berth cannot do without the rights in `writes`."""
+    older_versions: tuple[str, ...] = ()
+    """The other API versions that `struct` can decode, newest first. They are read, but never written."""
+    complete_since: int = 0
+    """The first minor version of Kubernetes in which all that Berth does with the resource is on by default."""
+
+    def reads(self, version: str) -> bool:
+        """Whether `struct` can decode an API version."""
+        return version in (self.api.version, *self.older_versions)
+
+    def served_as(self, older: OlderApi | None) -> Api:
+        """Return the endpoint to read."""
+        return self.api if older is None else replace(self.api, version=older.version)
 
     @property
     def optional(self) -> bool:

@@ -19,6 +19,8 @@ and is part of dumps, replays and simulations.
 """
 NOT_SERVED: Final = "UnservedResource"
 """Like FORBIDDEN, for another project's PodGroups if the cluster lacks their CRD."""
+OLDER_API: Final = "OlderApi"
+"""Like FORBIDDEN, for a resource that an older cluster serves differently. Its value is an `OlderApi`."""
 DEVICE_CLASS: Final = "DeviceClass"
 """A related object that can add capacity: it makes devices provide a resource that no candidate advertises."""
 

@@ -20,10 +20,11 @@ from numpy.typing import NDArray
 
 from berth_server.objects.assumptions import Assumption, ClaimKey
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.followed import OlderApi
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.objects.related import FORBIDDEN, Related
+from berth_server.objects.related import FORBIDDEN, OLDER_API, Related
 from berth_server.objects.selectors import Selector
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
 from berth_server.state.holds import Hold
@@ -298,8 +299,13 @@ class View:
         return {**found, **tried} if found and tried else tried or found
 
     def is_forbidden(self, kind: str) -> bool:
-        """Whether Berth may not list this kind of object, so that `related` finds none even if some exist."""
+        """Whether Berth cannot list this kind of object, so that `related` finds none even if some exist."""
         return (self.pool.key.kind, FORBIDDEN, "", kind) in self._around.related
+
+    def older_api(self, kind: str) -> OlderApi | None:
+        """Return how the cluster serves this kind of object, if it is too old to serve it as Berth declares it."""
+        older: OlderApi | None = self.related(OLDER_API, "", kind)
+        return older
 
     def has_lower_priority(self, priority: int) -> bool:
         """Whether an assigned or reserved item of this kind has a lower priority. Ignores a trial's changes."""

@@ -9,7 +9,7 @@ from enum import Enum
 from typing import Any, Protocol
 
 from berth_server.objects.decode import Undecodable
-from berth_server.objects.followed import Absence
+from berth_server.objects.followed import Absence, OlderApi
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.writes import ObjectWrite, StatusPatch, Write
 
@@ -107,6 +107,8 @@ class Listing:
     """Whether this page completes the list."""
     absent: Absence | None = None
     """Why the resource could not be listed. The list is then a single empty page without a version."""
+    older: OlderApi | None = None
+    """Set on the last page if the cluster is too old to serve the resource as it is declared."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -112,6 +112,8 @@ class Gaps:
             listed, resource = self._listed[kind], self._resource(kind)
             if listed.absent is Absence.FORBIDDEN:
                 forbidden.setdefault(_EFFECTS.get(kind, "they count as absent"), []).append(resource)
+            if listed.absent is Absence.OTHER_VERSION:
+                yield f"the cluster serves {resource} only in a version that Berth cannot read, so {_EFFECTS[kind]}"
             if listed.undecodable:
                 yield f"{listed.undecodable} of the {resource} cannot be decoded, so the answer leaves them out"
         for effect, resources in forbidden.items():

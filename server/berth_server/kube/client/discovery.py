@@ -1,11 +1,15 @@
-"""API discovery: whether an API server serves a resource. Every authenticated user may ask."""
+"""API discovery: whether an API server serves a resource, and in which version. Every authenticated user may ask."""
+
+import re
+from dataclasses import replace
+from typing import TypeVar
 
 import msgspec
 
 from berth_server.api.ports import KubeError, NotFoundError, RefusedError
 from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.connection import Connection
-from berth_server.objects.followed import Absence, Api, Followed
+from berth_server.objects.followed import Absence, Api, Followed, OlderApi
 
 
 class _Resource(msgspec.Struct):
@@ -16,22 +20,69 @@ class _ResourceList(msgspec.Struct):
     resources: list[_Resource] | None = None
 
 
+class _GroupVersion(msgspec.Struct):
+    version: str
+
+
+class _Group(msgspec.Struct):
+    versions: list[_GroupVersion] | None = None
+
+
+class _Release(msgspec.Struct, rename="camel"):
+    minor: str = ""
+    emulation_minor: str = ""
+
+
+_T = TypeVar("_T")
+
+
 async def serves(connection: Connection, api: Api) -> bool:
     """Whether the API server serves the resource in that version. Raises a KubeError."""
-    answer = await connection.request("GET", api.root)
+    listed = await _get(connection, api.root, _ResourceList, "a list of resources")
+    return listed is not None and any(resource.name == api.plural for resource in listed.resources or ())
+
+
+async def minor_version(connection: Connection) -> int:
+    """Return the minor version of Kubernetes as which the API server behaves. Raises a KubeError."""
+    release = await _get(connection, "/version", _Release, "a version") or _Release()
+    digits = re.match(r"[0-9]{1,4}", release.emulation_minor or release.minor)  # some vendors append a plus sign
+    if digits is None:
+        raise UnavailableError("/version has no minor version")
+    return int(digits[0])
+
+
+async def older_api(connection: Connection, followed: Followed) -> OlderApi | None:
+    """Return how the cluster serves a resource, or None if that is as declared or not at all. Raises a KubeError."""
+    if not followed.older_versions:
+        return None
+    api = followed.api
+    try:
+        group = await _get(connection, f"/apis/{api.group}", _Group, "an API group") or _Group()
+    except RefusedError:
+        return None  # a cluster may restrict discovery, and the declared version may work all the same
+    versions = [entry.version for entry in group.versions or ()]
+    # The server lists the newest first. One that Berth cannot read is reported only if there is no other.
+    for version in sorted(versions, key=lambda name: (name != api.version, not followed.reads(name))):
+        if await serves(connection, replace(api, version=version)):
+            minor = await minor_version(connection)
+            return None if version == api.version and minor >= followed.complete_since else OlderApi(version, minor)
+    return None
+
+
+async def _get(connection: Connection, path: str, struct: type[_T], what: str) -> _T | None:
+    answer = await connection.request("GET", path)
     if answer.code == 404:
-        return False
+        return None
     if answer.code != 200:
         raise read_failure(answer.code, answer.body, answer.retry_after)
     try:
-        listed = msgspec.json.decode(answer.body, type=_ResourceList)
+        return msgspec.json.decode(answer.body, type=struct)
     except (msgspec.DecodeError, RecursionError) as error:
-        raise UnavailableError(f"{api.root} is not a list of resources: {error}") from None
-    return any(each.name == api.plural for each in listed.resources or ())
+        raise UnavailableError(f"{path} is not {what}: {error}") from None
 
 
-async def absence(connection: Connection, followed: Followed, error: KubeError) -> Absence | None:
-    """Return why a resource counts as empty after its list failed with `error`, or None to retry the list.
+async def absence(connection: Connection, followed: Followed, api: Api, error: KubeError) -> Absence | None:
+    """Return why a resource counts as empty after its list at `api` failed with `error`, or None to retry.
 
     A 403 does not show whether the API exists, because RBAC also denies requests for missing APIs. So this function
     asks API discovery.
@@ -39,7 +90,7 @@ async def absence(connection: Connection, followed: Followed, error: KubeError) 
     forbidden = isinstance(error, RefusedError) and error.code == 403
     if followed.addon and (forbidden or isinstance(error, NotFoundError)):
         try:
-            if not await serves(connection, followed.api):
+            if not await serves(connection, api):
                 return Absence.NOT_SERVED
         except KubeError:
             return None

@@ -4,13 +4,14 @@ The informer reconnects after errors and reports the age of its data. The only e
 GoneError, such as for an expired resource version; the caller then lists again. The informer does not store or
 interpret objects.
 
-A resource is "absent", and counts as empty, in two cases: it is an add-on API that the cluster does not serve, or it is
-optional and Berth is forbidden to list it.
+A resource is "absent", and counts as empty, if it is an add-on API that the cluster does not serve in a version that
+Berth can read, or if it is optional and Berth is forbidden to list it.
 """
 
 import asyncio
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from dataclasses import replace
 from typing import Final
 
 import aiohttp
@@ -18,12 +19,12 @@ import aiohttp
 from berth_server.api.ports import GoneError, KubeError, Listing, NotFoundError, RefusedError, WatchEvent
 from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, METADATA_ONLY, Connection
-from berth_server.kube.client.discovery import absence
+from berth_server.kube.client.discovery import absence, older_api
 from berth_server.kube.informer.pages import ListPage, page_of
 from berth_server.kube.informer.reconnect import Reconnect
 from berth_server.kube.informer.watchlines import LineSplitter, event_of
 from berth_server.objects.decode import Decoder
-from berth_server.objects.followed import Absence, Followed
+from berth_server.objects.followed import Absence, Api, Followed, OlderApi
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
@@ -109,7 +110,16 @@ class Informer:
         self._logged = ""
         self._logged_at = 0.0
         self._absent: Absence | None = None
+        self._older: OlderApi | None = None
         metrics.watch_last_event_age[followed.kind].set_function(self.age)
+
+    @property
+    def _api(self) -> Api:
+        return self._followed.served_as(self._older)
+
+    @property
+    def _is_unreadable(self) -> bool:
+        return not self._followed.reads(self._api.version)
 
     def age(self) -> float:
         """Return the seconds since the API server last sent data, or since the start if it has sent none."""
@@ -124,10 +134,15 @@ class Informer:
             await asyncio.sleep(self._reconnect.wait(self._monotonic()))
             absent = None
             try:
-                async for page in self._list():
-                    yield page
+                await self._discover()
+                if self._is_unreadable:
+                    absent = Absence.OTHER_VERSION
+                    yield Listing(self._kind, 0, (), absent=absent, older=self._older)
+                else:
+                    async for page in self._list():
+                        yield replace(page, older=self._older)
             except KubeError as error:
-                absent = await absence(self._connection, self._followed, error)
+                absent = await absence(self._connection, self._followed, self._api, error)
                 if absent is None:
                     self._fail(error)
                     continue
@@ -182,12 +197,14 @@ class Informer:
 
     async def _probe(self) -> int | Absence:
         """List one object, and return the list's version or why the resource is absent. Raises a KubeError."""
+        if self._is_unreadable:
+            return Absence.OTHER_VERSION
         params = {"limit": "1", **self._selection()}
-        answer = await self._connection.request("GET", self._followed.api.path(), params=params, accept=METADATA_LIST)
+        answer = await self._connection.request("GET", self._api.path(), params=params, accept=METADATA_LIST)
         try:
             return page_of(answer).metadata.version
         except KubeError as error:
-            if absent := await absence(self._connection, self._followed, error):
+            if absent := await absence(self._connection, self._followed, self._api, error):
                 return absent
             raise
 
@@ -198,7 +215,7 @@ class Informer:
             polls.failed(self._monotonic(), chance=_chance())
             await asyncio.sleep(polls.wait(self._monotonic()))
             try:
-                if await self._probe() is not self._absent:
+                if await self._has_moved() or await self._probe() is not self._absent:
                     return
             except KubeError as error:
                 self._fail(error)
@@ -210,6 +227,9 @@ class Informer:
 
         A restore restarts the API server and so ends every watch, which is why a check between watches is enough.
         """
+        # An upgrade restarts the API server too.
+        if self._older is not None and await self._has_moved():
+            raise NotFoundError(f"{self._followed.api.resource} is served differently now")
         newest = await self._probe()
         if isinstance(newest, Absence):
             raise NotFoundError(f"{self._followed.api.resource} can no longer be listed")
@@ -217,6 +237,14 @@ class Informer:
             raise GoneError(f"the API server is at version {newest}, older than {version}, which was seen")
 
     # --- list -----------------------------------------------------------------------------------------------------
+
+    async def _discover(self) -> None:
+        before, self._older = self._older, await older_api(self._connection, self._followed)
+        if self._older != before and self._api != self._followed.api and not self._is_unreadable:
+            self._log.info(f"reading {self._api.resource} as {self._api.version}", kind=self._kind)
+
+    async def _has_moved(self) -> bool:
+        return await older_api(self._connection, self._followed) != self._older
 
     def _list(self) -> AsyncIterator[Listing]:
         return list_pages(self._page, self._kind, self._decoder)
@@ -226,7 +254,7 @@ class Informer:
         if token:
             params["continue"] = token
         accept = METADATA_LIST if self._followed.metadata_only else JSON_TYPE
-        answer = await self._connection.request("GET", self._followed.api.path(), params=params, accept=accept)
+        answer = await self._connection.request("GET", self._api.path(), params=params, accept=accept)
         # A 410 means that the continue token expired. The list restarts, as after any other failure.
         return page_of(answer)
 
@@ -241,7 +269,7 @@ class Informer:
             "timeoutSeconds": str(round(WATCH_SECONDS * spread)),
             **self._selection(),
         }
-        path = self._followed.api.path()
+        path = self._api.path()
         accept = METADATA_ONLY if self._followed.metadata_only else JSON_TYPE
         async with self._connection.stream(path, params=params, accept=accept, silence=self._silence) as response:
             if response.status != _OK:
@@ -311,6 +339,9 @@ class Informer:
         elif absent is Absence.FORBIDDEN:
             remedy = f"add list and watch on {api.resource} to Berth's ClusterRole"
             self._log.warning(f"cannot list {api.resource}, so {self._followed.limitation}: {remedy}", kind=self._kind)
+        elif absent is Absence.OTHER_VERSION:
+            problem = f"{api.resource} is served only as {self._api.version}, which Berth cannot read"
+            self._log.warning(f"{problem}, so {self._followed.limitation}", kind=self._kind)
         else:
             self._log.info(f"{api.resource} is available now", kind=self._kind)
 

@@ -107,8 +107,12 @@ class Unpacker:
         return implied
 
     def misspelling(self, value: JSON) -> str:
-        """Return the fix if an object would be lost because its kind or API group is almost one that Berth reads."""
-        if self.scheme.store_name(value) in self.scheme.followed:
+        """Return the fix if an object would be lost or misread because its type is almost one that Berth reads."""
+        if (followed := self.scheme.followed.get(self.scheme.store_name(value))) is not None:
+            _, slash, version = (value.get("apiVersion") or "").partition("/")
+            if slash and followed.older_versions and not followed.reads(version):
+                known = ", ".join((followed.api.version, *followed.older_versions))
+                return f"Berth cannot read {value['apiVersion']}; export the object in one of the versions {known}"
             return ""
         kind, group = value["kind"].strip().lower(), (value.get("apiVersion") or "").rpartition("/")[0]
         for api in (each.api for each in self.scheme.followed.values()):

@@ -22,7 +22,7 @@ from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import Clock, ScheduleWakeup
 from berth_server.objects.decode import Undecodable
-from berth_server.objects.followed import Absence, Role
+from berth_server.objects.followed import Role
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
@@ -227,7 +227,7 @@ class Ingest:
         view = self.views[page.kind]
         if page.absent:
             view.absent_lists += 1
-            self._set_absence(page.kind, page.absent)
+            self._set_absence(page)
         elif view.listed and page.version < view.version:
             # Ignore a list from a lagging API server. It may lack recent assignments, whose capacity would look free.
             return False
@@ -255,17 +255,18 @@ class Ingest:
         view.unlisted = {}
         view.listed = True
         self._listing.discard(page.kind)
-        self._set_absence(page.kind, page.absent)
+        self._set_absence(page)
         self._advance_to(page.kind, page.version)
 
-    def _set_absence(self, resource: str, absent: Absence | None) -> None:
-        """Record why a resource is treated as empty."""
-        if self.views[resource].absent is absent:
+    def _set_absence(self, page: Listing) -> None:
+        """Record why a resource is treated as empty, and whether the cluster is too old to serve it as declared."""
+        view = self.views[page.kind]
+        if (view.absent, view.older) == (page.absent, page.older):
             return
-        self.views[resource].absent = absent
-        for kind, _ in self._kinds.followers(resource):
-            mark_absence(self.state, kind.name, resource, absent)
-        self.declared.absence_changed(resource)
+        view.absent, view.older = page.absent, page.older
+        for kind, _ in self._kinds.followers(page.kind):
+            mark_absence(self.state, kind.name, page)
+        self.declared.absence_changed(page.kind)
         self.flush_events()
 
     def apply(self, event: WatchEvent) -> None:

@@ -8,9 +8,9 @@ from berth_server.framework.kind import Kind
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.decode import Undecodable
-from berth_server.objects.followed import Absence
+from berth_server.objects.followed import Absence, OlderApi
 from berth_server.objects.item import Item
-from berth_server.objects.related import FORBIDDEN, NOT_SERVED, Related
+from berth_server.objects.related import FORBIDDEN, NOT_SERVED, OLDER_API, Related
 from berth_server.objects.resources import Identity, Resource
 from berth_server.state.cluster import ClusterState
 
@@ -32,6 +32,7 @@ class KindView:
     """Objects whose newest version cannot be decoded. The state has their last good version, if any."""
     nameless: int = 0
     """The number of objects with unreadable metadata, counted from the start of the last list."""
+    older: OlderApi | None = None
     absent: Absence | None = None
     """Why the kind could not be listed and is treated as empty. None if it could be listed."""
     absent_lists: int = 0
@@ -55,14 +56,17 @@ def key_of(metadata: Identity) -> Named:
     return metadata.namespace, metadata.name
 
 
-def mark_absence(state: ClusterState, kind: str, resource: str, absent: Absence | None) -> None:
-    """Record in the state why a resource is empty, if that affects the items of `kind`."""
+def mark_absence(state: ClusterState, kind: str, page: Listing) -> None:
+    """Record in the state why a resource is empty or served differently, if that affects the items of `kind`."""
+    resource, absent = page.kind, page.absent
     markers = {
-        FORBIDDEN: absent is Absence.FORBIDDEN,
+        FORBIDDEN: absent is not None and absent.hides_objects,
+        OLDER_API: page.older is not None,
         NOT_SERVED: absent is Absence.NOT_SERVED and resource in FOREIGN_KINDS,
     }
     for name, applies in markers.items():
-        marker = Related(PoolKey(kind, "", ""), name, "", resource, uid="", version=0, value=None)
+        value = page.older if name == OLDER_API else None
+        marker = Related(PoolKey(kind, "", ""), name, "", resource, uid="", version=0, value=value)
         if applies:
             state.put_related(marker)
         else:

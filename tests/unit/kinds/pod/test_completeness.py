@@ -5,6 +5,7 @@ import pytest
 
 from berth_server.kinds.pod import preemption
 from berth_server.kinds.pod.devices import objects as devices
+from berth_server.kinds.pod.devices import v1beta1
 from berth_server.kinds.pod.model import objects
 from berth_server.objects.changes import ChangeKind
 from testkit.builders import metadata
@@ -155,7 +156,7 @@ STRUCTS = {
     "DeviceAttribute": devices.Attribute,
     "CapacityRequestPolicy": devices.RequestPolicy,
     "CapacityRequestPolicyRange": devices.ValidRange,
-    "ResourceClaimSpec": devices.ClaimSpec,
+    "ResourceClaimSpec": v1beta1.ClaimSpec,
     **dict.fromkeys(("ExactDeviceRequest", "DeviceSubRequest"), devices.ExactRequest),
     "CELDeviceSelector": devices.Expression,
     "CapacityRequirements": devices.CapacityRequests,

@@ -9,7 +9,7 @@ from berth_server.kinds.pod.devices.claims import Claim, Class
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import is_hypothetical, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
-from berth_server.kinds.pod.devices.resources import unlisted
+from berth_server.kinds.pod.devices.resources import unlisted, unwritable
 from berth_server.kinds.pod.devices.stored import DeviceClass, ResourceClaimTemplate
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
@@ -36,7 +36,9 @@ def device_blockers(item: Item, view: View) -> Iterator[str]:
     if not isinstance(claims, DeviceRefusal):
         reasons = unevaluable(view.index(DeviceIndex), (each.claim for each in claims))
         why = why or next(iter(reasons.values()), "")
-    if why := why or (_OFF if claims and not routing_of(item).allocates else ""):
+    if claims and not why:
+        why = _cannot_allocate(item, view)
+    if why:
         yield f"{DYNAMIC_RESOURCES} ({why})"
 
 
@@ -70,8 +72,16 @@ def _of_extended(item: Item, view: View) -> Iterator[str]:
         return
     for owner in extended.backed(item, view).values():
         why = f"cannot list {missing}" if (missing := unlisted(view)) else _unevaluable(owner, ())
-        if why := why or ("" if routing_of(item).allocates else _OFF):
+        if why := why or extended.unavailable(view) or _cannot_allocate(item, view):
             yield why
+
+
+def _cannot_allocate(item: Item, view: View) -> str:
+    routing = routing_of(item)
+    if not routing.allocates:
+        return _OFF
+    # Another scheduler can write the version that the cluster serves.
+    return unwritable(view) if routing.holds_devices else ""
 
 
 def _unevaluable(owner: Class | None, selectors: tuple[str, ...]) -> str:

@@ -13,7 +13,7 @@ from berth_server.kinds.pod.devices.budget import first_limitation
 from berth_server.kinds.pod.devices.claims import Claim, Class, Requests, requests_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.objects import DeviceClaim, DeviceRequest, ExactRequest
-from berth_server.kinds.pod.devices.resources import unlisted
+from berth_server.kinds.pod.devices.resources import unlisted, unwritable, without_extended
 from berth_server.kinds.pod.devices.stored import to_json
 from berth_server.kinds.pod.model.device_needs import ExtendedRequest
 from berth_server.kinds.pod.model.node_masks import Mask
@@ -54,12 +54,20 @@ def backed(item: Item, view: View) -> dict[str, Class]:
     return {name: owner for name, owner in found if owner is not None and lacking(view, name).any()}
 
 
+def unavailable(view: View) -> str:
+    """Return why the cluster cannot give devices to an extended resource, or ""."""
+    # With its feature gate off, the API server drops `extendedResourceName`, and also the Pod's status that names the
+    # claim. Only the implicit name of a class would then get this far, and its Pod could never be bound.
+    is_enabled = view.index(DeviceIndex).names_extended_resource()
+    return unwritable(view) or ("" if is_enabled else without_extended(view))
+
+
 def delegated(item: Item, view: View) -> Mapping[str, Class]:
     """Return the resources for which Berth allocates devices. NodeResourcesFit skips them where a Node lacks them."""
     if not needs_of(item).extended or not routing_of(item).allocates:
         return {}
     found = backed(item, view)
-    if not found or unlisted(view):
+    if not found or unlisted(view) or unavailable(view):
         return {}
     return {name: each for name, each in found.items() if not each.alpha and not first_limitation(each.selectors)}
 

@@ -99,6 +99,10 @@ class DeviceIndex:
         specs = (spec for owner in slices for spec in owner.devices or () if spec.name == device[2])
         return [*(taint for spec in specs for taint in spec.taints or ()), *rule_taints(self._rules.values(), device)]
 
+    def names_extended_resource(self) -> bool:
+        """Whether a class has an `extendedResourceName`."""
+        return any(owner.extended_resource for owner in self.classes.values())
+
     def backing(self, resource: str) -> Class | None:
         """Return the class that backs an extended resource. Of several, the newest wins, then the first by name."""
         if resource.startswith(_IMPLICIT):

@@ -217,12 +217,6 @@ class DeviceClaim(Fields, frozen=True):
     config: list[dict[str, Any]] | None = None
 
 
-class ClaimSpec(Fields, frozen=True):
-    """`spec` of a ResourceClaim."""
-
-    devices: DeviceClaim = DeviceClaim()
-
-
 class AllocatedDevice(Fields, frozen=True):
     """One allocated device."""
 

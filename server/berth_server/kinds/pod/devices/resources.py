@@ -14,6 +14,9 @@ from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.resources import Resource
 from berth_server.state.view import View
 
+_VERSION: Final = "v1"
+_EXTENDED_SINCE: Final = 36
+"""The first minor version in which the feature gate DRAExtendedResource is on by default."""
 _NO_DEVICES: Final = "Pods with resource claims are not bound"
 
 
@@ -24,16 +27,17 @@ def _followed(
     namespaced: bool = False,
     status: bool = False,
     limitation: str = _NO_DEVICES,
+    older: tuple[str, ...] = ("v1beta2", "v1beta1"),
 ) -> Followed:
-    api = Api(struct.kind, "resource.k8s.io", "v1", plural, namespaced=namespaced, has_status=status)
-    return Followed(api, struct, Role.RELATED, addon=True, limitation=limitation)
+    api = Api(struct.kind, "resource.k8s.io", _VERSION, plural, namespaced=namespaced, has_status=status)
+    return Followed(api, struct, Role.RELATED, addon=True, limitation=limitation, older_versions=older)
 
 
 _CLAIMS: Final = _followed(ResourceClaim, "resourceclaims", namespaced=True, status=True)
 _INVENTORY: Final = (
-    _followed(DeviceClass, "deviceclasses"),
+    replace(_followed(DeviceClass, "deviceclasses"), complete_since=_EXTENDED_SINCE),
     _followed(ResourceSlice, "resourceslices"),
-    _followed(DeviceTaintRule, "devicetaintrules", status=True),
+    _followed(DeviceTaintRule, "devicetaintrules", status=True, older=("v1beta2", "v1alpha3")),
 )
 _TEMPLATES: Final = _followed(
     ResourceClaimTemplate,
@@ -55,5 +59,28 @@ def device_resources(*, allocates: bool) -> tuple[Followed, ...]:
 
 
 def unlisted(view: View) -> str:
-    """Return the first resource that an allocation needs and that Berth may not list, or ""."""
-    return next((each.api.plural for each in (*_INVENTORY, _CLAIMS) if view.is_forbidden(each.kind)), "")
+    """Return the first resource that an allocation needs and that Berth cannot list, or ""."""
+    for followed in (*_INVENTORY, _CLAIMS):
+        if view.is_forbidden(followed.kind):
+            older = view.older_api(followed.kind)
+            is_unreadable = older is not None and not followed.reads(older.version)
+            return f"{followed.api.plural} of {older.version}" if older and is_unreadable else followed.api.plural
+    return ""
+
+
+def unwritable(view: View) -> str:
+    """Return why the cluster is too old for Berth to allocate claims, or ""."""
+    older = view.older_api(ResourceClaim.kind)
+    return (
+        ""
+        if older is None
+        else f"the cluster serves resourceclaims as {older.version}, and allocation needs {_VERSION}"
+    )
+
+
+def without_extended(view: View) -> str:
+    """Return why the cluster is too old to back extended resources with devices by default, or ""."""
+    older = view.older_api(DeviceClass.kind)
+    if older is None or older.minor >= _EXTENDED_SINCE:
+        return ""
+    return f"Kubernetes 1.{older.minor} backs no extended resource with devices unless DRAExtendedResource is on"

@@ -1,4 +1,4 @@
-"""The resources of resource.k8s.io/v1, and their translation to related objects."""
+"""The resources of resource.k8s.io, and their translation to related objects."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -8,9 +8,9 @@ from typing import ClassVar, Final
 import msgspec
 from msgspec.structs import replace
 
+from berth_server.kinds.pod.devices import v1beta1
 from berth_server.kinds.pod.devices.inventory import Counters, PoolId
 from berth_server.kinds.pod.devices.objects import (
-    ClaimSpec,
     ClassSpec,
     DeviceClaim,
     DeviceClaimStatus,
@@ -44,11 +44,21 @@ class DeviceClaimMeta(ObjectMeta, frozen=True, rename="camel"):
     finalizers: list[str] | None = None
 
 
-class ResourceSlice(Resource, frozen=True):
+class _Versioned(Resource, frozen=True, rename="camel"):
+    api_version: str = ""
+    """Empty in the items of a list."""
+
+    @property
+    def may_be_v1beta1(self) -> bool:
+        """In a later version the older layout is a mistake, which must not be corrected silently."""
+        return self.api_version in ("", "resource.k8s.io/v1beta1")
+
+
+class ResourceSlice(_Versioned, frozen=True):
     """Some of the devices or counters of a driver's pool."""
 
     kind: ClassVar[str] = "ResourceSlice"
-    spec: SliceSpec = SliceSpec()
+    spec: v1beta1.SliceSpec = v1beta1.SliceSpec()
 
 
 class DeviceClass(Resource, frozen=True):
@@ -65,22 +75,22 @@ class DeviceTaintRule(Resource, frozen=True):
     spec: RuleSpec = RuleSpec()
 
 
-class ResourceClaim(Resource, frozen=True):
+class ResourceClaim(_Versioned, frozen=True):
     """A request for devices, and its allocation."""
 
     kind: ClassVar[str] = "ResourceClaim"
     metadata: DeviceClaimMeta
-    spec: ClaimSpec = ClaimSpec()
+    spec: v1beta1.ClaimSpec = v1beta1.ClaimSpec()
     status: DeviceClaimStatus | None = None
 
 
 class TemplateSpec(Fields, frozen=True):
     """`spec` of a ResourceClaimTemplate."""
 
-    spec: ClaimSpec = ClaimSpec()
+    spec: v1beta1.ClaimSpec = v1beta1.ClaimSpec()
 
 
-class ResourceClaimTemplate(Resource, frozen=True):
+class ResourceClaimTemplate(_Versioned, frozen=True):
     """The spec from which the controller manager creates a claim for each Pod or PodGroup."""
 
     kind: ClassVar[str] = "ResourceClaimTemplate"
@@ -134,10 +144,12 @@ def device_related_of(resource: Resource) -> Related | None:
     match resource:
         case ResourceClaim():
             config, stored = resource.spec.devices.config, _stored_claim(resource)
-        case ResourceSlice() | DeviceTaintRule():
+        case ResourceSlice():
+            stored = resource.spec.current(translate=resource.may_be_v1beta1)
+        case DeviceTaintRule():
             stored = resource.spec
         case ResourceClaimTemplate():
-            stored = replace(resource.spec.spec.devices, config=None)
+            stored = resource.spec.spec.devices.current(translate=resource.may_be_v1beta1)
         case DeviceClass():
             config = resource.spec.config
             stored = StoredClass(replace(resource.spec, config=None), metadata.creation_timestamp or "")
@@ -177,7 +189,7 @@ def to_json(value: object) -> str:
 def _stored_claim(claim: ResourceClaim) -> StoredClaim:
     metadata = claim.metadata
     return StoredClaim(
-        replace(claim.spec.devices, config=None),
+        claim.spec.devices.current(translate=claim.may_be_v1beta1),
         claim.status or DeviceClaimStatus(),
         next((each.uid for each in metadata.owner_references or () if each.controller), ""),
         metadata.finalizers,

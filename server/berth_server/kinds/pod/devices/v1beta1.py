@@ -1,0 +1,64 @@
+"""Decodes slices and claims in the layout of resource.k8s.io/v1beta1 as well as in that of v1beta2 and v1.
+
+There are two differences. In v1beta1, the fields of a device are below `basic`, and those of `exactly` are in the
+request itself. The state stores only the current layout.
+"""
+
+from typing import Any
+
+from msgspec.structs import asdict, replace
+
+from berth_server.kinds.pod.devices import objects
+from berth_server.kinds.pod.devices.objects import DeviceRequest, DeviceSpec, ExactRequest, Fields
+
+
+class Device(DeviceSpec, frozen=True):
+    """A device in either layout."""
+
+    basic: DeviceSpec | None = None
+
+
+class SliceSpec(objects.SliceSpec, frozen=True):
+    """`spec` of a ResourceSlice in either layout."""
+
+    devices: list[Device] | None = None  # type: ignore[assignment]
+
+    def current(self, *, translate: bool) -> objects.SliceSpec:
+        """Return the spec to store. Its readers skip a `basic` that is not translated."""
+        if not translate or not self.devices:
+            return self
+        devices = [replace(device.basic, name=device.name) if device.basic else device for device in self.devices]
+        return replace(self, devices=devices)
+
+
+class Request(ExactRequest, frozen=True):
+    """A request in either layout."""
+
+    exactly: ExactRequest | None = None
+    first_available: list[ExactRequest] | None = None
+
+    def current(self, *, translate: bool) -> DeviceRequest:
+        """Return the request to store."""
+        if translate and self.device_class_name:
+            fields = {name: value for name, value in asdict(self).items() if name in ExactRequest.__struct_fields__}
+            return DeviceRequest(self.name, ExactRequest(**fields | {"name": ""}))
+        return DeviceRequest(self.name, self.exactly, self.first_available)
+
+
+class DeviceClaim(Fields, frozen=True):
+    """`spec.devices` of a ResourceClaim in either layout."""
+
+    requests: list[Request] | None = None
+    constraints: list[objects.DeviceConstraint] | None = None
+    config: list[dict[str, Any]] | None = None
+
+    def current(self, *, translate: bool) -> objects.DeviceClaim:
+        """Return the requests and constraints to store. The configuration is stored apart from them."""
+        requests = [request.current(translate=translate) for request in self.requests or ()]
+        return objects.DeviceClaim(requests or None, self.constraints)
+
+
+class ClaimSpec(Fields, frozen=True):
+    """`spec` of a ResourceClaim in either layout."""
+
+    devices: DeviceClaim = DeviceClaim()
