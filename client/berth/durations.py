@@ -1,9 +1,12 @@
 """Parses and formats durations such as `500ms` and `1h30m`, for the server and the command line alike."""
 
 import re
+from datetime import timedelta
 from functools import lru_cache
 from typing import Final
 
+DurationLike = float | str | timedelta
+"""Seconds, text such as `90s`, or a timedelta."""
 _MAX_LENGTH: Final = 64
 _MAX_NANOSECONDS: Final = 2**63 - 1
 _NANOSECONDS: Final = {
@@ -56,6 +59,16 @@ def seconds_of(text: str) -> float:
     if seconds is None or not (days or rest):
         raise ValueError(f"{text!r} is not a duration such as 90s, 2m or 1h30m")
     return int(days or 0) * _DAY + seconds
+
+
+def to_seconds(value: DurationLike, argument: str) -> float:
+    """Return the seconds of an SDK argument. Raises TypeError or ValueError, which name it."""
+    if isinstance(value, timedelta):
+        return value.total_seconds()
+    try:
+        return seconds_of(value) if isinstance(value, str) else float(value)
+    except (TypeError, ValueError) as error:
+        raise type(error)(f"{argument} must be seconds, a timedelta or text such as '90s', not {value!r}") from None
 
 
 def span(seconds: float) -> str:

@@ -8,7 +8,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from importlib import import_module
 from typing import Any, Final
 
-MISSING: Final = "this needs the server's package: pip install 'berth-scheduler[server]'"
+from berth.extras import missing
+
+MISSING: Final = missing("this", "server")
 
 
 class EmbeddedError(Exception):

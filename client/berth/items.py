@@ -11,7 +11,7 @@ from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import queue_service_pb2 as queue_pb
 from berth.v1 import resources_pb2 as pb
 
-ItemLike = str | Mapping[str, Any] | Model | pb.Item
+ItemLike = str | Mapping[str, Any] | Model | pb.Item | inspection_pb.PodSummary | inspection_pb.RunSummary
 GroupLike = str | pb.Item | inspection_pb.GroupSummary | queue_pb.PoppedItem | group_pb.PlanGroupRequest
 
 
@@ -119,13 +119,18 @@ def _manifest(content: Mapping[str, Any]) -> pb.Item:
 def to_item(item: ItemLike) -> pb.Item:
     """Convert any ItemLike to an Item.
 
-    A string is the `name` or `namespace/name` of a Run, or `pod/name` or `pod/namespace/name` for a Pod.
+    A string is the `name` or `namespace/name` of a Run, or `pod/name` or `pod/namespace/name` for a Pod. A row of
+    `list_pods` or `list_runs` includes the uid.
     """
     if isinstance(item, pb.Item):
         return item
     if isinstance(item, str):
         namespace, _, name = item.removeprefix("pod/").rpartition("/")
         return (pod if item.startswith("pod/") else run)(name, namespace=namespace)
+    if isinstance(item, inspection_pb.PodSummary):
+        return pb.Item(pod=item.key)
+    if isinstance(item, inspection_pb.RunSummary):
+        return pb.Item(run=item.key)
     return manifest(item)
 
 

@@ -9,8 +9,15 @@ import signal
 import sys
 from collections.abc import Mapping
 from importlib import import_module
+from importlib.util import find_spec
 from types import FrameType
 from typing import Any, NoReturn
+
+from berth.extras import missing
+
+# pip installs the script even without the extra. Another extra may have brought click and YAML, but none brings this.
+if find_spec("grpc_health") is None:
+    sys.exit(f"error: {missing('berth-server', 'server')}")
 
 import click
 

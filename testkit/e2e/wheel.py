@@ -8,6 +8,7 @@ from pathlib import Path
 from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
 from berth.channel import DEFAULT_TARGET
+from berth.extras import missing
 from testkit.chart.binaries import obtain
 from testkit.e2e.process import DEADLINE, ROOT, environment, serving, short_directory
 from testkit.markdown import blocks
@@ -28,16 +29,18 @@ def main() -> None:
         installed = _install(home, str(wheel))
         chosen = _run(home, "bin/python", "-c", program.replace(DEFAULT_TARGET, address))
         assert chosen.startswith("gpu-"), chosen
-        assert "pip install 'berth-scheduler[cli]'" in _run(home, "bin/berth", want_code=1)
+        assert missing("berth", "cli") in _run(home, "bin/berth", want_code=1)
+        assert missing("berth-server", "server") in _run(home, "bin/berth-server", want_code=1)
         sys.stdout.write(f"wheel: {', '.join(installed)}\nthree lines of Python: {chosen}")
 
         _install(home, f"{wheel}[cli]")
         why = ("bin/berth", "why", "finetune-large", "-n", "data")
         said = _run(home, *why, "--server", address)
         assert "InsufficientCapacity" in said, said
-        assert "pip install 'berth-scheduler[server]'" in _run(home, *why, "--cluster", ".", want_code=1)
+        assert missing("berth-server", "server") in _run(home, "bin/berth-server", "serve", want_code=1)
+        assert missing("this", "server") in _run(home, *why, "--cluster", ".", want_code=1)
         assert "<h2>Filters</h2>" in _run(home, "bin/berth", "explain", *why[2:], "--server", address, "--html")
-        assert "pip install 'berth-scheduler[ui]'" in _run(home, "bin/berth", "ui", want_code=1)
+        assert missing("this", "ui") in _run(home, "bin/berth", "ui", want_code=1)
         sys.stdout.write(f"wheel[cli], berth why:\n{said}")
 
         _run(home, "bin/pip", "install", "--no-compile", f"{wheel}[ui]")
@@ -47,7 +50,7 @@ def main() -> None:
         _run(home, "bin/pip", "install", "--no-compile", f"{wheel}[cli,server]")
         sys.stdout.write(f"wheel[cli,server], Berth's chart on the demo:\n{_first_run(home)}")
         _run(home, "bin/pip", "uninstall", "--yes", "berth-scheduler")
-        _run(home, "bin/pip", "install", "--no-compile", f"berth-scheduler[cli,server] @ {_git_url(home)}")
+        _run(home, "bin/pip", "install", "--no-compile", f"berth-scheduler[all] @ {_git_url(home)}")
         sys.stdout.write(f"git URL, Berth's chart on the demo:\n{_first_run(home)}")
 
 

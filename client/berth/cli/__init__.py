@@ -4,45 +4,57 @@ A verb's module is imported only when the verb runs, and gRPC only when a server
 and the linter fast.
 """
 
+from berth.extras import missing
+
 try:
     import click
 
     from berth.cli.lazy import LazyGroup
 except ModuleNotFoundError:
     # pip installs the `berth` script even without the `cli` extra.
-    raise SystemExit("error: the berth command needs the cli extra: pip install 'berth-scheduler[cli]'") from None
+    raise SystemExit(f"error: {missing('berth', 'cli')}") from None
 
-VERBS = {
-    "get": ("berth.cli.get:get", "List Runs, Pods, groups, candidates, reservations or the queue."),
-    "describe": ("berth.cli.describe:describe", "Show the details of a Run, Pod, group, Runtime Pod or Node."),
-    "why": ("berth.cli.why:why", "Show why Pods, Runs or groups are pending, and what would help."),
-    "explain": ("berth.cli.explain:explain", "Show each plugin's result for each Node or Runtime Pod."),
-    "simulate": ("berth.cli.simulate:simulate", "Test what would fit in the cluster, or in a changed copy of it."),
-    "preempt": ("berth.cli.preempt:preempt", "Show which Pods would be evicted so that a Pod or group fits."),
-    "filter": ("berth.cli.reads:filter_", "Show where a Run or Pod fits, and why it does not fit elsewhere."),
-    "score": ("berth.cli.reads:score", "Rank the Nodes or Runtime Pods for a Pod or Run."),
-    "plan": ("berth.cli.plan:plan", "Choose where Runs, Pods or a group go, and reserve the capacity."),
-    "reserve": ("berth.cli.writes:reserve", "Reserve capacity for a Run, Pod or group."),
-    "release": ("berth.cli.writes:release", "Release a reservation."),
-    "bind": ("berth.cli.writes:bind", "Assign a Run, Pod or group to Runtime Pods or Nodes."),
-    "top": ("berth.cli.top:top", "Show resource use, the queue and decisions on a live screen."),
-    "ui": ("berth.cli.ui:ui", "Show the cluster, what waits and why in a browser."),
-    "watch": ("berth.cli.watch:watch", "Print placement decisions as they are made."),
-    "dump": ("berth.cli.dumps:dump", "Save the server's whole state to a file."),
-    "replay": ("berth.cli.dumps:replay", "Replay the decisions in a dump, and show any differences."),
-    "doctor": ("berth.cli.doctor:doctor", "Check the connection, the server and your rights."),
-    "workload": ("berth.cli.workload:workload", "Check manifests of Pod groups, without a server."),
-    "demo": ("berth.cli.demo:demo", "Serve an example cluster to try the other commands on."),
-    "completion": ("berth.cli.completion:completion", "Print a shell completion script."),
-    "version": ("berth.cli.version:version", "Print the version of this program and of the server."),
+_SECTIONS = {
+    "Find out why something waits": {
+        "why": ("berth.cli.why:why", "Show why Pods, Runs or groups are pending, and what would help."),
+        "get": ("berth.cli.get:get", "List Runs, Pods, groups, candidates, reservations or the queue."),
+        "describe": ("berth.cli.describe:describe", "Show the details of a Run, Pod, group, Runtime Pod or Node."),
+        "simulate": ("berth.cli.simulate:simulate", "Test what would fit in the cluster, or in a changed copy of it."),
+        "ui": ("berth.cli.ui:ui", "Show the cluster, what waits and why in a browser."),
+        "top": ("berth.cli.top:top", "Show resource use, the queue and decisions on a live screen."),
+    },
+    "Look closer": {
+        "explain": ("berth.cli.explain:explain", "Show each plugin's result for each Node or Runtime Pod."),
+        "filter": ("berth.cli.reads:filter_", "Show where a Run or Pod fits, and why it does not fit elsewhere."),
+        "score": ("berth.cli.reads:score", "Rank the Nodes or Runtime Pods for a Pod or Run."),
+        "preempt": ("berth.cli.preempt:preempt", "Show which Pods would be evicted so that a Pod or group fits."),
+        "watch": ("berth.cli.watch:watch", "Print placement decisions as they are made."),
+    },
+    "Place by hand": {
+        "plan": ("berth.cli.plan:plan", "Choose where Runs, Pods or a group go, and reserve the capacity."),
+        "reserve": ("berth.cli.writes:reserve", "Reserve capacity for a Run, Pod or group."),
+        "bind": ("berth.cli.writes:bind", "Assign a Run, Pod or group to Runtime Pods or Nodes."),
+        "release": ("berth.cli.writes:release", "Release a reservation."),
+    },
+    "Check and debug": {
+        "doctor": ("berth.cli.doctor:doctor", "Check the connection, the server and your rights."),
+        "workload": ("berth.cli.workload:workload", "Check manifests of Pod groups, without a server."),
+        "dump": ("berth.cli.dumps:dump", "Save the server's whole state to a file."),
+        "replay": ("berth.cli.dumps:replay", "Replay the decisions in a dump, and show any differences."),
+    },
+    "Other commands": {
+        "demo": ("berth.cli.demo:demo", "Serve an example cluster to try the other commands on."),
+        "completion": ("berth.cli.completion:completion", "Print a shell completion script."),
+        "version": ("berth.cli.version:version", "Print the version of this program and of the server."),
+    },
 }
+VERBS = {name: verb for verbs in _SECTIONS.values() for name, verb in verbs.items()}
 
 _EXAMPLES = """\b
 Examples:
-  berth why -A                          show why anything is Pending
-  berth get runs -A                     list all Runs
-  berth why run/train-7 -n team-a       show why a Run is pending
-  berth score -f run.yaml               show where a new Run would go
+  berth why -A                  show why anything is Pending
+  berth why pod web-1 -n shop   show why one Pod is, and what would help
+  berth simulate -f app.yaml    test whether manifests would fit
 
 \b
 An item is a Run or a Pod. A candidate is where an item can go: a Runtime
@@ -50,14 +62,14 @@ Pod for a Run, a Node for a Pod.
 
 \b
 Choose the server with --server, BERTH_SERVER, or a context in
-~/.config/berth/config.yaml (see docs/reference/cli.md). To read the cluster
-of your kubeconfig without a server, use --cluster kubernetes.
+~/.config/berth/config.yaml. To read the cluster of your kubeconfig without a
+server, use --cluster kubernetes, which is the default of the kubectl plugin.
 """
 
 main = LazyGroup(
     name="berth",
-    verbs=VERBS,
-    help="Inspect and control the placement of Runs and Pods.",
+    sections=_SECTIONS,
+    help="Inspect and control the placement of Pods and Runs.",
     epilog=_EXAMPLES,
     context_settings={"help_option_names": ["-h", "--help"]},
 )

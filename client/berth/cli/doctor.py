@@ -127,7 +127,7 @@ def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
     if ours.split(".")[:2] == info.version.split(".")[:2]:
         yield Finding("version", State.OK, versions)
     else:
-        yield Finding("version", State.WARNING, versions, f"pip install 'berth-scheduler[cli]=={info.version}'")
+        yield Finding("version", State.WARNING, versions, f"install version {info.version} of the client")
     stale = [f"{each.kind} ({each.age.seconds}s)" for each in info.views if each.age.seconds > MAX_VIEW_AGE_SECONDS]
     if not info.synced:
         yield Finding("view", State.FAILED, "the server has not read the whole cluster", _SERVER_DOCTOR)

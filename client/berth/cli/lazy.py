@@ -3,13 +3,17 @@
 import gc
 import os
 from collections.abc import Mapping
+from copy import copy
+from difflib import get_close_matches
 from importlib import import_module
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import click
+from typing_extensions import override
 
 from berth.cli.failures import CommandLineError
 
+C = TypeVar("C", bound=click.Command)
 _GLOBAL: Final = (
     "-n",
     "--namespace",
@@ -21,17 +25,29 @@ _GLOBAL: Final = (
     "--scheduler-config",
     "--context",
     "--timeout",
+    "--as",
+    "--as-group",
 )
+PLUGIN: Final = "kubectl berth"
 _YOUNG: Final = 100_000
 """The allocation threshold of the garbage collector. It is high enough that imports trigger no collection."""
 
 
 class LazyGroup(click.Group):
-    """A group of lazy commands. `verbs` maps each name to its `module:attribute` and its one-line help."""
+    """A group of lazy commands. Under each heading of `sections`, a name has its `module:attribute` and its help."""
 
-    def __init__(self, *, verbs: Mapping[str, tuple[str, str]], **settings: Any) -> None:
+    def __init__(self, *, sections: Mapping[str, Mapping[str, tuple[str, str]]], **settings: Any) -> None:
         super().__init__(**settings)
-        self._verbs = verbs
+        self._sections = sections
+        self._verbs = {name: verb for verbs in sections.values() for name, verb in verbs.items()}
+
+    @override
+    def make_context(
+        self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
+    ) -> click.Context:
+        # kubectl runs the program `kubectl-berth`, but the user typed something else.
+        is_plugin = (info_name or "").startswith("kubectl-berth")
+        return super().make_context(PLUGIN if is_plugin else info_name, args, parent, **extra)
 
     def __call__(self, *arguments: Any, **named: Any) -> Any:
         """Run as the program, with less garbage collection.
@@ -53,17 +69,26 @@ class LazyGroup(click.Group):
             end += 1 if "=" in args[end] else 2
         return super().parse_args(ctx, [args[end], *args[:end], *args[end + 1 :]] if end < len(args) else args)
 
-    def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
-        """Return the command names in declaration order."""
+    @override
+    def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self._verbs)
 
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002 - click's signature
-        """Import the command."""
+    @override
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self._verbs:
             return None
         module, _, attribute = self._verbs[cmd_name][0].partition(":")
-        command: click.Command = getattr(import_module(module), attribute)
-        return command
+        return _with_examples_for(ctx, getattr(import_module(module), attribute))
+
+    @override
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if args[0] not in self._verbs and not args[0].startswith("-") and not ctx.resilient_parsing:
+            similar = get_close_matches(args[0].lower(), self._verbs, n=2)
+            guess = f" Did you mean {' or '.join(map(repr, similar))}?" if similar else ""
+            raise click.UsageError(f"No such command {args[0]!r}.{guess}", ctx)
+        return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the verb. A usage error becomes one line, like every other error."""
@@ -75,7 +100,27 @@ class LazyGroup(click.Group):
             message = " ".join(error.format_message().split())
             raise CommandLineError(f"{message} (see '{(error.ctx or ctx).command_path} --help')") from None
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's signature
-        """Write the name and one-line help of each command."""
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, line) for name, (_, line) in self._verbs.items()])
+    @override
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, self._verbs))
+        for heading, verbs in self._sections.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name.ljust(width), line) for name, (_, line) in verbs.items()])
+
+    @override
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        click.Group.format_epilog(_with_examples_for(ctx, self), ctx, formatter)
+
+
+def is_plugin(context: click.Context) -> bool:
+    """Whether the program runs as kubectl's plugin."""
+    return context.find_root().info_name == PLUGIN
+
+
+def _with_examples_for(context: click.Context, command: C) -> C:
+    """Return the command with examples that start as the user's own command line did."""
+    if not is_plugin(context) or not command.epilog:
+        return command
+    renamed = copy(command)
+    renamed.epilog = command.epilog.replace("\n  berth ", f"\n  {PLUGIN} ").replace("| berth ", f"| {PLUGIN} ")
+    return renamed

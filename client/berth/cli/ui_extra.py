@@ -4,6 +4,7 @@ from importlib import import_module
 from typing import Any, Final
 
 from berth.cli.failures import CliError
+from berth.extras import missing
 
 _EXTRAS: Final = {"aiohttp": "ui", "jinja2": "cli", "markupsafe": "cli"}
 
@@ -15,4 +16,4 @@ def load(name: str) -> Any:
     except ModuleNotFoundError as error:
         if (extra := _EXTRAS.get((error.name or "").partition(".")[0])) is None:
             raise
-        raise CliError(f"this needs the {extra} extra: pip install 'berth-scheduler[{extra}]'") from None
+        raise CliError(missing("this", extra)) from None

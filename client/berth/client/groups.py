@@ -5,7 +5,8 @@ Each call acts on a whole tree: a root group and its descendants. The members of
 
 from typing import Any
 
-from berth.client.transport import NANO, Transport, read_options
+from berth.client.transport import Transport, read_options, set_duration
+from berth.durations import DurationLike
 from berth.items import GroupLike, to_group
 from berth.v1 import group_service_pb2 as group_pb
 
@@ -14,7 +15,12 @@ class GroupCalls(Transport):
     """One method for each RPC of GroupService."""
 
     async def plan_group(
-        self, group: GroupLike, *, profile: str = "", max_view_age: float | None = None, any_replica: bool = False
+        self,
+        group: GroupLike,
+        *,
+        profile: str = "",
+        max_view_age: DurationLike | None = None,
+        any_replica: bool = False,
     ) -> group_pb.PlanGroupResponse:
         """Return where each member of a tree of groups would go, or why the tree does not fit. Changes nothing.
 
@@ -29,7 +35,7 @@ class GroupCalls(Transport):
         self,
         group: GroupLike,
         *,
-        hold: float | None = None,
+        hold: DurationLike | None = None,
         attempt_id: str = "",
         owner_token: str = "",
         profile: str = "",
@@ -45,7 +51,7 @@ class GroupCalls(Transport):
         )
         request.read.profile = profile
         if hold is not None:
-            request.hold.FromNanoseconds(round(hold * NANO))
+            set_duration(request, "hold", hold)
         return await self._call(lambda to: to.groups.ReserveGroup, request)
 
     async def bind_group(

@@ -8,6 +8,7 @@ from typing import Any, Literal
 
 from berth import whatif
 from berth.client.transport import Transport, read_options
+from berth.durations import DurationLike
 from berth.items import ItemLike, to_item
 from berth.manifests.models import Model
 from berth.v1 import history_pb2 as history_pb
@@ -28,7 +29,7 @@ class InspectionCalls(Transport):
         *,
         matrix_rows: int = 0,
         profile: str = "",
-        max_view_age: float | None = None,
+        max_view_age: DurationLike | None = None,
         any_replica: bool = False,
     ) -> inspection_pb.ExplainResponse:
         """Explain the scheduling status of an item or manifest: the main reason, queue position and suggested fixes.
@@ -51,7 +52,7 @@ class InspectionCalls(Transport):
         workload: str = "",
         max_names: int = 0,
         profile: str = "",
-        max_view_age: float | None = None,
+        max_view_age: DurationLike | None = None,
         any_replica: bool = False,
     ) -> inspection_pb.ExplainPendingResponse:
         """Group the Pending Pods and Runs of every scheduler by cause, with one explained example of each cause.
@@ -75,7 +76,7 @@ class InspectionCalls(Transport):
         copies: int | Literal["max"] | None = None,
         preempt: bool = False,
         profile: str = "",
-        max_view_age: float | None = None,
+        max_view_age: DurationLike | None = None,
         any_replica: bool = False,
     ) -> simulation_pb.SimulateResponse:
         """Place items and groups one after another on a copy of the cluster. Changes nothing.
@@ -106,7 +107,7 @@ class InspectionCalls(Transport):
         what: ItemLike | PlanGroupRequest,
         *,
         profile: str = "",
-        max_view_age: float | None = None,
+        max_view_age: DurationLike | None = None,
         any_replica: bool = False,
     ) -> preemption_pb.PreviewPreemptionResponse:
         """Return which Pods of lower priority would be evicted so that an item or a group fits. Changes nothing.

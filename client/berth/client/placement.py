@@ -5,10 +5,17 @@ An item is a Run or a Pod. A candidate is where an item can go: a Runtime Pod fo
 
 from collections.abc import Sequence
 
-from berth.client.transport import NANO, Transport, read_options
+from berth.client.transport import Transport, read_options, set_duration
+from berth.durations import DurationLike
 from berth.items import ItemLike, to_item
+from berth.outcomes import AlreadyReserved, Reserved, outcome
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
+
+CandidateLike = str | pb.CandidateRef | pb.ScoredCandidate | placement_pb.FilterRow
+ReservationLike = (
+    str | pb.Reservation | placement_pb.ReserveResponse | placement_pb.PlanResponse | Reserved | AlreadyReserved
+)
 
 
 class PlacementCalls(Transport):
@@ -22,7 +29,7 @@ class PlacementCalls(Transport):
         page_size: int = 0,
         page_token: str = "",
         profile: str = "",
-        max_view_age: float | None = None,
+        max_view_age: DurationLike | None = None,
         any_replica: bool = False,
     ) -> placement_pb.FilterResponse:
         """Report whether each candidate can take the item and, if not, why. Changes nothing."""
@@ -42,7 +49,7 @@ class PlacementCalls(Transport):
         limit: int = 0,
         candidates: Sequence[str] = (),
         profile: str = "",
-        max_view_age: float | None = None,
+        max_view_age: DurationLike | None = None,
         any_replica: bool = False,
     ) -> placement_pb.ScoreResponse:
         """Rank the feasible or named candidates, and report which one `plan` would choose. Changes nothing."""
@@ -59,11 +66,11 @@ class PlacementCalls(Transport):
         item: ItemLike,
         *,
         dry_run: bool = False,
-        hold: float | None = None,
+        hold: DurationLike | None = None,
         attempt_id: str = "",
         owner_token: str = "",
         profile: str = "",
-        max_view_age: float | None = None,
+        max_view_age: DurationLike | None = None,
     ) -> placement_pb.PlanResponse:
         """Choose a candidate for the item and reserve capacity for `hold` seconds (default 30).
 
@@ -78,7 +85,7 @@ class PlacementCalls(Transport):
             owner_token=owner_token,
         )
         if hold is not None:
-            request.hold.FromNanoseconds(round(hold * NANO))
+            set_duration(request, "hold", hold)
         return await self._call(lambda to: to.placement.Plan, request)
 
     async def plan_batch(
@@ -94,44 +101,76 @@ class PlacementCalls(Transport):
     async def reserve(
         self,
         item: ItemLike,
-        candidate: pb.CandidateRef,
+        candidate: CandidateLike,
         *,
-        hold: float | None = None,
+        hold: DurationLike | None = None,
         owner_token: str = "",
         profile: str = "",
     ) -> placement_pb.ReserveResponse:
         """Reserve capacity on a candidate for `hold` seconds (default 30). Repeating the call restarts that time.
 
-        Both the item and the candidate must include their uid. `score` and `filter` return the candidate's uid.
+        The item must include its uid. A candidate's name means the one that has this name now.
         """
         request = placement_pb.ReserveRequest(
-            item=to_item(item), candidate=candidate, owner_token=owner_token, profile=profile
+            item=to_item(item),
+            candidate=await self._candidate(item, candidate),
+            owner_token=owner_token,
+            profile=profile,
         )
         if hold is not None:
-            request.hold.FromNanoseconds(round(hold * NANO))
+            set_duration(request, "hold", hold)
         return await self._call(lambda to: to.placement.Reserve, request)
 
-    async def release(self, reservation_id: str, *, owner_token: str = "") -> bool:
+    async def release(self, reservation_id: ReservationLike, *, owner_token: str = "") -> bool:
         """Release a held reservation. Return False if it did not exist."""
-        request = placement_pb.ReleaseRequest(reservation_id=reservation_id, owner_token=owner_token)
+        request = placement_pb.ReleaseRequest(reservation_id=_id_of(reservation_id), owner_token=owner_token)
         return (await self._call(lambda to: to.placement.Release, request)).released
 
     async def bind(
         self,
-        what: "str | tuple[ItemLike, pb.CandidateRef]",
+        what: ReservationLike | tuple[ItemLike, CandidateLike],
         *,
         attempt_id: str = "",
         owner_token: str = "",
     ) -> placement_pb.BindResponse:
-        """Assign an item. `what` is a reservation ID, or an (item, candidate) pair to reserve and then bind.
+        """Assign an item. `what` is a reservation or its ID, or an (item, candidate) pair to reserve and then bind.
 
         Returns when the outcome is known. The server continues the write after the deadline, and a repeated call waits
         for the same write.
         """
         request = placement_pb.BindRequest(attempt_id=attempt_id, owner_token=owner_token)
-        if isinstance(what, str):
-            request.reservation_id = what
-        else:
+        if isinstance(what, tuple | list):
             item, candidate = what
-            request.target.CopyFrom(placement_pb.BindTarget(item=to_item(item), candidate=candidate))
+            target = placement_pb.BindTarget(item=to_item(item), candidate=await self._candidate(item, candidate))
+            request.target.CopyFrom(target)
+        else:
+            request.reservation_id = _id_of(what)
         return await self._call(lambda to: to.placement.Bind, request)
+
+    async def _candidate(self, item: ItemLike, candidate: CandidateLike) -> pb.CandidateRef:
+        """Return a candidate with its uid. Raises ValueError if no candidate of the item has that name."""
+        if isinstance(candidate, pb.ScoredCandidate | placement_pb.FilterRow):
+            return candidate.candidate
+        if not isinstance(candidate, str):
+            return candidate
+        for row in (await self.score(item, candidates=[candidate])).rows:
+            return row.candidate
+        raise ValueError(f"there is no Node or Runtime Pod named {candidate!r} for this item")
+
+
+def _id_of(reservation: ReservationLike) -> str:
+    """Raises ValueError for a plan that reserved nothing, and TypeError for anything that is no reservation."""
+    match reservation:
+        case str():
+            return reservation
+        case pb.Reservation():
+            return reservation.id
+        case placement_pb.ReserveResponse() | Reserved() | AlreadyReserved():
+            return reservation.reservation.id
+        case placement_pb.PlanResponse():
+            if isinstance(result := outcome(reservation), Reserved | AlreadyReserved):
+                return result.reservation.id
+            raise ValueError(f"this plan reserved nothing: its outcome is {type(result).__name__}")
+    raise TypeError(
+        f"expected a reservation, its ID, or the result of plan or reserve, not {type(reservation).__name__}"
+    )

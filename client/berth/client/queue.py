@@ -5,32 +5,37 @@ An item is a Run or a Pod. An attempt is one try at scheduling an item, from `po
 
 from collections.abc import AsyncGenerator, Sequence
 
-from berth.client.transport import NANO, Transport
+from berth.client.transport import Transport, set_duration
+from berth.durations import DurationLike, to_seconds
 from berth.v1 import queue_service_pb2 as queue_pb
 
 
 class QueueCalls(Transport):
     """One method for each RPC of QueueService."""
 
-    async def pop(self, *, max_items: int = 1, wait: float = 0.0, lease: float = 0.0) -> Sequence[queue_pb.PoppedItem]:
+    async def pop(
+        self, *, max_items: int = 1, wait: DurationLike = 0.0, lease: DurationLike = 0.0
+    ) -> Sequence[queue_pb.PoppedItem]:
         """Take the next items from the queue, waiting up to `wait` seconds for the first. The result may be empty.
 
         Plan and bind each item with its `attempt_id`, then call `done`, all within `lease` seconds (default 60).
         """
         request = queue_pb.PopRequest(max_items=max_items)
-        request.wait.FromNanoseconds(round(wait * NANO))
-        request.lease.FromNanoseconds(round(lease * NANO))
-        return (await self._call(lambda to: to.queue.Pop, request, wait)).items
+        set_duration(request, "wait", wait)
+        set_duration(request, "lease", lease)
+        return (await self._call(lambda to: to.queue.Pop, request, to_seconds(wait, "wait"))).items
 
     async def done(self, attempt_id: str) -> None:
         """End an attempt. Raises BerthError with the reason ATTEMPT_OVER if its lease has expired."""
         await self._call(lambda to: to.queue.Done, queue_pb.DoneRequest(attempt_id=attempt_id))
 
-    def watch_queue_stats(self, *, interval: float = 0.0) -> AsyncGenerator[queue_pb.WatchQueueStatsResponse, None]:
+    def watch_queue_stats(
+        self, *, interval: DurationLike = 0.0
+    ) -> AsyncGenerator[queue_pb.WatchQueueStatsResponse, None]:
         """Yield the number of items in each queue state, at once and then after each change.
 
         Updates are at least `interval` seconds apart (default 1).
         """
         request = queue_pb.WatchQueueStatsRequest()
-        request.interval.FromNanoseconds(round(interval * NANO))
+        set_duration(request, "interval", interval)
         return self._stream(lambda to: to.queue.WatchQueueStats, request)

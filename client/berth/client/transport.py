@@ -10,8 +10,10 @@ from typing import Any, Final, Self, TypeVar
 
 import grpc
 import grpc.aio
+from google.protobuf.message import Message
 
 from berth.channel import DEFAULT_TARGET, host_of, open_channel
+from berth.durations import DurationLike, to_seconds
 from berth.errors import BerthError
 from berth.v1 import resources_pb2 as pb
 from berth.v1.group_service_pb2_grpc import GroupServiceStub
@@ -175,10 +177,15 @@ def _leader_named_by(error: BerthError) -> str:
     return error.metadata.get(LEADER_ADDRESS, "") if error.reason == NOT_LEADER else ""
 
 
-def read_options(profile: str, max_view_age: float | None, *, any_replica: bool) -> pb.ReadOptions:
+def read_options(profile: str, max_view_age: DurationLike | None, *, any_replica: bool) -> pb.ReadOptions:
     """Build the options that every read takes; see `berth.Client` for their meaning."""
     consistency = pb.CONSISTENCY_ANY if any_replica else pb.CONSISTENCY_LEADER
     read = pb.ReadOptions(profile=profile, consistency=consistency)
     if max_view_age is not None:
-        read.max_view_age.FromNanoseconds(round(max_view_age * NANO))
+        set_duration(read, "max_view_age", max_view_age)
     return read
+
+
+def set_duration(request: Message, field: str, value: DurationLike) -> None:
+    """Set a Duration field from the argument of the same name."""
+    getattr(request, field).FromNanoseconds(round(to_seconds(value, field) * NANO))

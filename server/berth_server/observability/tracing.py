@@ -10,6 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from berth.extras import missing
+
 if TYPE_CHECKING:
     from opentelemetry.sdk.trace import SpanProcessor
 
@@ -138,7 +140,5 @@ def otlp_tracer() -> OtelTracer:
         from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter  # noqa: PLC0415
         from opentelemetry.sdk.trace.export import BatchSpanProcessor  # noqa: PLC0415
     except ImportError as error:
-        raise TracingError(
-            f"--traces otlp needs the extra otel: pip install 'berth-scheduler[otel]' ({error})"
-        ) from None
+        raise TracingError(f"{missing('--traces otlp', 'otel')} ({error})") from None
     return OtelTracer(BatchSpanProcessor(OTLPSpanExporter()))

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from berth.extras import INSTALL
 from testkit.builders import pod, run
 from tests.unit.cli.asking import Cluster, berth
 
@@ -98,4 +99,4 @@ def test_without_the_package_of_the_server(monkeypatch: pytest.MonkeyPatch) -> N
 
     monkeypatch.setattr("berth.embedded.import_module", missing)
     result = berth("get", "runs", "--cluster", "x.yaml")
-    assert result.stderr == "error: this needs the server's package: pip install 'berth-scheduler[server]'\n"
+    assert result.stderr == f"error: this needs the extra [server]: {INSTALL}\n"

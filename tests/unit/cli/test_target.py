@@ -128,7 +128,7 @@ def test_without_the_server_extra(chosen, monkeypatch, line):
     monkeypatch.setattr("berth.embedded.import_module", missing)
     code, message = chosen(line)
     assert code == 1
-    assert message.endswith("pip install 'berth-scheduler[server]'\n")
+    assert "needs the extra [server]" in message
 
 
 def test_an_unreachable_api_server_is_one_error(tmp_path, default_address):

@@ -8,6 +8,7 @@ import aiohttp
 import pytest
 
 from berth.cli.failures import CliError
+from berth.extras import INSTALL
 from berth.ui import server
 from berth.ui.pages.what_if import link
 from testkit.ui import markup
@@ -102,4 +103,4 @@ def test_a_missing_extra_is_named(monkeypatch, arguments):
     monkeypatch.delitem(sys.modules, "berth.ui.server")
     monkeypatch.setitem(sys.modules, "aiohttp", None)
     result = berth(*arguments)
-    assert result.stderr == "error: this needs the ui extra: pip install 'berth-scheduler[ui]'\n"
+    assert result.stderr == f"error: this needs the extra [ui]: {INSTALL}\n"

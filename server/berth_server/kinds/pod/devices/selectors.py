@@ -11,6 +11,7 @@ from importlib.util import find_spec
 from math import inf
 from typing import Final
 
+from berth.extras import missing
 from berth_server.kinds.pod.devices.inventory import Extent, Properties
 
 Selectors = tuple[str, ...]
@@ -25,7 +26,7 @@ _PLAIN_READ: Final = re.compile(
     r"""\bdevice\.(?:driver\b|allowMultipleAllocations\b"""
     r"""|(?:attributes|capacity)\[["']([\w.-]+)["']\]\.\??(\w+)\b(?!\s*[(/]))"""
 )
-NO_LIBRARY: Final = "selectors need the extra berth-scheduler[devices]"
+NO_LIBRARY: Final = missing("a device selector", "devices")
 UNKNOWN_FUNCTION: Final = "a selector uses a CEL function that Berth does not have"
 
 

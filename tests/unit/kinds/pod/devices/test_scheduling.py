@@ -397,7 +397,7 @@ async def test_without_the_cel_library_a_pod_with_selectors_has_a_caveat(stage, 
     monkeypatch.setattr(cel_selectors, "_short_selectors", cel_selectors._compile)
     harness = await stage(device_slice("n1"), *user("a"))
     await settle(harness)
-    assert "berth-scheduler[devices]" in condition_of(harness, "a")["message"]
+    assert "[all]" in condition_of(harness, "a")["message"]
 
 
 @pytest.mark.parametrize("is_member", [False, True], ids=["Pods", "gang"])

@@ -1,0 +1,8 @@
+"""The one error about a missing extra. It imports nothing, so that it works in any installation."""
+
+INSTALL = "to install everything, run `pip install '.[all]'` in a clone of Berth"
+
+
+def missing(what: str, extra: str) -> str:
+    """Return the error for a command or feature whose extra is not installed."""
+    return f"{what} needs the extra [{extra}]: {INSTALL}"
