@@ -29,7 +29,7 @@ GRPCURL_VERSION := v1.9.3
 .PHONY: help
 help: ## List the targets
 	@printf '%s\n' "start here" \
-	  "  make run            Serve the example cluster until Ctrl-C, and show what happens" \
+	  "  make run            Serve the example cluster until Ctrl-C, and suggest what to ask" \
 	  "  make test           Run the tests that need nothing but Python" \
 	  "  make lint           Check format, types, layers, generated code and compatibility" \
 	  "  make format         Format the code" \
@@ -337,8 +337,8 @@ demo: venv ## Serve the quickstart once, and compare the outcome with its golden
 	@$(BIN)/python examples/demo.py --golden $(GOLDEN)
 
 .PHONY: run
-run: venv ## Serve the living quickstart cluster on LISTEN until Ctrl-C, and show what happens
-	@exec $(BIN)/berth-server serve --cluster $(CLUSTER) --play --listen $(LISTEN) --show
+run: venv ## Serve the living quickstart cluster on LISTEN until Ctrl-C, and suggest what to ask
+	@exec $(BIN)/berth-server serve --cluster $(CLUSTER) --play --listen $(LISTEN) --welcome
 
 .PHONY: screenshots
 screenshots: venv ## Regenerate the pictures of berth ui in docs/images; needs Chromium (make packages)

@@ -3,7 +3,7 @@
 This is the only SDK module that imports the server's package, which must be installed.
 """
 
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from importlib import import_module
 from typing import Any, Final
@@ -72,6 +72,11 @@ def context_namespace(kubeconfig: str, context: str) -> str:
         raise EmbeddedError(str(error)) from None
 
 
+async def is_cluster_of(kubeconfig: str, context: str, *, api_server: str, uid: str) -> bool:
+    """Whether a kubeconfig context names the cluster that a server's `ClusterInfo` describes. Raises EmbeddedError."""
+    return bool(await _server_module("kubernetes").is_cluster_of(kubeconfig, context, api_server, uid))
+
+
 @asynccontextmanager
 async def snapshot(
     kubeconfig: str,
@@ -83,6 +88,8 @@ async def snapshot(
     progress: Callable[[str], None],
     config: str = "",
     scheduler_config: str = "",
+    as_user: str = "",
+    as_groups: Sequence[str] = (),
 ) -> AsyncIterator[tuple[str, list[str]]]:
     """List a real cluster once and serve it read-only. Yield the server's address and warnings for the user.
 
@@ -96,6 +103,8 @@ async def snapshot(
         progress: Called with a line that describes the current step, or with "" to clear that line.
         config: A server configuration file, whose profiles and preemption settings are used.
         scheduler_config: A KubeSchedulerConfiguration file, whose profiles apply to the Pods that name them.
+        as_user: The user to impersonate, as with `kubectl --as`.
+        as_groups: The groups to impersonate.
     """
     server = _server_module("kubernetes")
     opened = server.serving(
@@ -107,6 +116,8 @@ async def snapshot(
         progress=progress,
         config_file=config,
         scheduler_file=scheduler_config,
+        as_user=as_user,
+        as_groups=as_groups,
     )
     async with AsyncExitStack() as stack:
         try:

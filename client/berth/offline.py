@@ -126,6 +126,8 @@ class OfflineClient(Client):
         elif isinstance(part, PendingItem) or (isinstance(part, PendingCause) and "GroupNotFound" in part.reasons):
             for reason in part.reasons:
                 yield self._kind_of(reason)
+        elif isinstance(part, ExplainPendingResponse) and not part.selected:
+            yield from ("Pod", "Node")
         elif isinstance(part, Verdict) and part.reason in ("NoNodes", "GroupNotFound"):
             yield self._kind_of(part.reason)
         elif isinstance(part, SimulationResult | PreviewPreemptionResponse):

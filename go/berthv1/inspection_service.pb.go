@@ -2500,7 +2500,11 @@ type ExplainPendingResponse struct {
 	// The verdict of the oldest item that would not be placed, or else of the oldest item. PLACED if nothing is Pending.
 	Verdict *Verdict `protobuf:"bytes,4,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	// Sentences that qualify the whole answer, such as a kind of object that a dump lacks.
-	Notes         []string `protobuf:"bytes,5,rep,name=notes,proto3" json:"notes,omitempty"`
+	Notes []string `protobuf:"bytes,5,rep,name=notes,proto3" json:"notes,omitempty"`
+	// The kinds of items that were looked at: `Pod`, `Run` or both.
+	Kinds []string `protobuf:"bytes,14,rep,name=kinds,proto3" json:"kinds,omitempty"`
+	// Whether `pending` may be too low, because Pods were not looked at or the namespace does not exist. `notes` says why.
+	Incomplete    bool `protobuf:"varint,15,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2568,6 +2572,20 @@ func (x *ExplainPendingResponse) GetNotes() []string {
 		return x.Notes
 	}
 	return nil
+}
+
+func (x *ExplainPendingResponse) GetKinds() []string {
+	if x != nil {
+		return x.Kinds
+	}
+	return nil
+}
+
+func (x *ExplainPendingResponse) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 // When a waiting item is expected to get capacity. It can be sooner if running items end before their time limit.
@@ -2902,6 +2920,7 @@ type GetServerInfoResponse struct {
 	Brake string `protobuf:"bytes,9,opt,name=brake,proto3" json:"brake,omitempty"`
 	// For a cluster loaded from files, the time against which freshness is evaluated.
 	AsOf          *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
+	Cluster       *ClusterInfo           `protobuf:"bytes,11,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3004,6 +3023,77 @@ func (x *GetServerInfoResponse) GetAsOf() *timestamppb.Timestamp {
 		return x.AsOf
 	}
 	return nil
+}
+
+func (x *GetServerInfoResponse) GetCluster() *ClusterInfo {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
+// The cluster that a server answers about.
+type ClusterInfo struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The kubeconfig context, or the files. Empty for the cluster in which the server runs.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The URL of the API server. Empty for a cluster from files.
+	ApiServer string `protobuf:"bytes,2,opt,name=api_server,json=apiServer,proto3" json:"api_server,omitempty"`
+	// The UID of the namespace kube-system, which identifies a cluster. Empty unless the server watches Namespaces.
+	Uid           string `protobuf:"bytes,3,opt,name=uid,proto3" json:"uid,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClusterInfo) Reset() {
+	*x = ClusterInfo{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClusterInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClusterInfo) ProtoMessage() {}
+
+func (x *ClusterInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClusterInfo.ProtoReflect.Descriptor instead.
+func (*ClusterInfo) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *ClusterInfo) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ClusterInfo) GetApiServer() string {
+	if x != nil {
+		return x.ApiServer
+	}
+	return ""
+}
+
+func (x *ClusterInfo) GetUid() string {
+	if x != nil {
+		return x.Uid
+	}
+	return ""
 }
 
 var File_berth_v1_inspection_service_proto protoreflect.FileDescriptor
@@ -3223,13 +3313,17 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05items\x18\x05 \x03(\v2\x13.berth.v1.ObjectKeyR\x05items\x127\n" +
 	"\tworkloads\x18\x06 \x03(\v2\x19.berth.v1.PendingWorkloadR\tworkloads\x123\n" +
 	"\aexample\x18\a \x01(\v2\x19.berth.v1.ExplainResponseR\aexample\x12$\n" +
-	"\runschedulable\x18\b \x01(\bR\runschedulable\"\xc1\x01\n" +
+	"\runschedulable\x18\b \x01(\bR\runschedulable\"\xf7\x01\n" +
 	"\x16ExplainPendingResponse\x12.\n" +
 	"\x06causes\x18\x01 \x03(\v2\x16.berth.v1.PendingCauseR\x06causes\x12\x18\n" +
 	"\apending\x18\x02 \x01(\x05R\apending\x12\x1a\n" +
 	"\bselected\x18\x03 \x01(\x05R\bselected\x12+\n" +
 	"\averdict\x18\x04 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12\x14\n" +
-	"\x05notes\x18\x05 \x03(\tR\x05notes\"\x9b\x01\n" +
+	"\x05notes\x18\x05 \x03(\tR\x05notes\x12\x14\n" +
+	"\x05kinds\x18\x0e \x03(\tR\x05kinds\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x0f \x01(\bR\n" +
+	"incomplete\"\x9b\x01\n" +
 	"\rExpectedStart\x126\n" +
 	"\bearliest\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x122\n" +
 	"\x06latest\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06latest\x12\x1e\n" +
@@ -3257,7 +3351,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x06absent\x18\x06 \x01(\tR\x06absent\x12\x1e\n" +
 	"\n" +
 	"limitation\x18\a \x01(\tR\n" +
-	"limitation\"\xc1\x03\n" +
+	"limitation\"\xf2\x03\n" +
 	"\x15GetServerInfoResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\tR\binstance\x12\x16\n" +
@@ -3271,10 +3365,16 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x06counts\x18\b \x03(\v2+.berth.v1.GetServerInfoResponse.CountsEntryR\x06counts\x12\x14\n" +
 	"\x05brake\x18\t \x01(\tR\x05brake\x12/\n" +
 	"\x05as_of\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\x1a9\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\x12/\n" +
+	"\acluster\x18\v \x01(\v2\x15.berth.v1.ClusterInfoR\acluster\x1a9\n" +
 	"\vCountsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01*\xa0\x02\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"R\n" +
+	"\vClusterInfo\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"api_server\x18\x02 \x01(\tR\tapiServer\x12\x10\n" +
+	"\x03uid\x18\x03 \x01(\tR\x03uid*\xa0\x02\n" +
 	"\n" +
 	"GroupState\x12\x1b\n" +
 	"\x17GROUP_STATE_UNSPECIFIED\x10\x00\x12\x1a\n" +
@@ -3325,7 +3425,7 @@ func file_berth_v1_inspection_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_inspection_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(GroupState)(0),                   // 0: berth.v1.GroupState
 	(PendingState)(0),                 // 1: berth.v1.PendingState
@@ -3363,123 +3463,125 @@ var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(*ProfileInfo)(nil),               // 33: berth.v1.ProfileInfo
 	(*ViewInfo)(nil),                  // 34: berth.v1.ViewInfo
 	(*GetServerInfoResponse)(nil),     // 35: berth.v1.GetServerInfoResponse
-	nil,                               // 36: berth.v1.RunSummary.RequestsEntry
-	nil,                               // 37: berth.v1.PodSummary.RequestsEntry
-	nil,                               // 38: berth.v1.CandidateSummary.ResourcesEntry
-	nil,                               // 39: berth.v1.CandidateSummary.LabelsEntry
-	nil,                               // 40: berth.v1.PluginInfo.ArgumentsEntry
-	nil,                               // 41: berth.v1.GetServerInfoResponse.CountsEntry
-	(*ObjectKey)(nil),                 // 42: berth.v1.ObjectKey
-	(*CandidateRef)(nil),              // 43: berth.v1.CandidateRef
-	(*timestamppb.Timestamp)(nil),     // 44: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 45: google.protobuf.Duration
-	(*Reservation)(nil),               // 46: berth.v1.Reservation
-	(*Item)(nil),                      // 47: berth.v1.Item
-	(*ReadOptions)(nil),               // 48: berth.v1.ReadOptions
-	(*Rejection)(nil),                 // 49: berth.v1.Rejection
-	(*PluginScore)(nil),               // 50: berth.v1.PluginScore
-	(*PlanResponse)(nil),              // 51: berth.v1.PlanResponse
-	(*Verdict)(nil),                   // 52: berth.v1.Verdict
-	(*ReasonCount)(nil),               // 53: berth.v1.ReasonCount
-	(*SimulateRequest)(nil),           // 54: berth.v1.SimulateRequest
-	(*PreviewPreemptionRequest)(nil),  // 55: berth.v1.PreviewPreemptionRequest
-	(*WatchDecisionsRequest)(nil),     // 56: berth.v1.WatchDecisionsRequest
-	(*DumpRequest)(nil),               // 57: berth.v1.DumpRequest
-	(*SimulateResponse)(nil),          // 58: berth.v1.SimulateResponse
-	(*PreviewPreemptionResponse)(nil), // 59: berth.v1.PreviewPreemptionResponse
-	(*WatchDecisionsResponse)(nil),    // 60: berth.v1.WatchDecisionsResponse
-	(*DumpResponse)(nil),              // 61: berth.v1.DumpResponse
+	(*ClusterInfo)(nil),               // 36: berth.v1.ClusterInfo
+	nil,                               // 37: berth.v1.RunSummary.RequestsEntry
+	nil,                               // 38: berth.v1.PodSummary.RequestsEntry
+	nil,                               // 39: berth.v1.CandidateSummary.ResourcesEntry
+	nil,                               // 40: berth.v1.CandidateSummary.LabelsEntry
+	nil,                               // 41: berth.v1.PluginInfo.ArgumentsEntry
+	nil,                               // 42: berth.v1.GetServerInfoResponse.CountsEntry
+	(*ObjectKey)(nil),                 // 43: berth.v1.ObjectKey
+	(*CandidateRef)(nil),              // 44: berth.v1.CandidateRef
+	(*timestamppb.Timestamp)(nil),     // 45: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 46: google.protobuf.Duration
+	(*Reservation)(nil),               // 47: berth.v1.Reservation
+	(*Item)(nil),                      // 48: berth.v1.Item
+	(*ReadOptions)(nil),               // 49: berth.v1.ReadOptions
+	(*Rejection)(nil),                 // 50: berth.v1.Rejection
+	(*PluginScore)(nil),               // 51: berth.v1.PluginScore
+	(*PlanResponse)(nil),              // 52: berth.v1.PlanResponse
+	(*Verdict)(nil),                   // 53: berth.v1.Verdict
+	(*ReasonCount)(nil),               // 54: berth.v1.ReasonCount
+	(*SimulateRequest)(nil),           // 55: berth.v1.SimulateRequest
+	(*PreviewPreemptionRequest)(nil),  // 56: berth.v1.PreviewPreemptionRequest
+	(*WatchDecisionsRequest)(nil),     // 57: berth.v1.WatchDecisionsRequest
+	(*DumpRequest)(nil),               // 58: berth.v1.DumpRequest
+	(*SimulateResponse)(nil),          // 59: berth.v1.SimulateResponse
+	(*PreviewPreemptionResponse)(nil), // 60: berth.v1.PreviewPreemptionResponse
+	(*WatchDecisionsResponse)(nil),    // 61: berth.v1.WatchDecisionsResponse
+	(*DumpResponse)(nil),              // 62: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
-	42, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
-	43, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
-	36, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
-	44, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
+	43, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
+	44, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
+	37, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
+	45, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
 	3,  // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
-	42, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
-	43, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
-	37, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
-	44, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
+	43, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
+	44, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
+	38, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
+	45, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
 	6,  // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
-	42, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
+	43, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
 	0,  // 11: berth.v1.GroupSummary.state:type_name -> berth.v1.GroupState
-	45, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
-	44, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
+	46, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
+	45, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
 	9,  // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
-	43, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
-	38, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
-	39, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
+	44, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
+	39, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
+	40, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
 	13, // 18: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
-	46, // 19: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
-	42, // 20: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
+	47, // 19: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
+	43, // 20: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
 	1,  // 21: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
-	44, // 22: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
-	45, // 23: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
+	45, // 22: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
+	46, // 23: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
 	18, // 24: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
-	47, // 25: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
-	48, // 26: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
+	48, // 25: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
+	49, // 26: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
 	18, // 27: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
-	43, // 28: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
-	49, // 29: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
-	50, // 30: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
+	44, // 28: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
+	50, // 29: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
+	51, // 30: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
 	22, // 31: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
-	51, // 32: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
-	44, // 33: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
-	44, // 34: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
+	52, // 32: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
+	45, // 33: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
+	45, // 34: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
 	21, // 35: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
 	23, // 36: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
 	30, // 37: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
 	25, // 38: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
-	52, // 39: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
-	43, // 40: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
-	53, // 41: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
-	48, // 42: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
-	42, // 43: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
+	53, // 39: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
+	44, // 40: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
+	54, // 41: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
+	49, // 42: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
+	43, // 43: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
 	27, // 44: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
 	24, // 45: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
 	28, // 46: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
-	52, // 47: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
-	44, // 48: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	44, // 49: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	40, // 50: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	53, // 47: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
+	45, // 48: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	45, // 49: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	41, // 50: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
 	32, // 51: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	45, // 52: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	46, // 52: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
 	34, // 53: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
 	33, // 54: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	41, // 55: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	44, // 56: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	12, // 57: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	2,  // 58: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	5,  // 59: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	8,  // 60: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	11, // 61: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	15, // 62: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	17, // 63: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	20, // 64: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	26, // 65: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
-	54, // 66: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	55, // 67: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
-	31, // 68: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	56, // 69: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	57, // 70: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	4,  // 71: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	7,  // 72: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	10, // 73: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	14, // 74: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	16, // 75: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	19, // 76: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	24, // 77: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	29, // 78: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	58, // 79: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	59, // 80: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
-	35, // 81: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	60, // 82: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	61, // 83: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	71, // [71:84] is the sub-list for method output_type
-	58, // [58:71] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	42, // 55: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	45, // 56: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	36, // 57: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
+	12, // 58: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	2,  // 59: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	5,  // 60: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	8,  // 61: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	11, // 62: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	15, // 63: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	17, // 64: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	20, // 65: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	26, // 66: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	55, // 67: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	56, // 68: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	31, // 69: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	57, // 70: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	58, // 71: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	4,  // 72: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	7,  // 73: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	10, // 74: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	14, // 75: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	16, // 76: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	19, // 77: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	24, // 78: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	29, // 79: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	59, // 80: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	60, // 81: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	35, // 82: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	61, // 83: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	62, // 84: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	72, // [72:85] is the sub-list for method output_type
+	59, // [59:72] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }
@@ -3498,7 +3600,7 @@ func file_berth_v1_inspection_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_inspection_service_proto_rawDesc), len(file_berth_v1_inspection_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   40,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

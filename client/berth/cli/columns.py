@@ -140,6 +140,7 @@ NODES: Final = (
     Column("STATUS", _available),
     Column("UID", lambda row, _: row.candidate.uid, wide=True),
     Column("USE", lambda row, _: use(row)),
+    Column("TAINTS", lambda row, _: ", ".join(row.taints)),
 )
 RESERVATIONS: Final = (
     Column("NAMESPACE", lambda row, _: row.item.namespace),

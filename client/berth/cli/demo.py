@@ -42,7 +42,7 @@ def demo(listen: str, port: int | None, *, ui: bool, no_browser: bool) -> None:
     if ui:
         _with_ui(command, port, browser=not no_browser)
     else:
-        os.execv(sys.executable, [*command, "--show"])  # noqa: S606 - our own server
+        os.execv(sys.executable, [*command, "--welcome"])  # noqa: S606 - our own server
 
 
 def _with_ui(command: list[str], port: int | None, *, browser: bool) -> None:

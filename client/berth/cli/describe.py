@@ -1,7 +1,7 @@
 """`berth describe`: prints the details of one object as text."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final
 
@@ -26,29 +26,45 @@ Examples:
   berth describe pod/web-1
   berth describe group/training
   berth describe candidate/gpu-2 -n team-a
-  berth describe node/worker-1
+  berth describe node worker-1
 """
 _KINDS: Final = ("run", "pod", "group", "candidate", "node")
+_SUBJECTS: Final = {"run": ("Run",), "candidate": ("Run",), "pod": ("Pod",), "node": ("Pod",)}
+_ALIASES: Final = {f"{kind}{plural}": kind for kind in _SUBJECTS for plural in ("", "s")} | {"po": "pod", "no": "node"}
 
 
 @click.command(epilog=_EXAMPLES)
-@click.argument("what", metavar="|".join(f"{kind}/NAME" for kind in _KINDS))
+@click.argument("what", nargs=-1, required=True, metavar="|".join(f"{kind}/NAME" for kind in _KINDS))
 @options.namespaced
 @options.reads
-def describe(session: Session, what: str) -> None:
-    """Show the details of a Run, Pod, group, candidate (Runtime Pod) or Node."""
+def describe(session: Session, what: Sequence[str]) -> None:
+    """Show the details of Runs, Pods, groups, candidates (Runtime Pods) or Nodes."""
+    names = options.qualified(what, lambda word: word in _ALIASES or word.lower() in options.GROUP_KINDS)
+    named = [_parsed(name) for name in names]
+
+    async def ask(client: "Client") -> list[str]:
+        return [line for subject in named for line in ("", *await _described(client, session, subject))][1:]
+
+    subjects = (subject for kind, _ in named for subject in _SUBJECTS.get(kind, ("groups", "members")))
+    print_lines(session.about(*dict.fromkeys(subjects)).call(ask))
+
+
+def _parsed(what: str) -> tuple[str, str]:
     if named := options.group_name(what):
-        print_lines(session.about("groups", "members").call(lambda client: _group(client, session, named)))
-        return
-    kind, slash, name = what.partition("/")
-    if not slash or kind not in _KINDS or not name:
-        raise click.UsageError(f"{what!r}: write {', '.join(f'{each}/NAME' for each in _KINDS)}")
-    namespace = session.settings.namespace
-    session = session.about("Pod" if kind in ("pod", "node") else "Run")
+        return named
+    kind, _, name = what.partition("/")
+    if kind not in _ALIASES or not name:
+        raise click.UsageError(f"{what!r}: write {', '.join(f'{kind}/NAME' for kind in _KINDS)}")
+    return _ALIASES[kind], name
+
+
+async def _described(client: "Client", session: Session, named: tuple[str, str]) -> list[str]:
+    kind, name = named
+    if options.is_group(named):
+        return await _group(client, session, named)
     if kind in ("run", "pod"):
-        print_lines(session.call(lambda client: _item(client, session, kind, name)))
-    else:
-        print_lines(session.call(lambda client: _candidate(client, "" if kind == "node" else namespace, kind, name)))
+        return await _item(client, session, kind, name)
+    return await _candidate(client, "" if kind == "node" else session.settings.namespace, kind, name)
 
 
 async def _item(client: "Client", session: Session, kind: str, name: str) -> list[str]:
@@ -126,6 +142,7 @@ async def _candidate(client: "Client", namespace: str, kind: str, name: str) -> 
         ("Node", found.node if kind == "candidate" else ""),
         ("Available", "yes" if found.available else f"no: {found.reason}"),
         ("Restriction", found.restriction),
+        ("Taints", ", ".join(found.taints)),
         ("Overcommitted", "yes" if found.overcommitted else ""),
     ]
     lines = [*_pairs(iter(fields)), "", *_resources(found).lines()]

@@ -70,7 +70,8 @@ def explain(
             return await asked.session.explain(client, asked.item, matrix_rows=limit, profile=profile)
         nonlocal page
         found = await reader.read(client, asked.session, asked.item, profile, limit)
-        page = report.page(f"{item[0]} {session.settings.namespace}/{item[1]}" if item else "Manifest", found)
+        kind = "Pod" if asked.item.HasField("pod") else "Run"
+        page = report.page(f"{kind} {session.settings.namespace}/{item[1]}" if item else "Manifest", found)
         answer: inspection_pb.ExplainResponse = found.answer
         return answer
 

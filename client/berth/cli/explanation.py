@@ -8,9 +8,11 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from berth.cli import group_text, groups, pending_text, preemption_text, previews
-from berth.cli.failures import ServerError, is_not_watched
+from berth.cli.all_clear import all_clear
+from berth.cli.failures import ServerError
 from berth.cli.item_text import OTHER_SCHEDULER, headline, paragraph, status
 from berth.cli.lines import as_line
+from berth.cli.lookup import first_kind
 from berth.cli.options import ANY_GROUP
 from berth.cli.printing import fields_of
 from berth.cli.session import Session
@@ -89,15 +91,13 @@ def _data(preview: PreviewPreemptionResponse | None) -> dict[str, Any]:
 
 async def explained_name(client: Client, session: Session, name: str, profile: str) -> Explanation:
     """Explain the Run, else the Pod, else the group with this name. Raises ServerError UNKNOWN_ITEM."""
-    for what in (session.item("Run", name), session.item("Pod", name), (ANY_GROUP, name)):
-        try:
-            return await explained(client, session, what, profile)
-        except (BerthError, ServerError) as error:
-            if error.reason != "UNKNOWN_ITEM" and not is_not_watched(error):
-                raise
-    raise ServerError(
-        "UNKNOWN_ITEM", f"there is no Run, Pod or group {name} in namespace {session.settings.namespace}."
-    )
+
+    async def ask(kind: str) -> Explanation:
+        return await explained(
+            client, session, (kind, name) if kind == ANY_GROUP else session.item(kind, name), profile
+        )
+
+    return await first_kind(client, session, name, ("Run", "Pod", ANY_GROUP), ask)
 
 
 async def explained_pending(
@@ -119,7 +119,7 @@ async def explained_pending(
     elif answer.pending:
         head = f"{pending_text.total(answer)} Pending{where}, {causes}"
     else:
-        head = f"Nothing is Pending{where}."
+        head = all_clear(answer, namespace, selector)
     found = [await _of_cause(client, session, cause, profile) for cause in answer.causes]
     summaries = [_summary(each, cause.example) for each, cause in zip(found, answer.causes, strict=True)]
     lines = [printable(head), *pending_text.paragraphs(answer, summaries, namespaces=not namespace)]

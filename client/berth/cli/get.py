@@ -10,6 +10,7 @@ import click
 
 from berth.cli import changes, columns, options
 from berth.cli.failures import CliError
+from berth.cli.lookup import listed_kinds
 from berth.cli.printing import fields_of, print_data, print_lines, print_table
 from berth.cli.session import Session, now
 
@@ -110,7 +111,13 @@ def get(
         shown = changes.Changes(thing.columns, columns.NAMES[what], form, namespaces=everywhere, headers=not no_headers)
         session.follow(lambda client: _watch(client, thing, selection, shown))
         return
-    rows, moment = session.call(lambda client: _ask(client, thing, selection))
+
+    async def ask(client: "Client") -> tuple[list[Any], datetime]:
+        if what == "pending" and "Pod" not in listed_kinds(await client.server_info()):
+            click.echo("note: Pods are left out, because this server does not watch them", err=True)
+        return await _ask(client, thing, selection)
+
+    rows, moment = session.call(ask)
     if what in _SERVER_ONLY:
         session.note_server_only(_SERVER_ONLY[what])
     if names:  # an older server ignores `names` and returns all rows

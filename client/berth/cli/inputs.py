@@ -107,5 +107,6 @@ def finish(verdict: "Verdict", data: Any, application: "Application", *, exit_co
 
 def _has_caveats(data: Any) -> bool:
     if isinstance(data, dict):
-        return isinstance(data.get("caveats"), list) or any(map(_has_caveats, data.values()))
+        is_partial = isinstance(data.get("caveats"), list) or data.get("incomplete") is True
+        return is_partial or any(map(_has_caveats, data.values()))
     return isinstance(data, list) and any(map(_has_caveats, data))

@@ -78,7 +78,8 @@ class LazyGroup(click.Group):
         if cmd_name not in self._verbs:
             return None
         module, _, attribute = self._verbs[cmd_name][0].partition(":")
-        return _with_examples_for(ctx, getattr(import_module(module), attribute))
+        command: click.Command = getattr(import_module(module), attribute)
+        return _with_examples_for(ctx, command)
 
     @override
     def resolve_command(

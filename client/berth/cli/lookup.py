@@ -1,12 +1,44 @@
-"""Looks up the UIDs that reserve and bind calls need, for items (Runs, Pods) and candidates (Runtime Pods, Nodes)."""
+"""Looks up what the user has left out: the kind of a bare name, and the UIDs that reserve and bind calls need."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, TypeVar
 
-from berth.cli.failures import ServerError
+from berth.cli.failures import ServerError, is_not_watched
+from berth.cli.options import ANY_GROUP
+from berth.cli.session import Session
 
 if TYPE_CHECKING:
     from berth.client import Client
     from berth.v1 import resources_pb2 as pb
+    from berth.v1.inspection_service_pb2 import GetServerInfoResponse
+
+
+T = TypeVar("T")
+
+
+async def first_kind(
+    client: "Client", session: Session, name: str, kinds: Sequence[str], ask: Callable[[str], Awaitable[T]]
+) -> T:
+    """Return the answer about the first of `kinds` that has an object of this name. Raises ServerError UNKNOWN_ITEM."""
+    from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
+
+    for kind in kinds:
+        try:
+            return await ask(kind)
+        except (BerthError, ServerError) as error:
+            if error.reason != "UNKNOWN_ITEM" and not is_not_watched(error):
+                raise
+    listed = listed_kinds(await client.server_info())
+    nouns = [kind for kind in kinds if ("PodGroup" if kind == ANY_GROUP else kind) in listed] or list(kinds)
+    either = " or ".join(filter(None, (", ".join(nouns[:-1]), nouns[-1])))
+    unseen = "" if "Pod" in listed else " This server does not watch Pods."
+    raise ServerError("UNKNOWN_ITEM", f"there is no {either} {name} in namespace {session.settings.namespace}.{unseen}")
+
+
+def listed_kinds(info: "GetServerInfoResponse") -> set[str]:
+    """Return the kinds that the server can be asked about. Watching only Runtime Pods does not count for Pods."""
+    kinds = {view.kind for view in info.views if not view.absent}
+    return kinds if "pods" in info.counts else kinds - {"Pod"}
 
 
 async def with_uid(client: "Client", item: "pb.Item") -> "pb.Item":

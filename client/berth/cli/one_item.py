@@ -8,7 +8,9 @@ import click
 
 from berth.cli import inputs
 from berth.cli.failures import CliError
+from berth.cli.lookup import first_kind
 from berth.cli.manifests import name_of, subjects_of
+from berth.cli.options import ANY_KIND
 from berth.cli.printing import fields_of
 from berth.cli.session import Session
 from berth.cli.table import some
@@ -25,11 +27,15 @@ T = TypeVar("T", bound="Message")
 
 @dataclass(frozen=True, slots=True)
 class OneItem:
-    """The item that a command asks about. `application` is empty if the item was named."""
+    """The item that a command asks about. `application` is empty if the item was named.
+
+    A `bare_name` means the Run of that name, or else the Pod. `ask` then sets `item` to the one that exists.
+    """
 
     session: Session
     item: "Item"
     application: "Application"
+    bare_name: str = ""
 
     @classmethod
     def of(cls, session: Session, named: tuple[str, str] | None, files: Sequence[str], kinds: str) -> "OneItem":
@@ -38,6 +44,8 @@ class OneItem:
             raise click.UsageError("name one item, or give its manifest with -f")
         application = inputs.application_of(session, files, kinds)
         item = _only_item(application, ", ".join(files)) if named is None else session.item(*named)
+        if named is not None and named[0] == ANY_KIND:
+            return cls(session, item, application, bare_name=named[1])
         return cls(session.about(*subjects_of(item)), item, application)
 
     def ask(
@@ -55,7 +63,7 @@ class OneItem:
 
         async def with_verdict(client: "Client") -> "tuple[T, Verdict]":
             try:
-                answer = await call(client)
+                answer = await (self._of_any_kind(client, call) if self.bare_name else call(client))
             except InvalidArgumentError as error:
                 if not self.application.entries:
                     raise
@@ -69,6 +77,13 @@ class OneItem:
         inputs.warn_of_invalid_fields(self.application, [verdict])
         inputs.warn_of_refusal(name_of(self.item), verdict)
         inputs.finish(verdict, fields_of(answer), self.application, exit_code=exit_code, strict=strict)
+
+    async def _of_any_kind(self, client: "Client", call: "Callable[[Client], Awaitable[T]]") -> T:
+        async def ask(kind: str) -> T:
+            self.item.CopyFrom(self.session.item(kind, self.bare_name))
+            return await call(client)
+
+        return await first_kind(client, self.session, self.bare_name, ("Run", "Pod"), ask)
 
 
 def _only_item(application: "Application", files: str) -> "Item":

@@ -1,13 +1,14 @@
 """The options and argument parsers that several verbs share."""
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import wraps
 from typing import Any, Final, TypeVar
 
 import click
 
+from berth.cli.lazy import is_plugin
 from berth.cli.session import KUBERNETES
 from berth.cli.target import Target
 from berth.durations import seconds_of
@@ -17,9 +18,10 @@ KINDS: Final = {
     **dict.fromkeys(("run", "runs"), "Run"),
     **dict.fromkeys(("pod", "pods", "po"), "Pod"),
 }
-_PLUGIN: Final = "kubectl-berth"
 _CONTEXT: Final = "Context in Berth's configuration file."
 _CONTEXT_OF_READS: Final = "Context in Berth's configuration file (with --cluster kubernetes: in the kubeconfig)."
+ANY_KIND: Final = ""
+"""The kind of a bare name."""
 ANY_GROUP: Final = "group"
 GROUP_KINDS: Final = {
     prefix: kind
@@ -45,6 +47,35 @@ def item_name(value: str) -> tuple[str, str]:
     if not name:
         raise click.BadParameter(f"{value!r} has no name; write run/NAME or pod/NAME")
     return kind, name
+
+
+def qualified(words: Sequence[str], is_kind: Callable[[str], bool]) -> list[str]:
+    """Turn kubectl's `KIND NAME...` into `KIND/NAME...`. Other words are returned as they are."""
+    if len(words) > 1 and is_kind(words[0]) and not any("/" in word for word in words):
+        return [f"{words[0]}/{name}" for name in words[1:]]
+    return list(words)
+
+
+def is_item_kind(word: str) -> bool:
+    """Whether a word names Pods or Runs."""
+    return word.lower() in KINDS
+
+
+def any_item(value: str) -> tuple[str, str]:
+    """Like `item_name`, for a command that only reads: a bare name has ANY_KIND. Raises BadParameter."""
+    return (ANY_KIND, value) if value and "/" not in value else item_name(value)
+
+
+def one_subject(metavar: str, *, groups: bool = False) -> Callable[[F], F]:
+    """Add the optional argument `item`, which is `NAME`, `KIND/NAME` or `KIND NAME`."""
+
+    def parse(_context: click.Context, _argument: click.Parameter, words: Sequence[str]) -> tuple[str, str] | None:
+        names = qualified(words, lambda word: is_item_kind(word) or (groups and word.lower() in GROUP_KINDS))
+        if len(names) > 1:
+            raise click.UsageError(f"name one item, not {len(names)}")
+        return ((groups and group_name(names[0])) or any_item(names[0])) if names else None
+
+    return click.argument("item", nargs=-1, callback=parse, metavar=metavar)
 
 
 def group_name(value: str) -> tuple[str, str] | None:
@@ -108,6 +139,10 @@ def _with_session(command: F, *, is_read: bool) -> F:
     @click.option(
         "-s", "--server", metavar="HOST:PORT", help="Server address, or unix:///PATH.  [default: 127.0.0.1:50051]"
     )
+    @click.option(
+        "--as", "as_user", default="", hidden=not is_read, metavar="USER", help="Read the cluster as this user."
+    )
+    @click.option("--as-group", "as_groups", multiple=True, hidden=not is_read, metavar="GROUP", help="And this group.")
     @click.option("--context", metavar="NAME", help=_CONTEXT_OF_READS if is_read else _CONTEXT)
     @click.option(
         "--timeout", type=seconds, default="10s", metavar="TIME", help="Timeout of each call.  [default: 10s]"
@@ -121,22 +156,26 @@ def _with_session(command: F, *, is_read: bool) -> F:
         server: str | None,
         context: str | None,
         timeout: float,
+        as_user: str,
+        as_groups: tuple[str, ...],
         **kwargs: Any,
     ) -> Any:
         cluster = tuple(dict.fromkeys(filter(None, cluster)))
         if KUBERNETES in cluster and len(cluster) > 1:
             raise click.UsageError(f"--cluster {KUBERNETES} cannot be merged with files")
         invoked = click.get_current_context()
-        if not is_read and (cluster or kubeconfig):
-            flag = "--cluster" if cluster else "--kubeconfig"
+        if not is_read and (cluster or kubeconfig or as_user or as_groups):
+            flag = "--cluster" if cluster else "--kubeconfig" if kubeconfig else "--as"
             raise click.UsageError(f"{invoked.info_name} needs a Berth server, and {flag} only reads: use --server")
-        # Only verbs with a namespace fall back to reading the cluster directly. The others, `dump` and `version`, are
-        # about the server itself.
-        is_plugin = (invoked.find_root().info_name or "").startswith(_PLUGIN)
-        may_fall_back = is_read and is_plugin and "namespace" in kwargs
-        target = Target(cluster[0] if cluster else "", kubeconfig, server, context, kwargs.pop("namespace", None))
-        everywhere = kwargs.get("everywhere", False)
-        session = target.session(os.environ, timeout, may_fall_back=may_fall_back, everywhere=everywhere)
+        # `dump` has no namespace. It is about a server's own state, so it never falls back to reading the cluster.
+        is_version = invoked.info_name == "version"
+        may_fall_back = is_read and ("namespace" in kwargs or is_version)
+        namespace, everywhere = kwargs.pop("namespace", None), kwargs.get("everywhere", False)
+        first = cluster[0] if cluster else ""
+        target = Target(first, kubeconfig, server, context, namespace, as_user, as_groups, not is_version)
+        session = target.session(
+            os.environ, timeout, is_plugin=is_plugin(invoked), may_fall_back=may_fall_back, everywhere=everywhere
+        )
         if (config or scheduler_config) and not session.cluster:
             flag = "--config" if config else "--scheduler-config"
             raise click.UsageError(f"{flag} goes with --cluster: a server uses its own configuration")
@@ -157,7 +196,7 @@ def output(*forms: str, default: str) -> Callable[[F], F]:
     )
 
 
-optional_item = click.argument("item", type=item_name, metavar="[[run/|pod/]NAME]", required=False)
+optional_item = one_subject("[[run/|pod/]NAME]")
 owner_token_option = click.option(
     "--owner-token",
     default="",

@@ -118,9 +118,9 @@ def _planned(
 
     results, verdicts = session.call(ask)
     if len(results) == 1 and results[0].HasField("failure"):
-        raise ServerError(results[0].failure.reason, results[0].failure.message)
+        raise session.failure(ServerError(results[0].failure.reason, results[0].failure.message))
     names = [name_of(request.item, number) for number, request in enumerate(plans, 1)]
-    _show(names, results, form)
+    _show(session, names, results, form)
     if failed := sum(result.HasField("failure") for result in results):
         raise CliError(f"{failed} of {len(results)} could not be planned")
     inputs.warn_of_invalid_fields(application, verdicts)
@@ -178,13 +178,14 @@ def _request(
     return request
 
 
-def _show(names: list[str], results: "list[placement_pb.PlanBatchResult]", form: str) -> None:
+def _show(session: Session, names: list[str], results: "list[placement_pb.PlanBatchResult]", form: str) -> None:
     if form in ("json", "yaml"):
         print_data({"results": [fields_of(each) for each in results]}, form)
         return
     for name, result in zip(names, results, strict=True):
         if result.WhichOneof("result") == "failure":
-            click.echo(f"{name}: Error from server ({result.failure.reason}): {result.failure.message}", err=True)
+            click.echo(f"{name}: ", err=True, nl=False)
+            session.failure(ServerError(result.failure.reason, result.failure.message)).show()
         elif form == "text":
             click.echo(f"{name}: {_outcome_text(result.response)}")
         elif reserved := _reservation(result.response):

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 import click
 
 from berth.cli import inputs, options
+from berth.cli.lookup import first_kind
 from berth.cli.manifests import needs_simulation, single_items, subjects_of, tree_of
 from berth.cli.printing import print_data, print_lines
 from berth.cli.session import Session
@@ -25,7 +26,7 @@ Examples:
 
 
 @click.command(epilog=_EXAMPLES)
-@click.argument("item", type=options.item_or_group, metavar="[[run/|pod/|group/]NAME]", required=False)
+@options.one_subject("[[run/|pod/|group/]NAME]", groups=True)
 @inputs.workload_options
 @options.namespaced
 @click.option("--dry-run", is_flag=True, help="Required. This command never evicts.")
@@ -53,14 +54,8 @@ def preempt(
         raise click.UsageError("name one Pod, Run or group, or give manifests with -f")
     if not dry_run:
         raise click.UsageError("add --dry-run: this command only previews; a server with preemption.enabled evicts")
-    from berth.cli.previews import previewed  # noqa: PLC0415 - imports gRPC
-
     application = inputs.application_of(session, files, kinds)
-    if item is None:
-        answer = _of_files(session, application, profile)
-    else:
-        asked = item if options.is_group(item) else session.item(*item)
-        answer = session.about(*subjects_of(asked)).call(lambda client: previewed(client, session, asked, profile))
+    answer = _of_files(session, application, profile) if item is None else _of_name(session, *item, profile)
     if form == "text":
         print_lines(answer.lines)
     elif form == "name":
@@ -68,6 +63,25 @@ def preempt(
     else:
         print_data(answer.data, form)
     inputs.finish(answer.verdict, answer.data, application, exit_code=exit_code, strict=strict)
+
+
+def _of_name(session: Session, kind: str, name: str, profile: str) -> "Preview":
+    from berth.cli.previews import previewed  # noqa: PLC0415 - imports gRPC
+
+    if kind != options.ANY_KIND:
+        asked = (kind, name) if options.is_group((kind, name)) else session.item(kind, name)
+        return session.about(*subjects_of(asked)).call(lambda client: previewed(client, session, asked, profile))
+
+    async def ask(client: "Client") -> "Preview":
+        return await first_kind(
+            client,
+            session,
+            name,
+            ("Run", "Pod"),
+            lambda kind: previewed(client, session, session.item(kind, name), profile),
+        )
+
+    return session.call(ask)
 
 
 def _of_files(session: Session, application: "Application", profile: str) -> "Preview":

@@ -122,7 +122,7 @@ def score(
     """
     item = None
     if not files and words:
-        item, words = options.item_name(words[0]), words[1:]
+        item, words = options.any_item(words[0]), words[1:]
     asked = OneItem.of(session, item, files, kinds)
 
     async def call(client: "Client") -> "placement_pb.ScoreResponse":

@@ -5,14 +5,15 @@ gRPC is imported inside functions, so a command that fails before its first call
 
 import asyncio
 import gc
-from contextlib import AsyncExitStack, aclosing, contextmanager
+import sys
+from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 import click
 
-from berth.cli.failures import CliError, failure_of
+from berth.cli.failures import CliError, ServerError, failure_of
 from berth.cli.settings import Settings
 from berth.cli.table import printable
 from berth.cli.terminal import Progress
@@ -23,11 +24,12 @@ if TYPE_CHECKING:
 
     from berth.client import Client
     from berth.v1 import resources_pb2 as pb
-    from berth.v1.inspection_service_pb2 import ExplainResponse
+    from berth.v1.inspection_service_pb2 import ExplainResponse, GetServerInfoResponse
 
 T = TypeVar("T")
 KUBERNETES: Final = "kubernetes"
 """The value of --cluster that means the cluster of a kubeconfig."""
+_SOURCE_SECONDS: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +43,9 @@ class Kubernetes:
         is_fallback: The cluster is read because the kubectl plugin found no server, not because the user chose it.
         subjects: What the command will query. See `berth.embedded.snapshot`.
         warn: Called with each warning about data that could not be read; None prints it on standard error.
+        as_user: The user to impersonate; empty for the kubeconfig's.
+        as_groups: The groups to impersonate.
+        refusal: Why the server at the default address must not answer instead; empty if it may.
     """
 
     kubeconfig: str = ""
@@ -49,6 +54,9 @@ class Kubernetes:
     is_fallback: bool = False
     subjects: tuple[str, ...] = ()
     warn: "Callable[[str], None] | None" = None
+    as_user: str = ""
+    as_groups: tuple[str, ...] = ()
+    refusal: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +71,7 @@ class Session:
         more: The further values of a repeated --cluster.
         config: The server configuration file whose profiles apply to `cluster`; empty for the default profile.
         scheduler_config: The KubeSchedulerConfiguration whose profiles apply to `cluster`, if any.
+        is_quiet: Do not name the source of the answers.
     """
 
     settings: Settings
@@ -72,6 +81,7 @@ class Session:
     more: tuple[str, ...] = ()
     config: str = ""
     scheduler_config: str = ""
+    is_quiet: bool = False
 
     def about(self, *subjects: str) -> Self:
         """Return a session that knows what the command will query, and so which permissions a direct read needs.
@@ -83,9 +93,31 @@ class Session:
         return replace(self, kubernetes=replace(self.kubernetes, subjects=subjects))
 
     def without_fallback(self) -> Self:
-        """Return a session that calls a server even if the kubectl plugin found none. An explicit --cluster is kept."""
-        is_fallback = self.kubernetes is not None and self.kubernetes.is_fallback
-        return replace(self, cluster="", kubernetes=None) if is_fallback else self
+        """Return a session that calls a server even if the kubectl plugin found none. An explicit --cluster is kept.
+
+        Raises CliError if the only server follows another cluster.
+        """
+        if self.kubernetes is None or not self.kubernetes.is_fallback:
+            return self
+        if self.kubernetes.refusal:
+            raise CliError(self.kubernetes.refusal)
+        return replace(self, cluster="", kubernetes=None)
+
+    def failure(self, error: CliError) -> CliError:
+        """Return the error as the user should see it. Without a server, none is "from server"."""
+        return CliError(error.message) if self.cluster and isinstance(error, ServerError) else error
+
+    def source(self, info: "GetServerInfoResponse") -> str:
+        """Name where the answers come from: `context prod`, the files, or the server and what it serves."""
+        name = printable(info.cluster.name)
+        cluster = f"context {name}" if name and info.cluster.api_server else name
+        if self.kubernetes is not None:
+            return cluster or "the cluster of this Pod"
+        if self.cluster:
+            return printable(
+                ", ".join("standard input" if file == "-" else file for file in (self.cluster, *self.more))
+            )
+        return f"server {self.settings.server}" + (f" ({cluster})" if cluster else "")
 
     def note_server_only(self, what: str) -> None:
         """With `--cluster kubernetes`, print a note that `what` is missing because only a server has it."""
@@ -139,13 +171,26 @@ class Session:
             return asyncio.run(self._call(ask, progress))
         except BerthError as error:
             server = "the built-in server" if self.cluster else self.settings.server
-            raise failure_of(error, server, embedded=bool(self.cluster)) from None
+            raise self.failure(failure_of(error, server, embedded=bool(self.cluster))) from None
+        except ServerError as error:
+            raise self.failure(error) from None
         except (EmbeddedError, ValueError) as error:
             raise CliError(printable(str(error))) from None
 
     async def _call(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress) -> T:
         async with AsyncExitStack() as stack:
-            return await ask(await self.open(stack, progress))
+            client = await self.open(stack, progress)
+            # The user has named any files just now. Which cluster a server or a kubeconfig means is easy to forget.
+            if sys.stdout.isatty() and self.cluster in ("", KUBERNETES) and not self.is_quiet and _is_first_call():
+                await self._name_source(client, progress)
+            return await ask(client)
+
+    async def _name_source(self, client: "Client", progress: Progress) -> None:
+        from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
+
+        with suppress(BerthError, TimeoutError):  # the command's own call reports a server that does not answer
+            async with asyncio.timeout(_SOURCE_SECONDS):
+                progress.mention(f"From {self.source(await client.server_info())}:")
 
     async def open(self, stack: AsyncExitStack, progress: Progress) -> "Client":
         """Return a client that `stack` closes. Files or a real cluster are read now."""
@@ -183,6 +228,8 @@ class Session:
             progress=progress.show,
             config=self.config,
             scheduler_config=self.scheduler_config,
+            as_user=source.as_user,
+            as_groups=source.as_groups,
         )
         target, warnings = await stack.enter_async_context(opened)
         for line in warnings:
@@ -201,10 +248,19 @@ class Session:
         return answer
 
     def item(self, kind: str, name: str, uid: str = "") -> "pb.Item":
-        """Return a reference to a Run or Pod in the session's namespace."""
+        """Return a reference to a Pod, or else a Run, in the session's namespace."""
         from berth.items import pod, run  # noqa: PLC0415 - imports protobuf
 
         return (pod if kind == "Pod" else run)(name, namespace=self.settings.namespace, uid=uid)
+
+
+def _is_first_call() -> bool:
+    """Whether the running command has not asked this before."""
+    context = click.get_current_context(silent=True)
+    if context is None or context.meta.get(__name__):
+        return False
+    context.meta[__name__] = True
+    return True
 
 
 @contextmanager

@@ -1,10 +1,11 @@
-"""Parses the argument of `berth why`, which may also be a workload or a name without a kind."""
+"""Parses the arguments of `berth why`, which may also be workloads."""
 
+from collections.abc import Sequence
 from typing import Final
 
 from berth.cli import options
+from berth.cli.options import ANY_KIND
 
-ANY_KIND: Final = ""
 _WORKLOADS: Final = (
     *("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "CronJob"),
     *("JobSet", "LeaderWorkerSet", "RayCluster", "PyTorchJob", "TFJob", "MPIJob"),
@@ -21,7 +22,17 @@ _KINDS: Final = {
 }
 
 
-def subject(value: str) -> tuple[str, str]:
+def parse(_context: object, _argument: object, words: Sequence[str]) -> list[tuple[str, str]]:
+    """Parse `NAME...`, `KIND/NAME...` or `KIND NAME...` into kinds and names. Raises BadParameter."""
+    return [_subject(name) for name in options.qualified(words, _is_kind)]
+
+
+def _is_kind(word: str) -> bool:
+    kind = word.partition(".")[0].lower()
+    return kind in options.KINDS or kind in options.GROUP_KINDS or kind in _KINDS
+
+
+def _subject(value: str) -> tuple[str, str]:
     """Parse `NAME` or `KIND/NAME` into kind and name. Raises BadParameter.
 
     An unknown kind needs a capital letter or its API group, so that `NAMESPACE/NAME` is not mistaken for a workload.

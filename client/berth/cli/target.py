@@ -1,8 +1,11 @@
 """Chooses what a command talks to: a server, files, or the cluster of a kubeconfig."""
 
+import asyncio
+import os
 import socket
 from collections.abc import Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 import click
@@ -15,6 +18,10 @@ from berth.cli.table import printable
 from berth.cli.terminal import Progress
 
 _PROBE_SECONDS: Final = 0.5
+_REFUSAL: Final = (
+    "the cluster of your kubeconfig has no known Berth server. The one on {address} {serves};"
+    " to use it anyway, add --server {address}"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,34 +33,80 @@ class Target:
     server: str | None
     context: str | None
     namespace: str | None
+    as_user: str = ""
+    as_groups: tuple[str, ...] = ()
+    needs_namespace: bool = True
+    """False for `version`, which then works without a kubeconfig too."""
 
     def session(
-        self, environment: Mapping[str, str], timeout: float, *, may_fall_back: bool, everywhere: bool
+        self, environment: Mapping[str, str], timeout: float, *, is_plugin: bool, may_fall_back: bool, everywhere: bool
     ) -> Session:
         """Return the command's session. Raises UsageError and CliError.
 
-        `may_fall_back`: read the kubeconfig's cluster if there is no server, as the kubectl plugin does.
+        The kubectl plugin means the cluster of the kubeconfig. If that has no server, a command that `may_fall_back`
+        reads it directly.
         """
-        if self.kubeconfig and self.cluster not in ("", KUBERNETES):
-            raise click.UsageError(f"--kubeconfig goes with --cluster {KUBERNETES}, not with files")
-        is_asked_for = self.cluster == KUBERNETES or bool(self.kubeconfig)
-        if is_asked_for and self.server:
-            flag = f"--cluster {KUBERNETES}" if self.cluster else "--kubeconfig"
+        if flag := self._direct_flag():
+            return self._direct(flag, environment, timeout, everywhere=everywhere)
+        if is_plugin and not (self.cluster or self.server or settings.names_server(environment, self.context)):
+            # A --context that Berth's configuration does not define names a kubeconfig context.
+            is_listening = not self.context and _accepts(settings.DEFAULT_SERVER)
+            refusal = _other_cluster(environment, timeout) if is_listening else ""
+            if refusal and not may_fall_back:
+                raise CliError(refusal)
+            if may_fall_back and (refusal or not is_listening):
+                source = Kubernetes("", self.context or "", everywhere, is_fallback=True, refusal=refusal)
+                return self._of_kubeconfig(source, environment, timeout)
+        given = {"server": self.server, "namespace": self.namespace}
+        return Session(settings.settings_from(environment, given, self.context), timeout, self.cluster)
+
+    def _direct_flag(self) -> str:
+        """Return the flag that asks to read the cluster of a kubeconfig, if there is one."""
+        flags = {
+            f"--cluster {KUBERNETES}": self.cluster == KUBERNETES,
+            "--kubeconfig": self.kubeconfig,
+            "--as": self.as_user,
+            "--as-group": self.as_groups,
+        }
+        return next((flag for flag, is_given in flags.items() if is_given), "")
+
+    def _direct(self, flag: str, environment: Mapping[str, str], timeout: float, *, everywhere: bool) -> Session:
+        if self.cluster not in ("", KUBERNETES):
+            raise click.UsageError(f"{flag} goes with --cluster {KUBERNETES}, not with files")
+        if self.server:
             raise click.UsageError(f"{flag} reads the cluster without a server: leave out --server")
-        if not is_asked_for and not (may_fall_back and self._has_no_server(environment)):
-            given = {"server": self.server, "namespace": self.namespace}
-            return Session(settings.settings_from(environment, given, self.context), timeout, self.cluster)
-        source = Kubernetes(self.kubeconfig, self.context or "", everywhere, is_fallback=not is_asked_for)
-        of_context = _context_namespace(source)
+        if self.as_groups and not self.as_user:
+            raise click.UsageError("--as-group needs --as")
+        source = Kubernetes(
+            self.kubeconfig, self.context or "", everywhere, as_user=self.as_user, as_groups=self.as_groups
+        )
+        return self._of_kubeconfig(source, environment, timeout)
+
+    def _of_kubeconfig(self, source: Kubernetes, environment: Mapping[str, str], timeout: float) -> Session:
+        of_context = _context_namespace(source) if self.needs_namespace else ""
         namespace = self.namespace or environment.get("BERTH_NAMESPACE") or of_context or settings.DEFAULT_NAMESPACE
         return Session(settings.Settings(settings.DEFAULT_SERVER, namespace), timeout, KUBERNETES, source)
 
-    def _has_no_server(self, environment: Mapping[str, str]) -> bool:
-        if self.cluster or self.server or settings.names_server(environment, self.context):
-            return False
-        # A --context that Berth's configuration does not define names a kubeconfig context. In that case do not try the
-        # local server, because it may serve a different cluster.
-        return bool(self.context) or not _accepts(settings.DEFAULT_SERVER)
+
+def _other_cluster(environment: Mapping[str, str], timeout: float) -> str:
+    """Return why the server at the default address must not answer for the kubeconfig; empty if it may."""
+    files = environment.get("KUBECONFIG") or str(Path(environment.get("HOME", ""), ".kube", "config"))
+    if not any(Path(file).is_file() for file in files.split(os.pathsep)):
+        return ""
+    local = settings.settings_from(environment, {"server": settings.DEFAULT_SERVER}, None)
+    try:
+        cluster = Session(local, timeout, is_quiet=True).call(lambda client: client.server_info()).cluster
+    except CliError:
+        return _REFUSAL.format(address=local.server, serves="does not say which cluster it follows")
+    if cluster.api_server:
+        try:
+            if asyncio.run(embedded.is_cluster_of("", "", api_server=cluster.api_server, uid=cluster.uid)):
+                return ""
+        except embedded.EmbeddedError:
+            return ""  # without the server's package, nothing else can answer
+    served = printable(cluster.api_server or cluster.name)
+    serves = f"serves {served}" if served else "does not say which cluster it follows"
+    return _REFUSAL.format(address=local.server, serves=serves)
 
 
 def _context_namespace(source: Kubernetes) -> str:

@@ -55,6 +55,10 @@ class Progress:
         """Print a note on standard error, above the progress line."""
         self._print(f"note: {printable(line)}")
 
+    def mention(self, line: str) -> None:
+        """Print a faint line on standard error, above the progress line."""
+        self._print(line if os.environ.get("NO_COLOR") else click.style(line, dim=True))
+
     def warn(self, line: str) -> None:
         """Print a warning on standard error, above the progress line."""
         self._print(f"warning: {line}")

@@ -14,6 +14,7 @@ import click
 from berth.cli import options
 from berth.cli.dashboard import Frame, lines_of
 from berth.cli.failures import failure_of, optional
+from berth.cli.lookup import listed_kinds
 from berth.cli.printing import print_lines
 from berth.cli.session import Session
 
@@ -69,12 +70,14 @@ class _Sampler:
         from berth import listing  # noqa: PLC0415 - used when a server is called
 
         frame, namespace = Frame(await client.server_info(), self._namespace), self._namespace
-        if any(each.kind == "Run" for each in frame.info.views):
+        if "Run" in listed_kinds(frame.info):
             with optional(frame.notes, "Runtime Pods"):
                 frame.candidates += [each async for each in listing.candidates(client, namespace=namespace)]
         if "pods" in frame.info.counts:
             with optional(frame.notes, "Nodes"):
                 frame.candidates += [each async for each in listing.candidates(client, kind="Pod")]
+        else:
+            frame.notes.append("Not shown: Pods and Nodes, which this server does not watch.")
         with optional(frame.notes, "the queue"):
             page = await client.list_pending(namespace=namespace, page_size=listing.PAGE, include_unqueued=True)
             frame.pending += page.items

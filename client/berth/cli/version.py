@@ -22,6 +22,9 @@ def version(session: Session, *, alone: bool) -> None:
     click.echo(f"client: {version_of('berth-scheduler')}")
     if alone:
         return
+    if session.kubernetes is not None and session.kubernetes.is_fallback:
+        click.echo("server: none found, so other commands read the cluster of your kubeconfig")
+        return
     if session.cluster:
         click.echo("server: none, because --cluster answers in this process")
         return

@@ -1,12 +1,16 @@
 """`berth why`: prints the server's explanation of a pending item or group, or of everything that is pending."""
 
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import chain
 from typing import TYPE_CHECKING
 
 import click
 
 from berth.cli import inputs, options, subjects
+from berth.cli.failures import CliError, ServerError
 from berth.cli.manifests import needs_simulation, single_items, subjects_of, tree_of
-from berth.cli.printing import print_data, print_lines
+from berth.cli.printing import fields_of, print_data, print_lines
 from berth.cli.session import Session
 
 if TYPE_CHECKING:
@@ -19,6 +23,7 @@ Examples:
   berth why -A                               everything that is Pending, by cause
   berth why train-7 -n team-a                a Run, Pod or group with this name
   berth why deployment/web                   the Pending Pods of a workload
+  berth why pod web-1 web-2                  several Pods, as in kubectl
   berth why pod/web-1 --cluster kubernetes   without a server
   berth why group/training                   a PodGroup or a CompositePodGroup
   berth why -f run.yaml --exit-code          manifests; exit with 3 unless all fit
@@ -26,7 +31,7 @@ Examples:
 
 
 @click.command(epilog=_EXAMPLES)
-@click.argument("item", type=subjects.subject, metavar="[[KIND/]NAME]", required=False)
+@click.argument("item", nargs=-1, callback=subjects.parse, metavar="[[KIND/]NAME... | KIND NAME...]")
 @inputs.workload_options
 @options.namespaced
 @options.all_namespaces
@@ -37,7 +42,7 @@ Examples:
 @options.reads
 def why(
     session: Session,
-    item: tuple[str, str] | None,
+    item: Sequence[tuple[str, str]],
     files: tuple[str, ...],
     kinds: str,
     selector: str,
@@ -53,43 +58,78 @@ def why(
     Without a name, group all Pending Pods and Runs of any scheduler by cause. KIND is run, pod, group, or a workload
     such as deployment, statefulset or job. If evictions would help, the answer names the victims.
     """
-    is_overview = not files and (item is None or subjects.is_workload(item))
-    if (everywhere or selector) and not is_overview:
+    if (everywhere or selector) and (files or not all(map(subjects.is_workload, item))):
         raise click.UsageError("-A and -l cannot be used with -f or the name of one Run, Pod or group")
-    if files and item is not None:
+    if files and item:
         raise click.UsageError("name one item, or give its manifest with -f")
     application = inputs.application_of(session, files, kinds)
-    if files:
-        answer = _of_files(session, application, profile)
-    elif item is None or is_overview:
-        answer = _overview(session, "" if everywhere else session.settings.namespace, selector, item, profile)
-    else:
-        answer = _one(session, item, profile)
+    question = _Question(session, "" if everywhere else session.settings.namespace, selector, profile)
+    answer, errors = (_of_files(session, application, profile), []) if files else question.answer(item)
     if form == "text":
         print_lines(answer.lines)
     else:
         print_data(answer.data, form)
+    for error in errors:
+        session.failure(error).show()
+    if errors:
+        raise click.exceptions.Exit(1)
     inputs.finish(answer.verdict, answer.data, application, exit_code=exit_code, strict=strict)
 
 
-def _overview(
-    session: Session, namespace: str, selector: str, workload: tuple[str, str] | None, profile: str
-) -> "Explanation":
-    from berth.cli.explanation import explained_pending  # noqa: PLC0415 - imports gRPC
+@dataclass(frozen=True, slots=True)
+class _Question:
+    """A question about things that exist. An empty `namespace` means all namespaces."""
 
-    session = session.about("Pod") if workload else session
-    return session.call(
-        lambda client: explained_pending(client, session, namespace, selector, "/".join(workload or ()), profile)
-    )
+    session: Session
+    namespace: str
+    selector: str
+    profile: str
 
+    def answer(self, named: Sequence[tuple[str, str]]) -> "tuple[Explanation, list[CliError]]":
+        """Explain what is named, or else all that is Pending. Of several names, each unknown one gives an error."""
+        session = self.session.about(*dict.fromkeys(chain.from_iterable(map(self._subjects, named))))
+        if len(named) > 1:
+            return session.call(lambda client: self._several(client, named))
+        return session.call(lambda client: self._one(client, named[0] if named else None)), []
 
-def _one(session: Session, item: tuple[str, str], profile: str) -> "Explanation":
-    from berth.cli.explanation import explained, explained_name  # noqa: PLC0415 - imports gRPC
+    def _subjects(self, named: tuple[str, str]) -> Sequence[str]:
+        if named[0] == options.ANY_KIND:
+            return ()
+        if subjects.is_workload(named):
+            return ("Pod",)
+        return subjects_of(named if options.is_group(named) else self.session.item(*named))
 
-    if item[0] == subjects.ANY_KIND:
-        return session.call(lambda client: explained_name(client, session, item[1], profile))
-    asked = item if options.is_group(item) else session.item(*item)
-    return session.about(*subjects_of(asked)).call(lambda client: explained(client, session, asked, profile))
+    async def _one(self, client: "Client", named: tuple[str, str] | None) -> "Explanation":
+        from berth.cli.explanation import explained, explained_name, explained_pending  # noqa: PLC0415 - imports gRPC
+
+        if named is None or subjects.is_workload(named):
+            workload = "/".join(named or ())
+            return await explained_pending(client, self.session, self.namespace, self.selector, workload, self.profile)
+        if named[0] == options.ANY_KIND:
+            return await explained_name(client, self.session, named[1], self.profile)
+        asked = named if options.is_group(named) else self.session.item(*named)
+        return await explained(client, self.session, asked, self.profile)
+
+    async def _several(
+        self, client: "Client", named: Sequence[tuple[str, str]]
+    ) -> "tuple[Explanation, list[CliError]]":
+        from berth.cli.explanation import Explanation  # noqa: PLC0415 - imports gRPC
+        from berth.cli.verdicts import first_negative  # noqa: PLC0415 - imports gRPC
+        from berth.errors import BerthError  # noqa: PLC0415 - imports gRPC
+
+        answers: list[Explanation] = []
+        errors: list[CliError] = []
+        for subject in named:
+            try:
+                answers.append(await self._one(client, subject))
+            except (BerthError, ServerError) as error:
+                if error.reason != "UNKNOWN_ITEM":
+                    raise
+                errors.append(ServerError(error.reason, error.message))
+        lines = [line for answer in answers for line in ("", *answer.lines)][1:]
+        verdict = first_negative(answer.verdict for answer in answers)
+        data = {"items": [answer.data for answer in answers], "verdict": fields_of(verdict)}
+        return Explanation(lines, data, verdict), errors
 
 
 def _of_files(session: Session, application: "Application", profile: str) -> "Explanation":

@@ -11,6 +11,7 @@ from markupsafe import Markup
 
 from berth import amounts
 from berth.cli import matrices
+from berth.cli.all_clear import all_clear
 from berth.cli.item_text import caveat
 from berth.cli.pending_text import counted
 from berth.cli.table import cut
@@ -68,5 +69,5 @@ def _environment() -> Environment:
     )
     environment.globals |= {"url": url, "object_url": object_url, "percent": percent, "counted": counted}
     environment.globals |= {"span": span, "amounts": amounts, "matrices": matrices, "layout": cluster_map}
-    environment.filters |= {"breakable": _breakable, "cut": cut, "caveat": caveat}
+    environment.filters |= {"breakable": _breakable, "cut": cut, "caveat": caveat, "all_clear": all_clear}
     return environment

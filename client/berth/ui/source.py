@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Hashable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from pathlib import PurePath
 from typing import Any, Final, Generic, TypeVar
 
 from berth.cli.session import Session
@@ -56,6 +57,8 @@ class Source:
         self.namespace = namespace
         self.warnings = [] if warnings is None else warnings
         self.clock = clock
+        self.name = ""
+        """What the header calls the cluster. It is known after `info`."""
         self.read_at = clock()
         """When a snapshot was read."""
         self._reloaded = AsyncExitStack()
@@ -98,6 +101,8 @@ class Source:
         """Return the server's description. It is read rarely, because the server counts all its objects."""
         info = (await self.read("info", self.client.server_info, at_least=_INFO_SECONDS, rest=300)).value
         self._objects = sum(view.objects for view in info.views)
+        is_files = self.session.cluster and self.session.kubernetes is None
+        self.name = PurePath(self.session.source(info)).name if is_files else self.session.source(info)
         return info
 
     async def now(self) -> datetime:

@@ -1354,10 +1354,14 @@ class ExplainPendingResponse(_message.Message):
     SELECTED_FIELD_NUMBER: _builtins.int
     VERDICT_FIELD_NUMBER: _builtins.int
     NOTES_FIELD_NUMBER: _builtins.int
+    KINDS_FIELD_NUMBER: _builtins.int
+    INCOMPLETE_FIELD_NUMBER: _builtins.int
     pending: _builtins.int
     """The number of Pending items, including those of the causes that are left out."""
     selected: _builtins.int
     """The number of items that the request selects, in any phase."""
+    incomplete: _builtins.bool
+    """Whether `pending` may be too low, because Pods were not looked at or the namespace does not exist. `notes` says why."""
     @_builtins.property
     def causes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingCause]:
         """At most 50 causes: first those whose items do not fit, and among them those with the most items."""
@@ -1370,6 +1374,10 @@ class ExplainPendingResponse(_message.Message):
     def notes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Sentences that qualify the whole answer, such as a kind of object that a dump lacks."""
 
+    @_builtins.property
+    def kinds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The kinds of items that were looked at: `Pod`, `Run` or both."""
+
     def __init__(
         self,
         *,
@@ -1378,10 +1386,12 @@ class ExplainPendingResponse(_message.Message):
         selected: _builtins.int = ...,
         verdict: _resources_pb2.Verdict | None = ...,
         notes: _abc.Iterable[_builtins.str] | None = ...,
+        kinds: _abc.Iterable[_builtins.str] | None = ...,
+        incomplete: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "notes", b"notes", "pending", b"pending", "selected", b"selected", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "incomplete", b"incomplete", "kinds", b"kinds", "notes", b"notes", "pending", b"pending", "selected", b"selected", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1598,6 +1608,7 @@ class GetServerInfoResponse(_message.Message):
     COUNTS_FIELD_NUMBER: _builtins.int
     BRAKE_FIELD_NUMBER: _builtins.int
     AS_OF_FIELD_NUMBER: _builtins.int
+    CLUSTER_FIELD_NUMBER: _builtins.int
     version: _builtins.str
     instance: _builtins.str
     leader: _builtins.bool
@@ -1617,6 +1628,8 @@ class GetServerInfoResponse(_message.Message):
     def as_of(self) -> _timestamp_pb2.Timestamp:
         """For a cluster loaded from files, the time against which freshness is evaluated."""
 
+    @_builtins.property
+    def cluster(self) -> Global___ClusterInfo: ...
     def __init__(
         self,
         *,
@@ -1630,11 +1643,42 @@ class GetServerInfoResponse(_message.Message):
         counts: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         brake: _builtins.str = ...,
         as_of: _timestamp_pb2.Timestamp | None = ...,
+        cluster: Global___ClusterInfo | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of", "cluster", b"cluster"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of", "brake", b"brake", "counts", b"counts", "generation", b"generation", "instance", b"instance", "leader", b"leader", "profiles", b"profiles", "synced", b"synced", "version", b"version", "views", b"views"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of", "brake", b"brake", "cluster", b"cluster", "counts", b"counts", "generation", b"generation", "instance", b"instance", "leader", b"leader", "profiles", b"profiles", "synced", b"synced", "version", b"version", "views", b"views"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GetServerInfoResponse: _TypeAlias = GetServerInfoResponse  # noqa: Y015
+
+@_typing.final
+class ClusterInfo(_message.Message):
+    """The cluster that a server answers about."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    API_SERVER_FIELD_NUMBER: _builtins.int
+    UID_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The kubeconfig context, or the files. Empty for the cluster in which the server runs."""
+    api_server: _builtins.str
+    """The URL of the API server. Empty for a cluster from files."""
+    uid: _builtins.str
+    """The UID of the namespace kube-system, which identifies a cluster. Empty unless the server watches Namespaces."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        api_server: _builtins.str = ...,
+        uid: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["api_server", b"api_server", "name", b"name", "uid", b"uid"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClusterInfo: _TypeAlias = ClusterInfo  # noqa: Y015

@@ -140,3 +140,5 @@ class ExplainPendingResult:
     selected: int
     verdict: Verdict = PLACED
     notes: Sequence[str] = ()
+    kinds: Sequence[str] = ()
+    incomplete: bool = False

@@ -42,6 +42,15 @@ class ViewInfo:
 
 
 @dataclass(frozen=True, slots=True)
+class ClusterInfo:
+    """The cluster that the server answers about. `api_server` is empty for files."""
+
+    name: str = ""
+    api_server: str = ""
+    uid: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class ServerInfo:
     """The version, role and state of the replica that answered."""
 
@@ -55,3 +64,4 @@ class ServerInfo:
     counts: Mapping[str, int]
     brake: str = ""
     as_of: datetime | None = None
+    cluster: ClusterInfo | None = None

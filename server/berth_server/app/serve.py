@@ -16,6 +16,7 @@ import structlog
 import uvloop
 
 from berth_server.app.demo.console import Console
+from berth_server.app.demo.welcome import welcome
 from berth_server.app.extender import ExtenderParts, build_extension
 from berth_server.app.leadership import Candidacy, Lead, drive, keep_health
 from berth_server.app.stopping import Stopping, listen_for_signals
@@ -45,7 +46,8 @@ OPEN_FILES: Final = 65_536
 
 def serve(settings: Settings, config: Config) -> None:
     """Serve until SIGINT or SIGTERM. Raises StartError for problems that the operator can fix."""
-    configure_logging(settings.log_format)
+    level = "warning" if settings.welcome else "info"  # log lines would scroll the one screen away
+    configure_logging(settings.log_format, level=level)
     log = structlog.get_logger()
     _raise_file_limit()
     try:
@@ -74,7 +76,9 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
         reading.enter_context(reading_much())
         parts = build_parts(settings, config, log)
         if parts.tracer is not None:
-            configure_logging(settings.log_format, trace_id=parts.tracer.trace_id)
+            configure_logging(
+                settings.log_format, level="warning" if settings.welcome else "info", trace_id=parts.tracer.trace_id
+            )
             stack.callback(parts.tracer.close)
         server = build_server(
             settings.listen,
@@ -152,6 +156,8 @@ async def _run_until(
     if settings.show:
         console = Console(service, parts.inspector, parts.origin, server.addresses, live=parts.play is not None)
         ended_first.append(supervised("console", console.run(driven=driver is not None)))
+    if settings.welcome:
+        ended_first.append(supervised("welcome", welcome(service, parts.inspector, server.addresses)))
     await stopping.wait()
     log.info("stopping")
     await _cancel(ended_first)

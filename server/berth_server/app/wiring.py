@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from prometheus_client import CollectorRegistry
 
 from berth_server.api.ports import NoEvents, Recorder, Store
+from berth_server.api.server_info import ClusterInfo
 from berth_server.app.decision_log import log_decisions
 from berth_server.app.demo.kubelet import Kubelet
 from berth_server.app.demo.play import Play
@@ -108,6 +109,12 @@ class ClusterAccess:
     candidacy: Candidacy | None = None
     recorder: Recorder = field(default_factory=NoEvents)
     background: Mapping[str, Background] = field(default_factory=dict)
+    named: ClusterInfo = field(default_factory=ClusterInfo)
+    """What `info` returns if there is no connection."""
+
+    def info(self) -> ClusterInfo:
+        """Describe the cluster. A connection must be open."""
+        return self.named if self.connection is None else ClusterInfo(self.connection.context, self.connection.server)
 
 
 def kinds_of(settings: Settings, config: Config) -> tuple[Kind, ...]:
@@ -227,7 +234,7 @@ def build_parts(
         background["decision log"] = lambda: log_decisions(service, log)
     return Parts(
         service,
-        Inspector(service, config, cluster.standing_at, RECORDS),
+        Inspector(service, config, cluster.standing_at, RECORDS, cluster.info),
         metrics,
         registry,
         cluster.origin,
@@ -343,7 +350,8 @@ def _from_files(
     if settings.play is not None:
         background["kubelet"] = Kubelet(store, clock, duration=settings.play).run
     standing_at = None if loaded.live else loaded.as_of
-    return ClusterAccess(store, _origin(settings, loaded), standing_at, play, background=background)
+    origin, named = _origin(settings, loaded), ClusterInfo(settings.cluster)
+    return ClusterAccess(store, origin, standing_at, play, background=background, named=named)
 
 
 def _tracer(settings: Settings) -> OtelTracer | None:

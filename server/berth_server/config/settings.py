@@ -183,6 +183,9 @@ class Settings:
         "", parse_text, "NAME", "The profile whose custom plugins the extender runs (default: the first)."
     )
     show: bool = option(False, _truth, "", "Print placements and pending work at startup.", in_file=False, is_flag=True)
+    welcome: bool = option(
+        False, _truth, "", "Print what waits and commands to try; log only warnings.", in_file=False, is_flag=True
+    )
 
     @property
     def reviews_callers(self) -> bool:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Iterable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime
 from importlib.metadata import version as version_of
@@ -12,11 +12,12 @@ from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, ExplainRequest, ExplainResult
 from berth_server.api.paging import ListQuery
 from berth_server.api.requests import ReadOptions
-from berth_server.api.server_info import PluginInfo, ProfileInfo, ServerInfo, ViewInfo
+from berth_server.api.server_info import ClusterInfo, PluginInfo, ProfileInfo, ServerInfo, ViewInfo
 from berth_server.config.file import Config
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import Profile
 from berth_server.groups.model.rank import rank_of
+from berth_server.inspection import scope
 from berth_server.inspection.explain.explainer import Explainer
 from berth_server.inspection.explain.pending import PendingExplainer
 from berth_server.inspection.group_list import summaries
@@ -44,13 +45,19 @@ class Inspector:
     """Implements `ports.Inspection`."""
 
     def __init__(
-        self, service: PlacementService, config: Config, as_of: datetime | None, dump_records: Registry
+        self,
+        service: PlacementService,
+        config: Config,
+        as_of: datetime | None,
+        dump_records: Registry,
+        cluster: Callable[[], ClusterInfo] = ClusterInfo,
     ) -> None:
         """`as_of` is the frozen time of a cluster loaded from files. Dumps include `config`, for replay."""
         self._service = service
         self._config = config
         self._as_of = as_of
         self._dump_records = dump_records
+        self._cluster = cluster
         self._simulator = Simulator(service.reader)
         self._explainer = Explainer(service.reader, service.reservations, service.queue, service.breaker, as_of)
         self._pending = PendingExplainer(service, self._explainer)
@@ -61,7 +68,10 @@ class Inspector:
 
     async def explain_pending(self, request: ExplainPendingRequest) -> ExplainPendingResult:
         """See ports.Inspection."""
-        return await self._pending.explain(request)
+        answer = await self._pending.explain(request)
+        unseen = list(scope.blind_spots(self._service, request.namespace, has_items=answer.selected > 0))
+        kinds = scope.listed_kinds(self._service)
+        return replace(answer, notes=[*unseen, *answer.notes], kinds=kinds, incomplete=bool(unseen))
 
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
         """See ports.Inspection."""
@@ -202,6 +212,7 @@ class Inspector:
             counts=counts,
             brake=service.breaker.reason(),
             as_of=self._as_of,
+            cluster=replace(self._cluster(), uid=scope.cluster_uid(service)),
         )
 
     async def decisions(self, request: DecisionsRequest) -> DecisionsResult:

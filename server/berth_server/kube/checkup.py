@@ -56,6 +56,10 @@ class Checkup:
         stamp = None if answer.date is None else parsedate_to_datetime(answer.date)
         return str(_decoded(answer).get("gitVersion")), None if stamp is None else micros(stamp.isoformat())
 
+    async def cluster_uid(self) -> str:
+        """Return the UID of the namespace kube-system, which identifies the cluster."""
+        return str(_decoded(await self._get("/api/v1/namespaces/kube-system"))["metadata"]["uid"])
+
     async def may(self, right: NeededRight) -> bool:
         """Whether this process has that right."""
         attributes = {"verb": right.verb, "group": right.api.group, "resource": right.api.plural}

@@ -6,6 +6,7 @@ import pytest
 import yaml
 
 from berth.cli.session import Session
+from berth.v1.inspection_service_pb2 import ClusterInfo, GetServerInfoResponse
 from tests.unit.cli.asking import berth
 
 KUBECONFIG = {
@@ -68,6 +69,7 @@ CHOICES = {
     "no-namespace": ("berth why a --cluster kubernetes --context plain", {}, ("kube plain", "default")),
     "namespace-option": ("berth why a --cluster kubernetes -n x", {"BERTH_NAMESPACE": "y"}, ("kube", "x")),
     "namespace-variable": ("berth why a --cluster kubernetes", {"BERTH_NAMESPACE": "y"}, ("kube", "y")),
+    "impersonation-implies-it": ("berth why a --as dev", {}, ("kube", "of-dev")),
     "plugin": (f"{PLUGIN} why a", {}, ("kube", "of-dev")),
     "plugin-kube-context": (f"{PLUGIN} why a --context prod", {}, ("kube prod", "of-prod")),
     "plugin-berth-context": (f"{PLUGIN} why a --context prod", {"config": PROD}, ("prod:1", "ours")),
@@ -91,12 +93,45 @@ def test_choice(chosen, line, given, want):
     assert chosen(line, **given) == want
 
 
-@pytest.mark.parametrize(
-    ("flags", "want"), [("", ("default server", "default")), ("--context prod", ("kube prod", "of-prod"))]
-)
-def test_plugin_prefers_a_server_at_the_default_address(chosen, default_address, flags, want):
+OURS, THEIRS = ClusterInfo(api_server="https://ours"), ClusterInfo(api_server="https://theirs")
+DEMO = ClusterInfo(name="demo.yaml")
+SERVER, DIRECT = ("default server", "default"), ("kube", "of-dev")
+LISTENING = {
+    "same-cluster": ("why a", OURS, {}, SERVER),
+    "same-cluster-write": ("bind a b", OURS, {}, SERVER),
+    "kubeconfig-context": ("why a --context prod", OURS, {}, ("kube prod", "of-prod")),
+    "other-cluster": ("why a", THEIRS, {}, DIRECT),
+    "demo": ("why a", DEMO, {}, DIRECT),
+    "older-server": ("why a", ClusterInfo(), {}, DIRECT),
+    "demo-without-a-kubeconfig": ("why a", DEMO, {"KUBECONFIG": None}, SERVER),
+    "demo-named": ("why a -s 127.0.0.1:1", DEMO, {}, SERVER),
+    "write": ("bind a b", DEMO, {}, "serves demo.yaml; to use it anyway, add --server"),
+    "reserving-plan": ("plan a", THEIRS, {}, "serves https://theirs; to use it anyway"),
+    "watch": ("get pods -w", DEMO, {}, "serves demo.yaml"),
+    "dump": ("dump -", ClusterInfo(), {}, "does not say which cluster it follows"),
+}
+
+
+@pytest.mark.parametrize(("line", "serves", "given", "want"), LISTENING.values(), ids=LISTENING)
+def test_plugin_uses_an_unnamed_server_only_for_its_cluster(
+    chosen, default_address, monkeypatch, line, serves, given, want
+):
+    async def is_cluster_of(*_, api_server, uid):
+        return api_server == OURS.api_server
+
+    record = Session._run
+    probed = GetServerInfoResponse(cluster=serves)
+    monkeypatch.setattr(Session, "_run", lambda session, *rest: probed if session.is_quiet else record(session, *rest))
+    monkeypatch.setattr("berth.embedded.is_cluster_of", is_cluster_of)
     default_address.listen()
-    assert chosen(f"{PLUGIN} why a {flags}") == want
+    got = chosen(f"{PLUGIN} {line}", **given)
+    assert got == want if isinstance(want, tuple) else got[0] == 1 and want in got[1]
+
+
+@pytest.mark.usefixtures("default_address")
+def test_plugin_prints_its_version_without_a_server_or_a_kubeconfig():
+    result = berth("version", program=PLUGIN)
+    assert (result.exit_code, result.stdout.splitlines()[1].partition(",")[0]) == (0, "server: none found")
 
 
 REFUSALS = {
@@ -107,6 +142,9 @@ REFUSALS = {
     "watch": ("berth get pods -w --cluster kubernetes", 2, "-w needs a server"),
     "with-server": ("berth why a --cluster kubernetes -s s:1", 2, "leave out --server"),
     "with-files": ("berth why a --cluster x.yaml --kubeconfig {kube}", 2, "goes with --cluster kubernetes"),
+    "as-with-server": ("berth why a --as dev -s s:1", 2, "--as reads the cluster without a server"),
+    "as-with-files": ("berth why a --as dev --cluster x.yaml", 2, "--as goes with --cluster kubernetes"),
+    "group-alone": ("berth why a --as-group devs", 2, "--as-group needs --as"),
     "no-file": ("berth why a --kubeconfig {kube}.gone", 1, "there is no kubeconfig file"),
     "no-context": ("berth why a --cluster kubernetes --context x", 1, "there is no context 'x'"),
     "plugin-no-context": (f"{PLUGIN} why a --context x", 1, "found no Berth server, and cannot read the cluster"),

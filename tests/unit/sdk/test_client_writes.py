@@ -1,6 +1,7 @@
 """The client's writing calls against a whole server in process: plan, reserve, renew, release, bind, and the lists."""
 
 from collections.abc import AsyncIterator
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -86,3 +87,48 @@ async def test_pending_lists_what_waits(client: berth.Client) -> None:
     positions = [row.position for row in listed.items]
     assert positions == sorted(positions)
     assert {row.item.name for row in listed.items} >= {"render-news", "cdn-warmer"}
+
+
+async def _by_name(client, item):
+    return await client.reserve(item, "python-1", hold="60s")
+
+
+async def _by_row(client, item):
+    return (await client.reserve(item, (await client.score(item)).rows[0], hold=timedelta(minutes=1))).reservation
+
+
+async def _by_plan(client, item):
+    return await client.plan(item, hold="1m", max_view_age="1h")
+
+
+async def _by_outcome(client, item):
+    return berth.outcome(await client.plan(item, hold=60))
+
+
+@pytest.mark.parametrize("reserve", [_by_name, _by_row, _by_plan, _by_outcome])
+async def test_what_one_call_returns_is_an_argument_of_the_next(client, reserve):
+    (row,) = (await client.list_runs(namespace="data", names=["etl-orders"])).runs
+    assert await client.release(await reserve(client, row))
+    reserved = await reserve(client, row)
+    (held,) = (await client.list_reservations()).reservations
+    assert held.held_until.seconds - held.created_at.seconds == pytest.approx(60, abs=1)
+    assert (await client.bind(reserved)).candidate == held.candidate
+
+
+MISTAKES = {
+    "hold": (lambda client, item: client.plan(item, hold="soon"), ValueError, "hold must be seconds"),
+    "hold-type": (lambda client, item: client.plan(item, hold=[1]), TypeError, "hold must be seconds"),
+    "candidate": (lambda client, item: client.reserve(item, "gone"), ValueError, "no Node or Runtime Pod named 'gone'"),
+    "item-alone": (lambda client, item: client.bind(item), TypeError, "expected a reservation"),
+    "no-reservation": (
+        lambda client, _: client.bind(placement_pb.PlanResponse(fits={})),
+        ValueError,
+        "reserved nothing",
+    ),
+}
+
+
+@pytest.mark.parametrize(("call", "error", "want"), MISTAKES.values(), ids=MISTAKES)
+async def test_a_wrong_argument_says_what_is_wanted(client, call, error, want):
+    with pytest.raises(error, match=want):
+        await call(client, await item_of(client, WAITING))

@@ -7,6 +7,7 @@ nothing.
 import asyncio
 import json
 import os
+import shlex
 import shutil
 import sys
 import textwrap
@@ -58,6 +59,18 @@ def say(line: str) -> None:
     print(line, flush=True)  # noqa: T201 -- this is what --show is for
 
 
+async def until_quiet(service: PlacementService) -> None:
+    """Wait until the queue is idle, for at most QUIET_LIMIT seconds."""
+
+    def is_busy() -> bool:
+        return not service.work.is_idle() or any(held.state is not State.PRE_BINDING for held in service.reservations)
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(QUIET_LIMIT):
+            while is_busy():  # noqa: ASYNC110 -- no event signals an idle queue
+                await asyncio.sleep(QUIET_SECONDS)
+
+
 class Console:
     """Prints the state of the cluster through `out`. Call `run` only once."""
 
@@ -85,7 +98,7 @@ class Console:
         `driven` is true if the scheduling loop runs. If it does not, the tables show where each pending Run would go.
         """
         if driven:
-            await self._quiet()
+            await until_quiet(self._service)
         items, groups = await self._items(), await roots(self._service.kinds, self._inspector)
         await self._picture(items, groups, driven=driven)
         seen = ""
@@ -100,17 +113,6 @@ class Console:
             clock = time.strftime("%H:%M:%S")
             for line in (*news(before, items, clock), *(f"{clock}  {each}" for each in started(groups_before, groups))):
                 self._out(line)
-
-    async def _quiet(self) -> None:
-        """Wait until the queue is idle, for at most QUIET_LIMIT seconds."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(QUIET_LIMIT):
-                while self._busy():  # noqa: ASYNC110 -- no event signals an idle queue
-                    await asyncio.sleep(QUIET_SECONDS)
-
-    def _busy(self) -> bool:
-        service = self._service
-        return not service.work.is_idle() or any(each.state is not State.PRE_BINDING for each in service.reservations)
 
     async def _items(self) -> Items:
         found: list[results.ItemSummary] = []
@@ -202,7 +204,7 @@ class Console:
         return f"{why.why.value}: " if isinstance(why, Ineligible) else ""
 
     def _invitation(self, item: results.ItemSummary, *, waits: bool) -> str:
-        command, missing = _grpcurl()
+        command, missing = pasteable("grpcurl") or "grpcurl", not pasteable("grpcurl")
         ask = json.dumps(
             {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}}, separators=(",", ":")
         )
@@ -211,14 +213,8 @@ class Console:
         return (
             f"{why}. Ctrl-C stops the server.\n{hint}\n"
             f"  {command} -plaintext -d '{ask}' \\\n"
-            f"    {self._target()} berth.v1.PlacementService/Score\n"
+            f"    {target_of(self._addresses)} berth.v1.PlacementService/Score\n"
         )
-
-    def _target(self) -> str:
-        for address in self._addresses:
-            if isinstance(address, TcpAddress):
-                return str(address)
-        return str(self._addresses[0])
 
     def _table(self, head: Sequence[str], rows: Sequence[Sequence[str | list[str]]], *, left_out: int) -> None:
         """Print a table within WIDTH. The last column gets the remaining space, and may hold lists of names."""
@@ -280,9 +276,14 @@ def _key(item: results.ItemSummary) -> str:
     return f"{item.namespace}/{item.name}"
 
 
-def _grpcurl() -> tuple[str, bool]:
-    """Return the grpcurl command, and whether it is missing. The copy in the virtual environment is preferred."""
-    own = Path(sys.executable).parent / "grpcurl"
-    if os.access(own, os.X_OK):
-        return (str(own.relative_to(Path.cwd())) if own.is_relative_to(Path.cwd()) else str(own)), False
-    return "grpcurl", shutil.which("grpcurl") is None
+def target_of(addresses: Sequence[ListenAddress]) -> str:
+    """Return the address for clients, which is a TCP address if there is one."""
+    return str(next((address for address in addresses if isinstance(address, TcpAddress)), addresses[0]))
+
+
+def pasteable(program: str) -> str:
+    """Return how to run a program from here; empty if it is missing. The virtual environment's copy is preferred."""
+    own, on_path = Path(sys.executable).parent / program, shutil.which(program)
+    if os.access(own, os.X_OK) and on_path != str(own):
+        return shlex.quote(os.path.relpath(own) if own.is_relative_to(Path.cwd()) else str(own))
+    return program if on_path else ""

@@ -3,7 +3,7 @@
 The connection to the API server is closed before the service is built, so the service cannot write.
 """
 
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -11,6 +11,7 @@ from importlib.metadata import version as version_of
 from typing import Any, Final
 
 from berth_server.api.ports import KubeError, RefusedError
+from berth_server.api.server_info import ClusterInfo
 from berth_server.app.embedded.gaps import GapError, Gaps
 from berth_server.app.embedded.log import StdlibLog
 from berth_server.app.embedded.server import config_of, listening
@@ -42,6 +43,17 @@ def namespace_of(kubeconfig: str, context: str) -> str:
         raise StartError(str(error)) from None
 
 
+async def is_cluster_of(kubeconfig: str, context: str, api_server: str, uid: str) -> bool:
+    """Whether the context names that API server, or a cluster with that UID. False if it cannot be found out."""
+    try:
+        source = Source(kubeconfig, context, like_kubectl=True)
+        async with Connection(source, _USER_AGENT, may_write=lambda _: False) as connection:
+            # Behind a port-forward, a server knows its API server by an address inside the cluster.
+            return connection.server == api_server or (uid != "" and await Checkup(connection).cluster_uid() == uid)
+    except (CredentialsError, KubeError):
+        return False
+
+
 @asynccontextmanager
 async def serving(
     kubeconfig: str,
@@ -53,9 +65,11 @@ async def serving(
     progress: Callable[[str], None],
     config_file: str = "",
     scheduler_file: str = "",
+    as_user: str = "",
+    as_groups: Sequence[str] = (),
 ) -> AsyncIterator[tuple[str, list[str]]]:
     """See `berth.embedded.snapshot`. Raises StartError."""
-    source, total = Source(kubeconfig, context, like_kubectl=True), 0
+    source, total = Source(kubeconfig, context, like_kubectl=True, as_user=as_user, as_groups=tuple(as_groups)), 0
     warnings: list[str] = []
     given = config_of(config_file, scheduler_file, warnings.append)
 
@@ -68,6 +82,7 @@ async def serving(
     try:
         async with Connection(source, _USER_AGENT, may_write=lambda _: False) as connection:
             progress(f"connecting to {connection.server}")
+            named = ClusterInfo(connection.context, connection.server)
             _, server_time = await Checkup(connection).version()
             config = replace(given, groups=await _served_groups(connection))
             kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
@@ -84,7 +99,8 @@ async def serving(
     # Stop the clock at the API server's time. Otherwise heartbeats could expire while a large cluster is listed, or
     # appear expired because this machine's clock is wrong.
     as_of = datetime.now(UTC) if server_time is None else instant(server_time)
-    parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=ClusterAccess(store, f"a snapshot of {source}", as_of))
+    cluster = ClusterAccess(store, f"a snapshot of {source}", as_of, named=named)
+    parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=cluster)
     warnings += filter_warnings(parts.service.reader.engines)
     try:
         async with listening(parts, grace=1.0) as server:

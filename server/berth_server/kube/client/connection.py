@@ -147,6 +147,11 @@ class Connection:
         return self._current.credentials.server
 
     @property
+    def context(self) -> str:
+        """The name of the kubeconfig context. It is empty for the credentials of a Pod."""
+        return self._source.context
+
+    @property
     def _current(self) -> _Session:
         assert self._session is not None, "the connection is not open"
         return self._session

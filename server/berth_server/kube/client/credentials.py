@@ -63,6 +63,9 @@ class Source:
     context: str = ""
     like_kubectl: bool = False
     """Set for the CLI and the SDK, which share the user's files with kubectl. The server prefers its Pod."""
+    as_user: str = ""
+    as_groups: tuple[str, ...] = ()
+    """Whom to impersonate, as with kubectl's --as and --as-group. They replace the settings of the kubeconfig."""
     login: oidc.Login = field(default_factory=oidc.Login, compare=False, repr=False)
 
     @property
@@ -164,7 +167,7 @@ async def _of_context(context: Context, source: Source) -> Credentials:
         proxy=proxy_of(server, cluster.proxy_url),
         context=context.name,
         aged_at=identity.aged_at,
-        impersonation=_impersonation(context.user),
+        impersonation=_impersonation(context.user, source),
     )
 
 
@@ -232,10 +235,11 @@ def _bearer(token: str) -> str:
     return f"Bearer {token.strip()}"
 
 
-def _impersonation(user: KubeconfigUser) -> tuple[tuple[str, str], ...]:
-    headers = [("Impersonate-User", user.as_user)] if user.as_user else []
+def _impersonation(user: KubeconfigUser, source: Source) -> tuple[tuple[str, str], ...]:
+    as_user = source.as_user or user.as_user
+    headers = [("Impersonate-User", as_user)] if as_user else []
     headers += [("Impersonate-Uid", user.as_uid)] if user.as_uid else []
-    headers += [("Impersonate-Group", group) for group in user.as_groups]
+    headers += [("Impersonate-Group", group) for group in source.as_groups or user.as_groups]
     for name, values in user.as_user_extra.items():
         headers += [(f"Impersonate-Extra-{quote(name, safe='')}", value) for value in values]
     return tuple(headers)

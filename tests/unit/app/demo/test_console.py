@@ -3,17 +3,21 @@
 import asyncio
 import json
 import shlex
+import shutil
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
+import click
 import pytest
 
+from berth.cli import main
 from berth_server.api.ports import ObjectRef
 from berth_server.api.results import ItemSummary
 from berth_server.app.demo.console import WIDTH, Console, news
+from berth_server.app.demo.welcome import welcome
 from berth_server.app.wiring import Parts, build_parts
 from berth_server.config.addresses import TcpAddress, UnixAddress
 from berth_server.config.file import Config
@@ -252,3 +256,18 @@ def test_much_news_is_three_lines() -> None:
     assert len(lines) == 3
     assert max(len(line) for line in lines) <= WIDTH
     assert [line.endswith(" more") for line in lines] == [False, True, True]
+
+
+@pytest.mark.parametrize("address", [PORT, TcpAddress("127.0.0.1", 50052)], ids=["default", "other"])
+async def test_the_welcome_is_one_screen_of_commands_that_parse(address):
+    printed = []
+    async with placed() as parts:
+        await welcome(parts.service, parts.inspector, [address], printed.append)
+    lines = "\n".join(printed).splitlines()
+    assert len(lines) <= 24
+    commands = [shlex.split(line) for line in lines if "berth " in line and line.startswith("  ")]
+    assert [verb for _, verb, *_ in commands] == ["why", "why", "top", "ui"]
+    for program, verb, *words in commands:
+        assert shutil.which(program)
+        given = main.get_command(click.Context(main), verb).make_context(verb, words).params
+        assert given["server"] == (None if address == PORT else str(address))

@@ -1,0 +1,15 @@
+"""Words an overview in which nothing is Pending, so that it claims no more than the server has looked at."""
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from berth.v1.inspection_service_pb2 import ExplainPendingResponse
+
+
+def all_clear(answer: "ExplainPendingResponse", namespace: str, selector: str) -> str:
+    """Return the first line of an answer without Pending items. The answer's notes say what it leaves out."""
+    labels, where = " with these labels" if selector else "", f" in namespace {namespace}" if namespace else ""
+    kinds = answer.kinds or ("Pod", "Run")  # an older server does not say
+    if not answer.selected:
+        return f"There are no {' or '.join(f'{kind}s' for kind in kinds)}{labels}{where}."
+    return f"{'Nothing' if 'Pod' in kinds else 'No Run'}{labels} is Pending{where}."

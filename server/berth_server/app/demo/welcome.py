@@ -1,0 +1,57 @@
+"""The output of `--welcome`: one screen for a new user, with commands that work as they are printed."""
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from berth.channel import DEFAULT_TARGET
+from berth.cli.table import Table, cut
+from berth_server.api.explanation import ExplainPendingRequest, PendingCause
+from berth_server.api.ports import Inspection
+from berth_server.app.demo.console import pasteable, say, target_of, until_quiet
+from berth_server.config.addresses import ListenAddress
+from berth_server.placement.service import PlacementService
+
+WIDTH: Final = 100
+_CAUSES: Final = 6
+
+
+async def welcome(
+    service: PlacementService,
+    inspector: Inspection,
+    addresses: Sequence[ListenAddress],
+    out: Callable[[str], None] = say,
+) -> None:
+    """Print the screen once the queue is idle."""
+    await until_quiet(service)
+    info, waiting = await inspector.server_info(), await inspector.explain_pending(ExplainPendingRequest())
+    target = target_of(addresses)
+    # Most readers come with a Pod, and a Pod that does not fit has the most to explain.
+    causes = sorted(waiting.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))
+    out(f"Berth serves {info.cluster and info.cluster.name} on {target}. Ctrl-C stops it.\n")
+    if causes:
+        out(f"{waiting.pending} of {waiting.selected} Pods and Runs are Pending. For example:\n")
+        rows = [[_name(cause), cause.summary] for cause in causes[:_CAUSES]]
+        for line in Table(("ITEM", "CAUSE"), rows).lines(headers=False):
+            out(cut(f"  {line}", WIDTH))
+        out("")
+    for line in _suggestions(target, causes[0] if causes else None):
+        out(line)
+
+
+def _name(cause: PendingCause) -> str:
+    item = cause.items[0]
+    return f"{item.kind.lower()}/{item.name} -n {item.namespace}"
+
+
+def _suggestions(target: str, example: PendingCause | None) -> Iterator[str]:
+    server = "" if target == DEFAULT_TARGET else f" -s {target}"
+    yield "Try these in another terminal, in this folder:\n"
+    if berth := pasteable("berth"):
+        for words in ("why -A", *([f"why {_name(example)}"] if example else []), "top -A", "ui"):
+            yield f"  {berth} {words}{server}"
+    if example and (grpcurl := pasteable("grpcurl")):
+        item = example.items[0]
+        request = {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}}
+        yield f"  {grpcurl} -plaintext -d '{json.dumps(request, separators=(',', ':'))}' \\"
+        yield f"    {target} berth.v1.InspectionService/Explain"

@@ -1,0 +1,33 @@
+"""Says what the server has looked at: which cluster, which kinds of items, and whether a namespace exists."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from berth_server.placement.service import PlacementService
+
+_NAMESPACE: Final = "Namespace"
+_POD: Final = "Pod"
+
+
+def cluster_uid(service: PlacementService) -> str:
+    """Return the UID of kube-system, which lives as long as its cluster. Empty if Namespaces are not watched."""
+    view = service.ingest.views.get(_NAMESPACE)
+    return view.held.get(("", "kube-system"), ("", 0))[0] if view else ""
+
+
+def listed_kinds(service: PlacementService) -> list[str]:
+    """Return the kinds of items that the server watches, and that the cluster has."""
+    return sorted(kind.name for kind in service.kinds if service.ingest.views[kind.name].absent is None)
+
+
+def blind_spots(service: PlacementService, namespace: str, *, has_items: bool) -> Iterator[str]:
+    """Yield a sentence for each reason why "nothing is Pending" may be untrue of what the caller meant."""
+    if _POD not in listed_kinds(service):
+        yield (
+            "Pods were not looked at, because this server does not watch them."
+            " Set kinds.pod.mode to read, or ask with --cluster kubernetes."
+        )
+    # Files often leave out Namespace objects, and a server may lack the right to list them.
+    namespaces = service.ingest.views.get(_NAMESPACE)
+    if namespace and not has_items and namespaces and cluster_uid(service) and ("", namespace) not in namespaces.held:
+        yield f"There is no namespace {namespace}."
