@@ -46,8 +46,7 @@ OPEN_FILES: Final = 65_536
 
 def serve(settings: Settings, config: Config) -> None:
     """Serve until SIGINT or SIGTERM. Raises StartError for problems that the operator can fix."""
-    level = "warning" if settings.welcome else "info"  # log lines would scroll the one screen away
-    configure_logging(settings.log_format, level=level)
+    configure_logging(settings.log_format, level=settings.log_level)
     log = structlog.get_logger()
     _raise_file_limit()
     try:
@@ -76,9 +75,7 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
         reading.enter_context(reading_much())
         parts = build_parts(settings, config, log)
         if parts.tracer is not None:
-            configure_logging(
-                settings.log_format, level="warning" if settings.welcome else "info", trace_id=parts.tracer.trace_id
-            )
+            configure_logging(settings.log_format, level=settings.log_level, trace_id=parts.tracer.trace_id)
             stack.callback(parts.tracer.close)
         server = build_server(
             settings.listen,

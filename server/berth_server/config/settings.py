@@ -188,6 +188,11 @@ class Settings:
     )
 
     @property
+    def log_level(self) -> str:
+        """The lowest level that is logged. More lines would scroll the one screen of `welcome` away."""
+        return "warning" if self.welcome else "info"
+
+    @property
     def reviews_callers(self) -> bool:
         """Whether the API server authenticates and authorizes callers."""
         if self.auth is None:

@@ -1,9 +1,11 @@
 """What a kubectl user types, and what an empty answer may claim."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
+from berth_server.config.file import Config
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster, berth
 
@@ -88,11 +90,11 @@ def test_files_without_pods_say_so(tmp_path):
     assert [kind for kind in ("Pods", "Nodes") if f"contains no {kind}" in said] == ["Pods", "Nodes"]
 
 
-def test_a_server_that_does_not_watch_pods_says_so(cluster, tmp_path):
-    (tmp_path / "config.yaml").write_text("kinds: {pod: {mode: 'off'}}")
-    for line in ("why -A", "get pending -A", "top -A", "why huge"):
-        result = cluster.ask(*line.split(), "--config", str(tmp_path / "config.yaml"))
-        assert "does not watch" in result.output, line
+@pytest.mark.parametrize("line", ["why -A", "get pending -A", "top -A", "why huge"])
+def test_a_server_that_does_not_watch_pods_says_so(cluster, monkeypatch, line):
+    only_runs = replace(Config(), pods=replace(Config().pods, mode="off"))
+    monkeypatch.setattr("berth_server.app.embedded.server.config_of", lambda *_, **__: only_runs)
+    assert "does not watch" in cluster.ask(*line.split()).output
 
 
 @pytest.mark.parametrize(
