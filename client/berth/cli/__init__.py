@@ -61,9 +61,15 @@ An item is a Run or a Pod. A candidate is where an item can go: a Runtime
 Pod for a Run, a Node for a Pod.
 
 \b
-Choose the server with --server, BERTH_SERVER, or a context in
-~/.config/berth/config.yaml. To read the cluster of your kubeconfig without a
-server, use --cluster kubernetes, which is the default of the kubectl plugin.
+Where the answers come from:
+  -s, --server HOST:PORT    a server; or set BERTH_SERVER, or a --context
+  --cluster kubernetes      the cluster of your kubeconfig (kubectl's default)
+  --cluster FILE|DIR|-      manifests or a dump; repeat it to merge files
+  --kubeconfig FILE         another kubeconfig
+  --as USER, --as-group G   read the cluster as this user
+  --config FILE             with --cluster: the profiles of a Berth configuration
+  --scheduler-config FILE   with --cluster: those of a KubeSchedulerConfiguration
+  --timeout TIME            of each call; 10s by default
 """
 
 main = LazyGroup(

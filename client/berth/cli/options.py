@@ -108,45 +108,24 @@ def reads(command: F) -> F:
 
 
 def _with_session(command: F, *, is_read: bool) -> F:
+    # As in kubectl, the rarer options are listed only once, in the help of the program.
     @click.option(
         "--cluster",
         multiple=True,
         hidden=not is_read,
         metavar="kubernetes|FILE|DIR|-",
-        help="Read your cluster, manifests or a dump directly, instead of calling a server. Repeat it to merge files.",
+        help="Read your cluster, manifests or a dump without a server. `berth --help` has more options.",
     )
-    @click.option(
-        "--kubeconfig",
-        default="",
-        hidden=not is_read,
-        metavar="FILE",
-        help="Kubeconfig; implies --cluster kubernetes.",
-    )
-    @click.option(
-        "--config",
-        default="",
-        hidden=not is_read,
-        metavar="FILE",
-        help="Server configuration, for --cluster.",
-    )
-    @click.option(
-        "--scheduler-config",
-        default="",
-        hidden=not is_read,
-        metavar="FILE",
-        help="kube-scheduler's configuration, for --cluster.",
-    )
+    @click.option("--kubeconfig", default="", hidden=True)
+    @click.option("--config", default="", hidden=True)
+    @click.option("--scheduler-config", default="", hidden=True)
+    @click.option("--as", "as_user", default="", hidden=True)
+    @click.option("--as-group", "as_groups", multiple=True, hidden=True)
     @click.option(
         "-s", "--server", metavar="HOST:PORT", help="Server address, or unix:///PATH.  [default: 127.0.0.1:50051]"
     )
-    @click.option(
-        "--as", "as_user", default="", hidden=not is_read, metavar="USER", help="Read the cluster as this user."
-    )
-    @click.option("--as-group", "as_groups", multiple=True, hidden=not is_read, metavar="GROUP", help="And this group.")
     @click.option("--context", metavar="NAME", help=_CONTEXT_OF_READS if is_read else _CONTEXT)
-    @click.option(
-        "--timeout", type=seconds, default="10s", metavar="TIME", help="Timeout of each call.  [default: 10s]"
-    )
+    @click.option("--timeout", type=seconds, default="10s", hidden=True)
     @wraps(command)
     def wrapped(
         cluster: tuple[str, ...],

@@ -179,7 +179,7 @@ class Session:
 
     async def _call(self, ask: "Callable[[Client], Awaitable[T]]", progress: Progress) -> T:
         async with AsyncExitStack() as stack:
-            client = await self.open(stack, progress)
+            client = await self.connect(stack, progress)
             # The user has named any files just now. Which cluster a server or a kubeconfig means is easy to forget.
             if sys.stdout.isatty() and self.cluster in ("", KUBERNETES) and not self.is_quiet and _is_first_call():
                 await self._name_source(client, progress)
@@ -192,7 +192,7 @@ class Session:
             async with asyncio.timeout(_SOURCE_SECONDS):
                 progress.mention(f"From {self.source(await client.server_info())}:")
 
-    async def open(self, stack: AsyncExitStack, progress: Progress) -> "Client":
+    async def connect(self, stack: AsyncExitStack, progress: Progress) -> "Client":
         """Return a client that `stack` closes. Files or a real cluster are read now."""
         from berth.client import Client  # noqa: PLC0415 - imports gRPC
 

@@ -82,7 +82,7 @@ class Source:
         async with self._reloading, AsyncExitStack() as stack:
             earlier = len(self.warnings)
             with Progress(f"reading {self.session.cluster}") as progress:
-                self.client = await self.session.open(stack, progress)
+                self.client = await self.session.connect(stack, progress)
             del self.warnings[:earlier]
             self._reads.clear()
             self.read_at = self.clock()

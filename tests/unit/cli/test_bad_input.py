@@ -43,7 +43,7 @@ def test_wrong_command_lines(arguments: list[str], want: str) -> None:
         pytest.param(
             ["why", "nope"],
             "",
-            "Error from server (UNKNOWN_ITEM): there is no Run, Pod or group nope in namespace ns.",
+            "error: there is no Run, Pod or group nope in namespace ns.",
             id="item",
         ),
         pytest.param(["why", "-f", "-"], "a: [", "error: stdin: line 2: broken YAML", id="broken-manifest"),
@@ -58,9 +58,7 @@ def test_wrong_command_lines(arguments: list[str], want: str) -> None:
             id="two-objects",
         ),
         pytest.param(["why", "-f", "none.yaml"], "", "error: none.yaml: No such file or directory", id="no-file"),
-        pytest.param(
-            ["filter", "a", "--profile", "x"], "", "Error from server (INVALID_FIELD): read.profile", id="profile"
-        ),
+        pytest.param(["filter", "a", "--profile", "x"], "", "error: read.profile", id="profile"),
     ],
 )
 def test_what_is_asked_wrongly(tmp_path: Path, arguments: list[str], text: str, want: str) -> None:

@@ -73,8 +73,8 @@ p2     py        StaleHeartbeat   runs 0/1
         pytest.param(
             ["nodes"],
             """
-NAME   STATUS      USE
-n1     Available   cpu 1/2, memory 0/8Gi, pods 2/110
+NAME   STATUS      USE   TAINTS
+n1     Available   cpu 1/2, memory 0/8Gi, pods 2/110   -
 """,
             id="nodes",
         ),
@@ -162,7 +162,7 @@ def test_describes_a_candidate(cluster: Cluster) -> None:
 @pytest.mark.parametrize(
     ("what", "want"),
     [
-        pytest.param("run/nope", (1, "Error from server (UNKNOWN_ITEM): there is no Run ns/nope\n"), id="item"),
+        pytest.param("run/nope", (1, "error: there is no Run ns/nope\n"), id="item"),
         pytest.param("candidate/nope", (1, "error: there is no candidate nope in namespace ns\n"), id="candidate"),
         pytest.param("node/nope", (1, "error: there is no node nope\n"), id="node"),
     ],

@@ -139,7 +139,7 @@ def test_the_namespace_and_labels_select(tmp_path):
     assert causes(cluster) == [("insufficient cpu", ["a", "b"])]
     assert causes(cluster, "-l", "app=x") == [("insufficient cpu", ["a"])]
     result = cluster.ask("why", "-l", "app=y", "--exit-code")
-    assert (result.stdout, result.exit_code) == ("Nothing is Pending in namespace ns.\n", 0)
+    assert (result.stdout, result.exit_code) == ("There are no Pods or Runs with these labels in namespace ns.\n", 0)
 
 
 def test_members_that_fit_alone_get_the_cause_of_their_group(tmp_path):

@@ -45,7 +45,7 @@ def test_json_always_has_a_list_of_victims(text, victims, code):
         ("preempt --dry-run", 2, "name one Pod, Run or group"),
         ("preempt pod/eval -f x.yaml --dry-run", 2, "name one Pod, Run or group"),
         ("preempt group/typo --dry-run", 1, "there is no group ml/typo"),
-        ("preempt eval --dry-run", 1, "in namespace ml; the dump contains no Runs"),
+        ("preempt run/eval --dry-run", 1, "in namespace ml; the dump contains no Runs"),
     ],
 )
 def test_mistakes(line, code, error):

@@ -17,6 +17,7 @@ from msgspec import Struct, structs
 import berth
 from berth.v1 import resources_pb2
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.paging import ListQuery
 from berth_server.api.requests import (
     Consistency,
     ExistingItem,
@@ -174,16 +175,18 @@ async def test_plan_group_takes_a_group_in_every_form(rig: Rig, client: berth.Cl
 
 async def test_lists_pass_everything_on(rig: Rig, client: berth.Client) -> None:
     """Every argument of the lists reaches the service."""
+    page = ListQuery(namespace="a", page_size=5, page_token=NEXT)
+    running = replace(page, phases=frozenset({"Running"}))
     runs = await client.list_runs(namespace="a", phases=["Running"], names=["b"], page_size=5, page_token=NEXT)
     assert [run.key.name for run in runs.runs] == ["train"]
-    assert rig.service.asked[-1] == ("Run", "a", ("Running",), ("b",), 5, NEXT)
+    assert rig.service.asked[-1] == replace(running, kind="Run", names=frozenset("b"))
     await client.list_pods(namespace="a", phases=["Running"], page_size=5, page_token=NEXT)
-    assert rig.service.asked[-1] == ("Pod", "a", ("Running",), (), 5, NEXT)
+    assert rig.service.asked[-1] == replace(running, kind="Pod")
     await client.list_candidates(kind="Pod", page_size=5)
-    assert rig.service.asked[-1] == ("Pod", "", "", (), 5, "")
+    assert rig.service.asked[-1] == ListQuery(kind="Pod", page_size=5)
     candidates = await client.list_candidates(namespace="a", runtime="py", names=["c"], page_size=5, page_token=NEXT)
     assert [row.candidate.name for row in candidates.candidates] == ["py-1", "py-2"]
-    assert rig.service.asked[-1] == ("Run", "a", "py", ("c",), 5, NEXT)
+    assert rig.service.asked[-1] == replace(page, kind="Run", pool="py", names=frozenset("c"))
     assert (await client.server_info()).version == "0.1.0"
 
 

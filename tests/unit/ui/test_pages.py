@@ -25,7 +25,7 @@ SAYS = {
     "/?kind=Run&resource=gpu&by=topology.example.com/rack&namespace=lab": ("rack-a1 6 of 8 free",),
     "/?kind=Run&name=gpu-4&in=data": ("gpu-4 RuntimePodNotReady", "disk=ssd"),
     "/waiting": ("Pods and 58 Runs Pending", "shop/ forecast 3m45s", "another Node with cpu=32", "36 more"),
-    "/waiting?namespace=none": ("Nothing is Pending",),
+    "/waiting?namespace=none": ("There are no Pods or Runs in namespace none.",),
     "/waiting?cause=gone": ("Nothing waits for this cause",),
     "/pods/shop/forecast": ("No node fits: 6 considered", "InsufficientCPU cpu: needs 32, free 2"),
     "/pods/shop/web-1": ("worker-4 chosen", "Weighted scores"),
