@@ -276,7 +276,7 @@ soak-day: apiserver ## A day of churn in virtual time on a real API server; fail
 
 .PHONY: soak-churn
 soak-churn: apiserver ## Everything at once for DURATION seconds: real controllers, two replicas, faults, and a checker
-	@$(BIN)/python -m testkit.churn $(DURATION) $${BERTH_SEED:+--seed $$BERTH_SEED}
+	@$(BIN)/python -m testkit.churn $(DURATION) $(if $(BESIDE),--beside $(BESIDE)) $${BERTH_SEED:+--seed $$BERTH_SEED}
 
 .PHONY: agree-groups
 agree-groups: apiserver ## Compare WORLDS random worlds of groups with kube-scheduler 1.38

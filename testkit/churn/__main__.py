@@ -3,6 +3,7 @@
 import secrets
 import shutil
 import sys
+from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
 
@@ -10,18 +11,21 @@ import click
 import uvloop
 
 from testkit.churn.run import churn
+from testkit.churn.shared import GUARDS, churn_beside
 from testkit.cluster.binaries import MISSING, find
 
 
 @click.command()
 @click.argument("seconds", type=click.IntRange(0))
 @click.option("--seed", default=secrets.randbits(32), help="Seed of the workloads and faults; by default a new one.")
-def main(seconds: int, seed: int) -> None:
+@click.option("--beside", type=click.Choice(GUARDS), help="Share the Nodes with kube-scheduler, with this guard.")
+def main(seconds: int, seed: int, beside: str | None) -> None:
     """Churn for at least SECONDS. Exits with 1 after a violation, and then keeps the logs and etcd's data."""
     binaries = find() or sys.exit(MISSING)
     folder = Path(mkdtemp(prefix="berth-churn-"))
     print(f"--seed {seed} repeats this run; the logs are in {folder}", file=sys.stderr)
-    report = uvloop.run(churn(binaries, folder, seconds, seed))
+    run = partial(churn_beside, guard=beside) if beside else churn
+    report = uvloop.run(run(binaries, folder, seconds, seed))
     print(report)
     if report.problems:
         sys.exit(1)

@@ -17,7 +17,7 @@ from testkit.e2e.process import ANY_PORT, Process
 
 USER: Final = "reader"
 """The replicas' user. It has every right, and nobody else uses it, so a webhook can pick their requests."""
-_CONFIG: Final = {
+CONFIG: Final = {
     "kinds": {"run": {"mode": "off"}, "pod": {"mode": "schedule", "allocateDevices": True}},
     "groups": {"podGroup": "v1beta1"},
     "preemption": {"enabled": True},
@@ -67,7 +67,7 @@ class Replicas:
 
     def __init__(self, cluster: Cluster) -> None:
         config = cluster.folder / "berth.json"
-        config.write_text(json.dumps(_CONFIG))
+        config.write_text(json.dumps(CONFIG))
         self._folder = cluster.folder
         self._flags = (
             *("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig(USER)), "--config", str(config)),

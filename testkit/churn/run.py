@@ -29,8 +29,8 @@ from testkit.cluster.realistic.objects import Objects
 from testkit.cluster.realistic.worlds import WORKLOAD
 from testkit.oracle.pods.world import labels
 
-_CONTROLLERS: Final = ("deployment", "replicaset", "statefulset", "job", "disruption", "garbage-collector")
-_GATES: Final = ("--feature-gates=GenericWorkload=true",)
+CONTROLLERS: Final = ("deployment", "replicaset", "statefulset", "job", "disruption", "garbage-collector")
+GATES: Final = ("--feature-gates=GenericWorkload=true",)
 """Without this gate, the controller manager makes no device claims for the members of a gang."""
 _QUIET_SECONDS: Final = 3
 """Nothing may fit for this long, so that the controllers have made the Pods and claims that were still to come."""
@@ -61,7 +61,7 @@ async def churn(binaries: Binaries, folder: Path, seconds: float, seed: int) -> 
     with running(binaries, folder, folder / "none", flags=flags) as cluster:
         run = _Run(cluster, seed)
         try:
-            with controlling(cluster, *_CONTROLLERS, *VOLUMES, *DEVICES, flags=_GATES), closing(run.replicas):
+            with controlling(cluster, *CONTROLLERS, *VOLUMES, *DEVICES, flags=GATES), closing(run.replicas):
                 await run.play(seconds)
         except* AssertionError as failures:
             report.problems += _sentences(failures)

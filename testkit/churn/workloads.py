@@ -175,21 +175,30 @@ def _make(rng: Random, serial: int, recipe: tuple[Step, ...]) -> Workload:
     return workload
 
 
-def _arrivals(rng: Random) -> Iterator[Workload]:
+def _share(rng: Random, workload: Workload) -> None:
+    """Berth keeps the gangs, which are a quarter of all, and a third of the others. That leaves half."""
+    if "schedulingGroup" not in workload.pod and rng.random() < 2 / 3:
+        workload.pod["schedulerName"] = "default-scheduler"
+
+
+def _arrivals(rng: Random, *more: Step) -> Iterator[Workload]:
     """Yield workloads for ever. Each round has every recipe once, so that a short run lacks none."""
     serials = count(1)
     while True:
         for recipe in rng.sample(_RECIPES, len(_RECIPES)):
-            yield _make(rng, next(serials), recipe)
+            workload = _make(rng, next(serials), recipe)
+            for step in more:
+                step(rng, workload)
+            yield workload
 
 
 class Tenants:
-    """The users of the cluster."""
+    """The users of the cluster. With `is_shared`, half of their workloads are for kube-scheduler."""
 
-    def __init__(self, client: Client, rng: Random) -> None:
+    def __init__(self, client: Client, rng: Random, *, is_shared: bool = False) -> None:
         self._client = client
         self._rng = rng
-        self._arrivals = _arrivals(rng)
+        self._arrivals = _arrivals(rng, _share) if is_shared else _arrivals(rng)
         self._live: deque[Workload] = deque()
         # It stays for the whole run, so that its Pods come back to volumes that are bound already.
         self._database = _make(rng, 0, (_stateful_set,))
@@ -210,6 +219,11 @@ class Tenants:
         for workload in leaving:
             await self._delete(workload)
         return {workload.name for workload in leaving}
+
+    async def leave(self) -> None:
+        """Delete all workloads."""
+        for workload in (self._database, *self._live):
+            await self._delete(workload)
 
     async def _step(self) -> None:
         if len(self._live) == LIVE_WORKLOADS:
