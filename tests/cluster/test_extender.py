@@ -51,18 +51,18 @@ def flags(cluster, tmp_path):
 
 
 def printed(*flags):
-    """Return the extender that `extender-config` prints."""
+    """Return the extenders that `extender-config` prints."""
     done = subprocess.run([COMMAND, "extender-config", *flags], capture_output=True, text=True, check=True)
-    return yaml.safe_load(done.stdout)["extenders"][0]
+    return yaml.safe_load(done.stdout)["extenders"]
 
 
 @asynccontextmanager
 async def extended(binaries, cluster, folder, flags, **changes):
     """Run a server and kube-scheduler, with preemption. Yields the server's gRPC address."""
     with process(*flags, "--leader-elect=off") as server:
-        extender = await asyncio.to_thread(printed, *flags) | changes
+        extenders = [entry | changes for entry in await asyncio.to_thread(printed, *flags)]
         address = await asyncio.to_thread(server.until_serving)
-        with scheduling(binaries.scheduler, cluster, folder, extender, profiles=[]):
+        with scheduling(binaries.scheduler, cluster, folder, *extenders, profiles=[]):
             yield address
 
 
@@ -124,11 +124,11 @@ async def test_a_standby_redirects_to_the_leader_with_certificates_and_rbac(bina
     await create(api, [node("n1", 2), pod("p")])
     standby_flags = flags(config, *tls)
     with process(*flags(config, *tls)) as leader:
-        extender = await asyncio.to_thread(printed, *standby_flags, *side, "--server-name=berth.example")
+        extenders = await asyncio.to_thread(printed, *standby_flags, *side, "--server-name=berth.example")
         await asyncio.to_thread(leader.until, "leading")
         with process(*standby_flags) as standby:
             await asyncio.to_thread(standby.until_serving)
-            with scheduling(binaries.scheduler, cluster, tmp_path, extender):
+            with scheduling(binaries.scheduler, cluster, tmp_path, *extenders):
                 await until_pods(api, lambda pods: "code 403" in message(pods[0]))
                 await grant(api, "scheduler")
                 await until_pods(api, lambda pods: "nodeName" in pods[0]["spec"])

@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Iterator
+from copy import deepcopy
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
@@ -9,7 +10,7 @@ from urllib.parse import urlsplit
 import yaml
 
 from berth_server.app.extender import url_of
-from berth_server.app.wiring import StartError, engines_of, groups_of, kinds_of
+from berth_server.app.wiring import StartError, engines_of, kinds_of
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
@@ -44,11 +45,11 @@ def scheduler_configuration(settings: Settings, config: Config, side: SchedulerS
         raise StartError("\n".join(faults))
     engines = engines_of(config, Kinds(kinds_of(settings, config)))
     custom = engines[settings.extender_profile or next(iter(engines))][POD].profile.only_custom()
-    extender: dict[str, Any] = {"urlPrefix": url, "filterVerb": "filter", "preemptVerb": "preempt", "bindVerb": "bind"}
+    verbs: dict[str, Any] = {"filterVerb": "filter", "bindVerb": "bind"}
     # With the sum of the weights, a plugin counts as much in kube-scheduler as in Berth. Without one, a call is saved.
     if weight := sum(each for _, each in custom.scores):
-        extender |= {"prioritizeVerb": "prioritize", "weight": weight}
-    extender |= {"nodeCacheCapable": True, "ignorable": side.ignorable, "httpTimeout": "5s"}
+        verbs |= {"prioritizeVerb": "prioritize", "weight": weight}
+    transport: dict[str, Any] = {"nodeCacheCapable": True, "httpTimeout": "5s"}
     if settings.tls is not None:
         tls = {
             "serverName": side.server_name or urlsplit(url).hostname,  # also verifies the leader after a redirect
@@ -56,8 +57,13 @@ def scheduler_configuration(settings: Settings, config: Config, side: SchedulerS
             "certFile": side.scheduler_cert_file,
             "keyFile": side.scheduler_key_file,
         }
-        extender |= {"enableHTTPS": True, "tlsConfig": {key: value for key, value in tls.items() if value}}
-    extenders = _with_own_preempt(extender) if groups_of(settings, config) else [extender]
+        transport |= {"enableHTTPS": True, "tlsConfig": {key: value for key, value in tls.items() if value}}
+    # Unless `preempt` is ignorable, kube-scheduler gives up a preemption if the call fails, or if the answer names a
+    # victim on another Node, as it must for a group of mode `all`. No write to the Pod makes it try again.
+    extenders = [
+        {"urlPrefix": url, **verbs, "ignorable": side.ignorable, **transport},
+        {"urlPrefix": url, "preemptVerb": "preempt", "ignorable": True, **deepcopy(transport)},  # or YAML has aliases
+    ]
     connection = {"clientConnection": {"kubeconfig": side.scheduler_kubeconfig}} if side.scheduler_kubeconfig else {}
     return {
         "apiVersion": "kubescheduler.config.k8s.io/v1",
@@ -65,17 +71,6 @@ def scheduler_configuration(settings: Settings, config: Config, side: SchedulerS
         **connection,
         "extenders": extenders,
     }
-
-
-def _with_own_preempt(extender: dict[str, Any]) -> list[dict[str, Any]]:
-    """Move `preempt` to an ignorable entry.
-
-    kube-scheduler refuses an answer that names a victim on another Node, and no other answer keeps a group of mode
-    `all` whole. It then gives up the preemption, unless the entry is ignorable.
-    """
-    shared = {key: value for key, value in extender.items() if not key.endswith("Verb") and key != "weight"}
-    others = {key: value for key, value in extender.items() if key != "preemptVerb"}
-    return [others, shared | {"preemptVerb": "preempt", "ignorable": True}]
 
 
 def _faults(settings: Settings, side: SchedulerSide, url: str) -> Iterator[str]:

@@ -5,7 +5,7 @@ import pytest
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import RefusedError
 from berth_server.placement.extender.guard import CONFLICTS, RESERVED
-from berth_server.placement.extender.waker import FAILED_CALL_SECONDS, MIN_SAMPLE, RETRY_SECONDS, WRITERS
+from berth_server.placement.extender.waker import MIN_SAMPLE, RETRY_SECONDS, WRITERS
 from testkit.pods import node_json, pod_json
 from tests.unit.extender.rig import Rig, rig_of, theirs
 from tests.unit.placement.test_holds import NEEDS, ON_N2, nominate, retry, wait_long, waiting
@@ -81,19 +81,6 @@ async def test_a_nomination_holds_if_kube_scheduler_sees_the_victim_go_first(spe
 async def test_the_nominations_of_kube_scheduler_are_its_own_business():
     rig = await rig_of(*NODES, theirs("other", cpu="2", status={"nominatedNodeName": "n1"}), theirs())
     assert rig.filter("n1") == {}
-
-
-@pytest.mark.parametrize(
-    ("victims", "want"),
-    [
-        pytest.param({"n1": ["v1", "v2"], "n3": ["v3"]}, ["n3"], id="another Node remains"),
-        pytest.param({"n1": ["v1", "v2"]}, ["n1"], id="a unit is never cut down to one Node"),
-    ],
-)
-async def test_preempt_avoids_an_answer_that_kube_scheduler_would_refuse(victims, want):
-    rig = await rig_of(*NODES, theirs(), *(theirs(f"v{number}", on=f"n{number}") for number in (1, 2, 3)))
-    uids = {node: [rig.stored(name)["metadata"]["uid"] for name in names] for node, names in victims.items()}
-    assert rig.extender.preempt(rig.manifest(), uids) == want
 
 
 async def test_the_last_pod_slot_is_capacity():
@@ -177,35 +164,13 @@ async def test_a_pod_that_is_retried_first_needs_no_wake_up(spec, want):
         assert await rig.is_woken() is want
 
 
-def unscheduled(message):
-    return {"conditions": [{"type": "PodScheduled", "status": "False", "message": message}]}
+async def test_a_new_leader_wakes_what_its_predecessor_rejected():
+    def waiting(name, message):
+        return theirs(name, status={"conditions": [{"type": "PodScheduled", "status": "False", "message": message}]})
 
-
-UNREACHABLE = 'no cpu. preemption: Post "http://127.0.0.1:8888/preempt": dial tcp: connection refused'
-
-
-@pytest.mark.parametrize(
-    ("message", "want"),
-    [
-        pytest.param(f"0/3 nodes are available: 3 {RESERVED}.", True, id="its predecessor rejected it"),
-        pytest.param(UNREACHABLE, True, id="Berth was down"),
-        pytest.param("preemption: failed preempt with extender at URL x, code 503", True, id="there was no leader"),
-        pytest.param("no cpu", False, id="Berth had no part"),
-    ],
-)
-async def test_whom_a_new_leader_wakes(message, want):
-    rig = await rig_of(*NODES, theirs(status=unscheduled(message)))
+    rig = await rig_of(*NODES, waiting("p", f"0/3 nodes are available: 3 {RESERVED}."), waiting("other", "no cpu"))
     async with rig.waking():
-        assert await rig.is_woken() is want
-
-
-async def test_a_pod_whose_call_did_not_reach_the_leader_is_woken_later():
-    rig = await rig_of(*NODES)
-    async with rig.waking():
-        rig.harness.put(theirs(status=unscheduled(UNREACHABLE)))
-        assert not await rig.is_woken()
-        await rig.harness.advance(FAILED_CALL_SECONDS)
-        assert await rig.is_woken()
+        assert [await rig.is_woken(name) for name in ("p", "other")] == [True, False]
 
 
 @pytest.mark.parametrize("spare", [pytest.param(True, id="another Node"), pytest.param(False, id="no other Node")])

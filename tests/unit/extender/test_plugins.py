@@ -80,5 +80,5 @@ async def test_scores_are_weighted_as_in_berth():
     config = parse_config("profiles: [{name: default}, {name: own, plugins: {Rated: {weight: 4}, Zero: {}}}]")
     settings = Settings(extender_listen=TcpAddress("127.0.0.1", 8888), extender_profile="own")
     with installed(Rated, Zero):
-        (extender,) = scheduler_configuration(settings, config, SchedulerSide())["extenders"]
+        extender, _ = scheduler_configuration(settings, config, SchedulerSide())["extenders"]
     assert (extender["prioritizeVerb"], extender["weight"]) == ("prioritize", 5)

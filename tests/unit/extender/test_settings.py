@@ -13,8 +13,8 @@ ANYWHERE = {"extender_listen": "0.0.0.0:8888"}
 TLS = {"tls_cert_file": "tls.crt", "tls_key_file": "tls.key"}
 MUTUAL = ANYWHERE | TLS | {"extender_client_ca_file": "ca.crt"}
 FILES = {"scheduler_ca_file": "/ca", "scheduler_cert_file": "/cert", "scheduler_key_file": "/key"}
-VERBS = {"filterVerb": "filter", "preemptVerb": "preempt", "bindVerb": "bind"}
-COMMON = VERBS | {"nodeCacheCapable": True, "ignorable": False, "httpTimeout": "5s"}
+VERBS = {"filterVerb": "filter", "bindVerb": "bind"}
+COMMON = {"nodeCacheCapable": True, "ignorable": False, "httpTimeout": "5s"}
 
 
 @pytest.mark.parametrize(
@@ -71,15 +71,9 @@ def test_the_extender_makes_the_server_read_pods(flags, want):
     ],
 )
 def test_the_configuration(flags, side, want):
-    assert scheduler_configuration(*resolve(flags, {}), SchedulerSide(**side))["extenders"] == [COMMON | want]
-
-
-def test_with_groups_only_preempt_is_ignorable(tmp_path):
-    (tmp_path / "berth.yaml").write_text("groups: {podGroup: v1beta1}")
-    flags = LOOPBACK | {"config": str(tmp_path / "berth.yaml")}
-    entries = scheduler_configuration(*resolve(flags, {}), SchedulerSide())["extenders"]
-    verbs = [([verb for verb in VERBS if verb in entry], entry["ignorable"]) for entry in entries]
-    assert verbs == [(["filterVerb", "bindVerb"], False), (["preemptVerb"], True)]
+    """`preempt` has an entry of its own, which is always ignorable."""
+    extenders = scheduler_configuration(*resolve(flags, {}), SchedulerSide(**side))["extenders"]
+    assert extenders == [COMMON | VERBS | want, COMMON | want | {"preemptVerb": "preempt", "ignorable": True}]
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,6 @@ from berth_server.api.errors import invalid_field
 from berth_server.api.requests import Consistency, ExistingItem, HypotheticalItem, ReadOptions
 from berth_server.api.results import BindOutcome
 from berth_server.framework.profile import Profile
-from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.placement.context.rivals import extender_marker
 from berth_server.placement.extender.binding import ExtenderBinder
@@ -61,15 +60,7 @@ class ExtenderService:
         rejected = self._checks.rejections(item, names, set(chain.from_iterable(victims.values())))
         if item.uid and rejected and len(rejected) == len(names):
             self.waker.rejected(item, names, set(rejected.values()))
-        accepted = [name for name in names if name not in rejected]
-        if POD_GROUP in self._reader.kinds.followed:
-            return accepted  # the printed configuration then lets kube-scheduler skip an answer that it refuses
-        # kube-scheduler refuses the whole answer if it names a victim on another Node, as that of an `all` unit does.
-        return [name for name in accepted if self._are_on(name, victims[name])] or accepted
-
-    def _are_on(self, name: str, victims: Sequence[str]) -> bool:
-        items = map(self._reader.state.items.get, victims)
-        return all(item is None or item.assigned_name in (name, "") for item in items)
+        return [name for name in names if name not in rejected]
 
     async def bind(self, namespace: str, name: str, uid: str, candidate: str) -> BindOutcome:
         """See ports.Extender."""

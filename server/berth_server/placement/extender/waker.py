@@ -6,7 +6,6 @@ cannot change the Pod's spec.
 """
 
 import asyncio
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
@@ -37,10 +36,6 @@ WRITERS: Final = 2
 RETRY_SECONDS: Final = 5.0
 PAUSE_SECONDS: Final = 0.25
 """How long a writer pauses after a failure, which limits the load on a failing API server."""
-FAILED_CALL_SECONDS: Final = 30.0
-"""When an item is woken whose `preempt` call has failed although Berth leads. The failure may last."""
-_FAILED_PREEMPT: Final = re.compile(r'/preempt":|failed preempt with extender')
-"""kube-scheduler's words for a failed call. It leaves no other trace, and does not retry the item."""
 _HELPFUL: Final = frozenset(
     {
         ChangeKind.CAPACITY_RELEASED,
@@ -106,8 +101,6 @@ class Waker:
 
     def updated(self, change: Update) -> None:
         """Forget items that no longer wait, and note the candidates that may now pass. Subscribed to `Ingest`."""
-        if change.after is not None and change.after.message and self._has_failed_call(change.after):
-            self._retries.set_earliest(change.after.uid, self._reader.clock.monotonic() + FAILED_CALL_SECONDS)
         if not self._waiting and not self._due:
             return
         one = change.after or change.before
@@ -126,18 +119,14 @@ class Waker:
                 self._has_changed_everywhere = True  # a standing reservation has ended
                 self._has_changes.set()
 
-    def _has_failed_call(self, item: Item) -> bool:
-        return self._is_theirs(item) and _FAILED_PREEMPT.search(item.message) is not None
-
     def _is_theirs(self, item: Item) -> bool:
         return _is_pending(item) and not self._reader.kind(item).eligibility.is_ours(item)
 
     async def run(self) -> None:
         """Wake items until cancelled. Start this when the replica becomes the leader."""
-        # The previous leader's reservations ended with it, and calls have failed while there was no leader.
+        # The previous leader's reservations ended with it.
         for item in self._reader.state.items.values():
-            if (SIGNATURE in item.message and self._is_theirs(item)) or self._has_failed_call(item):
-                self._retries.cancel(item.uid)
+            if SIGNATURE in item.message and self._is_theirs(item):
                 self._wake(item)
         async with asyncio.TaskGroup() as tasks:
             for number in range(WRITERS):
