@@ -16,7 +16,7 @@ plugins:
   NodeAffinity: {evaluated: Node selectors and node affinity., filter: NodeAffinity, score: NodeAffinity, weight: 2}
   NodePorts: {evaluated: Host ports., filter: NodePorts}
   DeferredPodScheduling:
-    irrelevant: It acts only on bound Pods whose resize is deferred. Berth does not preempt to make a resize fit.
+    evaluated: Preemption for a deferred resize. Berth does not set the condition SchedulerEvaluationCompleted.
   NodeResourcesFit: {evaluated: Resource requests., filter: NodeResourcesFit, score: NodeResourcesFit, weight: 1}
   VolumeRestrictions: {evaluated: ReadWriteOncePod claims and conflicts of inline disks., filter: NodeVolumes}
   NodeVolumeLimits: {evaluated: Attach limits and required CSI drivers., filter: NodeVolumes}
@@ -106,7 +106,7 @@ NodeSpec:
   externalID: *unused
   podCIDR: &addresses {irrelevant: kube-scheduler does not consider IP addresses.}
   podCIDRs: *addresses
-  podPreemptionPolicy: {irrelevant: Only DeferredPodScheduling reads it.}
+  podPreemptionPolicy: {evaluated: A Node can disable preemption for resizes.}
   providerID: {irrelevant: It only identifies the machine to the cloud provider.}
   taints: {evaluated: TaintToleration and PodTopologySpread.}
   unschedulable: {evaluated: NodeUnschedulable.}
@@ -129,7 +129,7 @@ NodeStatus:
 
 PodStatus:
   allocatedResources: &totals {evaluated: "A total for a bound Pod, which includes its overhead and extra resources."}
-  conditions: {evaluated: "PodScheduled, the eviction of a group, and whether a resize is infeasible."}
+  conditions: {evaluated: "PodScheduled, the eviction of a group, and whether a resize is deferred or infeasible."}
   containerStatuses: &containers {evaluated: The requests of a bound Pod during a resize.}
   ephemeralContainerStatuses: {irrelevant: Ephemeral containers request no resources.}
   extendedResourceClaimStatus: {evaluated: DynamicResources.}

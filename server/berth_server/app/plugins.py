@@ -35,7 +35,12 @@ def _of_kinds(config: ProfileConfig, kinds: Sequence[Kind]) -> dict[str, Profile
     choices = [choice for choice in config.plugins if choice.name in used]
     profiles = build_all(config.name, choices, {kind.name: kind.plugins for kind in kinds}, custom)
     return {
-        kind: replace(profile, scheduler_names=config.scheduler_names, preempts=config.preemption)
+        kind: replace(
+            profile,
+            scheduler_names=config.scheduler_names,
+            preempts=config.preemption,
+            preempts_to_resize=config.resize_preemption,
+        )
         for kind, profile in profiles.items()
     }
 

@@ -64,6 +64,8 @@ class ProfileConfig:
     """Whether the items of this profile may preempt."""
     unsupported: tuple[str, ...] = ()
     """The parts of a kube-scheduler profile that Berth cannot run. Each is a caveat in the answers about its Pods."""
+    resize_preemption: bool = True
+    """Whether its running Pods may preempt too, when their resize is deferred."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +123,7 @@ class _ProfileEntry:
     plugins: Mapping[str, _PluginEntry] = field(default_factory=dict)
     scheduler_names: tuple[SchedulerName, ...] = ()
     preemption: bool = True
+    resize_preemption: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -239,4 +242,6 @@ def _profile(entry: _ProfileEntry, path: str) -> ProfileConfig:
         )
         for name, plugin in entry.plugins.items()
     )
-    return ProfileConfig(entry.name, tuple(plugins), entry.scheduler_names, entry.preemption)
+    return ProfileConfig(
+        entry.name, tuple(plugins), entry.scheduler_names, entry.preemption, resize_preemption=entry.resize_preemption
+    )

@@ -38,14 +38,15 @@ _SAME_NAME: Final = {
 _VOLUME_CHECKS: Final = ("VolumeRestrictions", "NodeVolumeLimits", "VolumeBinding", "VolumeZone")
 """Berth's NodeVolumes combines these filters."""
 _PREEMPTION: Final = "DefaultPreemption"
+_RESIZES: Final = "DeferredPodScheduling"
 _ALWAYS_ON: Final = (
-    *("SchedulingGates", "PrioritySort", "DefaultBinder", "DeferredPodScheduling"),
+    *("SchedulingGates", "PrioritySort", "DefaultBinder"),
     *("GangScheduling", "TopologyPlacementGenerator", "PodGroupPodsCount"),
 )
 """The default plugins whose work is no plugin in Berth."""
 _RETIRED: Final = ("AzureDiskLimits", "CinderLimits", "EBSLimits", "GCEPDLimits")
 """Files that older versions wrote list them. NodeVolumeLimits has taken over their work."""
-_IN_TREE: Final = frozenset((*_SAME_NAME, *_VOLUME_CHECKS, _PREEMPTION, *_ALWAYS_ON, *_RETIRED))
+_IN_TREE: Final = frozenset((*_SAME_NAME, *_VOLUME_CHECKS, _PREEMPTION, _RESIZES, *_ALWAYS_ON, *_RETIRED))
 _SKIPPED_ARGUMENTS: Final = {
     "VolumeBinding": ("bindTimeoutSeconds",),
     "DynamicResources": ("filterTimeout", "bindingTimeout"),
@@ -114,6 +115,7 @@ class ProfileTranslator:
             tuple(plugins),
             scheduler_names=(name,),
             preemption=self._runs(_PREEMPTION, "postFilter"),
+            resize_preemption=self._runs(_RESIZES, "filter"),
             unsupported=tuple(other for other in others if other not in installed),
         )
 

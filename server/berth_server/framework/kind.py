@@ -244,6 +244,10 @@ class KindPreemption(Protocol):
         """Whether an assigned item can be a victim."""
         return False
 
+    def allows_resize(self, candidate: Candidate) -> bool:
+        """Whether items may be evicted from a candidate so that another one can grow there."""
+        return False
+
     def is_tied(self, item: Item) -> bool:
         """Whether an assigned item exists only for its candidate, so that no new candidate would take it."""
         return False

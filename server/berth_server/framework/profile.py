@@ -90,6 +90,7 @@ class Profile:
     scheduler_names: tuple[str, ...] = ()
     """The schedulers whose items get this profile, unless a call names another."""
     preempts: bool = True
+    preempts_to_resize: bool = True
 
     def checked_requests(self, item: Item) -> Requests:
         """Return the requests that must fit on a candidate. Code that counts capacity by itself must use only these."""

@@ -103,6 +103,8 @@ class Item:
     """Whether the item reports that it is not ready."""
     eviction_mark: str = ""
     """Set once the eviction of the item's whole group has been announced. See `placement.preemption.marks`."""
+    resizing_from: Requests | None = None
+    """While its candidate defers a resize: what the item has been granted. `requests` includes the new size."""
     draft_group: Group | None = field(default=None, metadata=OMITTED)
     """The PodGroup of a member in a request's manifests, if it has claims. The state may not have that group."""
     admitted: Admitted | None = field(default=None, compare=False, metadata=OMITTED)

@@ -121,11 +121,13 @@ def test_an_empty_file_is_the_default_profile():
 
 def test_both_files_say_the_same():
     plugins = {"score": off("TaintToleration"), "filter": off("VolumeZone"), "postFilter": ALL}
+    plugins["multiPoint"] = off("DeferredPodScheduling")
     own = """
     profiles:
       - name: default
         schedulerNames: [default-scheduler]
         preemption: false
+        resizePreemption: false
         plugins:
           TaintToleration: {score: false}
           NodeVolumes: {arguments: {disabledChecks: [VolumeZone]}}
@@ -133,10 +135,12 @@ def test_both_files_say_the_same():
 
     def facts(profile):
         scores = [(plugin.NAME, weight) for plugin, weight in profile.scores]
-        return profile.reasons, scores, profile.preempts, profile.disabled_filters, profile.scheduler_names
+        preempts = profile.preempts, profile.preempts_to_resize
+        return profile.reasons, scores, preempts, profile.disabled_filters, profile.scheduler_names
 
     of_own = engines(parse_config(own))
     assert facts(built(plugins=plugins)) == facts(of_own["default"]["Pod"].profile)
+    assert not built(plugins=plugins).preempts_to_resize
     assert [line.partition(",")[0] for line in filter_warnings(of_own)] == [
         "profile default does not filter by VolumeZone"
     ]

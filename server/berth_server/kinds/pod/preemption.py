@@ -49,6 +49,10 @@ class PodPreemption(KindPreemption):
         return not any(owner.startswith("Node/") for owner in item.owners)
 
     @override
+    def allows_resize(self, candidate: Candidate) -> bool:
+        return facts_of(candidate).resize_preemption
+
+    @override
     def is_tied(self, item: Item) -> bool:
         return any(owner.startswith("DaemonSet/") for owner in item.owners)
 

@@ -49,6 +49,20 @@ def subject_of(preemptor: Item | ReadyTree) -> Item | Group:
     return preemptor if isinstance(preemptor, Item) else preemptor.objects[preemptor.tree.uid]
 
 
+def eviction_of(
+    reader: Reader, unit: Unit, preemptor: Item | ReadyTree, plan: Preemption, cause: EvictionCause
+) -> Eviction:
+    """Return the eviction of one of a plan's victims."""
+    kind, is_unit = reader.kind(unit.items[0]), len(unit.items) > 1
+    member = next((each.item for each in plan.placed if each.item.kind == kind.name), None)
+    mark = mark_of(unit.items, reader.clock.wall()) if is_unit else ""
+    counts = Counter(key for keys in unit.budgets for key in keys)
+    versions = {use.budget.key: use.budget.version for use in plan.budgets} if counts else {}
+    charge = BudgetCharge({key: (versions[key], count) for key, count in counts.items()})
+    writes = kind.writes.eviction(member, subject_of(preemptor).kind.lower(), mark)
+    return Eviction({each.uid: each for each in unit.items}, writes, cause, charge, is_unit)
+
+
 @dataclass(eq=False, slots=True)
 class Ongoing:
     """A preemption, from its decision until its members are scheduled or it is given up. The sets hold UIDs."""
@@ -123,7 +137,7 @@ class Actuator:
                 self._nominator.nominate(item.uid, names[item.uid], message)
             else:
                 self._nominator.clear(item.uid, message)
-        evictions = [self._eviction(unit, preemptor, plan, cause) for unit in plan.victims]
+        evictions = [eviction_of(self._reader, unit, preemptor, plan, cause) for unit in plan.victims]
         for each in evictions:
             self._evictor.begin(each)
         self._limits.take(len(plan.items), self._reader.clock.monotonic())
@@ -172,16 +186,6 @@ class Actuator:
 
     def _is_current(self, ongoing: Ongoing) -> bool:
         return self.ongoing.get(ongoing.uid) is ongoing
-
-    def _eviction(self, unit: Unit, preemptor: Item | ReadyTree, plan: Preemption, cause: EvictionCause) -> Eviction:
-        kind, is_unit = self._reader.kind(unit.items[0]), len(unit.items) > 1
-        member = next((each.item for each in plan.placed if each.item.kind == kind.name), None)
-        mark = mark_of(unit.items, self._reader.clock.wall()) if is_unit else ""
-        counts = Counter(key for keys in unit.budgets for key in keys)
-        versions = {use.budget.key: use.budget.version for use in plan.budgets} if counts else {}
-        charge = BudgetCharge({key: (versions[key], count) for key, count in counts.items()})
-        writes = kind.writes.eviction(member, subject_of(preemptor).kind.lower(), mark)
-        return Eviction({each.uid: each for each in unit.items}, writes, cause, charge, is_unit)
 
     # --- the writes -----------------------------------------------------------------------------------------------
 

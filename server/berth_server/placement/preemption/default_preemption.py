@@ -33,6 +33,7 @@ from berth_server.placement.preemption.evictor import EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.nominator import Nominator, is_waiting
 from berth_server.placement.preemption.planner import POLICY_NEVER, PreemptionPlanner
+from berth_server.placement.preemption.resizes import Resizes
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.search.units import InFlight
@@ -101,6 +102,8 @@ class DefaultPreemption:
         )
         ingest.subscribe(departures.updated)
         ingest.subscribe(self.actuator.updated)
+        resizes = Resizes(planner, telemetry, tasks, evictor, validator, limits, self._lock, self._may_evict, timers)
+        ingest.subscribe(resizes.updated)
 
     @property
     def open_writes(self) -> int:
@@ -112,6 +115,11 @@ class DefaultPreemption:
         departures = self._departures
         evicting, pre_binding = frozenset(departures.evicting), self._reservations.pre_binding()
         return InFlight(evicting, departures.spent(), self._protects, pre_binding, self._tainter.is_allowed)
+
+    def _may_evict(self, kind: str) -> bool:
+        self.resume()
+        is_current = self._ingest.synced and self._reader.view_age() <= MAX_VIEW_AGE_SECONDS
+        return self._reader.replica.leader and is_current and self._planner.knows_budgets(kind)
 
     def _victim_left(self, uid: str) -> None:
         self.actuator.left(uid)

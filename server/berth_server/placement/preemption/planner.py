@@ -27,6 +27,7 @@ from berth_server.placement.context.rivals import Rivals, has_extender
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.preemption.contest import ROUNDS, Contest
 from berth_server.placement.preemption.search.choice import ClusterChangedError, choose
+from berth_server.placement.preemption.search.resize import choose_for_resize
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules, disruption_root
 from berth_server.state.trial import Trial
@@ -48,6 +49,8 @@ class _Request:
     fitting: Sequence[Placed] = ()
     """The members that need no preemption."""
     alone: bool = False
+    resizing: Item | None = None
+    """The one member, if it is assigned already and wants to grow."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +103,21 @@ class PreemptionPlanner:
         tree, fitting = (ready.tree, ()) if after is None else (remainder(after), after.placed)
         return await self._plan(_Request(tree, root.priority, profile, self._steps(pause), fitting))
 
+    async def for_resize(self, item: Item) -> Preemption | NoPreemption:
+        """Plan for an assigned item whose resize is deferred. It preempts alone, also if it is in a group."""
+        state, rules = self.reader.state, self.reader.kind(item).preemption
+        candidate = state.candidates.get(state.occupancy.assigned_to(item) or "")
+        if not rules.preempts(item):
+            return POLICY_NEVER
+        if (
+            candidate is None
+            or not rules.allows_resize(candidate)
+            or not self.reader.profile_of(item).preempts_to_resize
+        ):
+            return NoPreemption(Obstacle.NEVER, "preemption for a resize is turned off")
+        leaf = Leaf(item.name, 1, (item,))
+        return await self._plan(_Request(leaf, state.groups.priority_of(item), "", self._steps(None), resizing=item))
+
     def knows_budgets(self, kind: str) -> bool:
         """Whether Berth may list the budgets of this kind of item."""
         return (kind, FORBIDDEN, "", BUDGET) not in self.reader.state.related
@@ -118,7 +136,9 @@ class PreemptionPlanner:
         if not self._has_lower_priority(kinds, request.priority):
             return NoPreemption(Obstacle.NO_VICTIMS, f"nothing runs with a priority below {request.priority}")
         # A preview can be for another scheduler's item, and that scheduler respects its own nominations.
-        if self.rivals is not None and all(self.reader.kind(item).eligibility.is_ours(item) for item in pending):
+        # Every scheduler counts the new size of a resize.
+        is_ours = all(self.reader.kind(item).eligibility.is_ours(item) for item in pending)
+        if self.rivals is not None and is_ours and request.resizing is None:
             plan = await self._uncontested(request, self.rivals)
         else:
             plan = await self._quickest(request, _Limits())
@@ -166,6 +186,8 @@ class PreemptionPlanner:
         state = self.reader.state
         for _ in range(TRIES):
             units = Units(state, request.priority, self._rules(request.priority, limits))
+            if (item := request.resizing) is not None:
+                return choose_for_resize(units, item, self.reader.kind(item).preemption.is_tied)
             try:
                 preemption = await choose(await self._context(request), units, request.tree, alone=request.alone)
             except ClusterChangedError:

@@ -108,8 +108,11 @@ class Validator:
             return "the victims are no longer in the way"
         found = await misfit(self.reader, profile, waiting, gone, pause)
         # Nothing below pauses, so these answers are still true when the caller acts.
-        found = found or self._changed_member(plan) or self._changed_victim(plan, is_begun=is_begun)
-        return found or ("" if is_begun else self._exceeded_budget(plan))
+        return found or self._changed_member(plan) or self.victim_objection(plan, is_begun=is_begun)
+
+    def victim_objection(self, plan: Preemption, *, is_begun: bool = False) -> str:
+        """Return why the plan's victims may no longer be evicted, or ""."""
+        return self._changed_victim(plan, is_begun=is_begun) or ("" if is_begun else self._exceeded_budget(plan))
 
     async def lost_place(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause) -> str:
         """Return why the members that wait for their victims will not fit after all, or "" if they will."""

@@ -41,6 +41,8 @@ class NodeFacts:
     fault: Fault | None = None
     features: frozenset[str] = frozenset()
     """`status.declaredFeatures`."""
+    resize_preemption: bool = True
+    """False if a controller, such as an autoscaler that can grow the Node, has disabled preemption for resizes."""
 
     @property
     def restriction(self) -> str:
@@ -87,5 +89,6 @@ def candidate_of(node: Node) -> Candidate:
             images or None,
             fault,
             frozenset(map(intern, status.declared_features or ())),
+            resize_preemption=not (spec.pod_preemption_policy or {}).get("disableResizePreemption"),
         ),
     )

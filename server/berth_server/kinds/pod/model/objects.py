@@ -1,8 +1,7 @@
 """The resources that Pod placement reads, as msgspec structs, and the list of resources to watch.
 
 Fields that may be malformed in a manifest (selectors, quantities, tolerations) stay untyped, so that the `spec` and
-`candidate` modules can report the error with its path. Unused fields are skipped while decoding. This module only
-decodes.
+`candidate` modules can report the error with its path. Unused fields are skipped. This module only decodes.
 """
 
 from operator import attrgetter
@@ -229,6 +228,7 @@ class NodeSpec(msgspec.Struct, frozen=True, rename="camel"):
     """The fields that Berth reads from the `spec` of a Node."""
 
     unschedulable: bool | None = None
+    pod_preemption_policy: dict[str, Any] | None = None
     taints: Any = None
 
 

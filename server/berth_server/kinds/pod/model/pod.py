@@ -6,13 +6,24 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Final
 
+from msgspec import structs
+
 from berth_server.kinds.pod.model.node import NODES
-from berth_server.kinds.pod.model.objects import POD, Pod, PodCondition, PodSpec, PodStatus, pod_scheduled
+from berth_server.kinds.pod.model.objects import (
+    POD,
+    RESIZE_PENDING,
+    Pod,
+    PodCondition,
+    PodSpec,
+    PodStatus,
+    pod_scheduled,
+)
 from berth_server.kinds.pod.model.owners import owners_of
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
+from berth_server.kinds.pod.model.requests import INFEASIBLE
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of, parse_pod
 from berth_server.objects.conditions import TRUE
-from berth_server.objects.item import Item, Stage
+from berth_server.objects.item import Item, Requests, Stage
 from berth_server.objects.resources import ObjectMeta
 from berth_server.objects.timestamps import micros
 
@@ -103,6 +114,7 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
         owners=owners_of(metadata),
         gone_by=None if metadata.deletion_timestamp is None else micros(metadata.deletion_timestamp),
         grace_seconds=_grace_seconds(pod.metadata, spec),
+        resizing_from=_resizing_from(spec, metadata, status) if stage is Stage.ACTIVE else None,
         unready=_is_unready(status.conditions or ()),
         eviction_mark=_eviction_mark(status.conditions) if grouped and node and status.conditions else "",
     )
@@ -125,6 +137,18 @@ def _grace_seconds(metadata: PodMeta, spec: PodSpec) -> int:
     if seconds is None:
         seconds = spec.termination_grace_period_seconds
     return min(max(seconds, 0), 2**31) if type(seconds) is int else _DEFAULT_GRACE_SECONDS
+
+
+def _resizing_from(spec: PodSpec, metadata: PodMeta, status: PodStatus) -> Requests | None:
+    """Return what the kubelet has granted, if it defers the resize that the current spec asks for."""
+    for condition in status.conditions or ():
+        if condition.type == RESIZE_PENDING and condition.reason == "Deferred" and metadata.deletion_timestamp is None:
+            if 0 < (condition.observed_generation or 0) < (metadata.generation or 0):
+                return None
+            # The spec of an infeasible resize does not count, which leaves the amounts in the status.
+            granted = structs.replace(status, conditions=[PodCondition(RESIZE_PENDING, reason=INFEASIBLE)])
+            return parse_pod(spec, metadata, granted).requests
+    return None
 
 
 def _is_unready(conditions: Iterable[PodCondition]) -> bool:

@@ -31,7 +31,7 @@ _ASSUMED: Final = {CPU: 100, MEMORY: 200 * 2**20}
 """The defaults for a container without a request: 100 millicores and 200 MiB (`GetNonzeroRequests`)."""
 _NATIVE: Final = frozenset({CPU, MEMORY, EPHEMERAL_STORAGE, PODS})
 _SCALAR_PREFIXES: Final = ("hugepages-", "attachable-volumes-")
-_INFEASIBLE: Final = "Infeasible"
+INFEASIBLE: Final = "Infeasible"
 _NO_STATUS: Final = PodStatus()
 MILLI: Final = 1000
 """Millicores per core."""
@@ -282,4 +282,4 @@ def _is_pod_level(name: str) -> bool:
 
 def _is_infeasible(status: PodStatus) -> bool:
     found = next((each for each in status.conditions or () if each.type == RESIZE_PENDING), None)
-    return found is not None and found.reason == _INFEASIBLE
+    return found is not None and found.reason == INFEASIBLE

@@ -187,9 +187,12 @@ async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]
     near = {item.uid: item for item in leaving if not is_local or item.terms or not used.isdisjoint(where(item.uid))}
     order = sorted(near, key=lambda uid: not used.isdisjoint(where(uid)))
     awaited = tuple(near[uid] for uid in await needed(order, can_stay))
-    return Preemption(units.priority, placed, tuple(victims), awaited, cost_of(units, victims), _uses(units, victims))
+    return Preemption(
+        units.priority, placed, tuple(victims), awaited, cost_of(units, victims), budget_uses(units, victims)
+    )
 
 
-def _uses(units: Units, victims: Iterable[Unit]) -> tuple[BudgetUse, ...]:
+def budget_uses(units: Units, victims: Iterable[Unit]) -> tuple[BudgetUse, ...]:
+    """Return the evictions that count against each budget."""
     charged = Counter(key for unit in victims for keys in unit.budgets for key in keys)
     return tuple(BudgetUse(units.budgets[key], units.allowed[key], charged[key]) for key in sorted(charged))

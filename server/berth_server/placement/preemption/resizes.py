@@ -1,0 +1,121 @@
+"""Preempts for running items whose resize is deferred, as kube-scheduler 1.38 does.
+
+Such an item is not queued and gets no nomination. The ledger already counts its new size, which holds what the victims
+free, and the kubelet retries the resize when they have gone.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import InitVar, dataclass, field
+from typing import Final
+
+from berth_server.objects.item import Item
+from berth_server.placement.context.ingest import Update
+from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.context.timers import Timers
+from berth_server.placement.preemption.actuator import eviction_of
+from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
+from berth_server.placement.preemption.limits import EvictionLimits
+from berth_server.placement.preemption.planner import PreemptionPlanner
+from berth_server.placement.preemption.search.resize import shortage
+from berth_server.placement.preemption.search.result import Preemption
+from berth_server.placement.preemption.validity import Validator
+from berth_server.placement.preemption.writes import WriteTasks, for_each
+
+RECHECK_SECONDS: Final = 10.0
+"""How often a deferred resize is looked at again. That covers failed writes, stuck victims and a change of leader."""
+
+
+@dataclass(eq=False)
+class Resizes:
+    """Subscribe `updated` to `Ingest`. Not thread-safe."""
+
+    _planner: PreemptionPlanner
+    _telemetry: Telemetry
+    _tasks: WriteTasks
+    _evictor: Evictor
+    _validator: Validator
+    _limits: EvictionLimits
+    _lock: asyncio.Lock
+    """The lock of all plans."""
+    _may_evict: Callable[[str], bool]
+    """Whether this replica may evict items of a kind now."""
+    timers: InitVar[Timers]
+    _running: set[str] = field(default_factory=set)
+
+    def __post_init__(self, timers: Timers) -> None:
+        self._reader = self._planner.reader
+        self._due = timers.deadlines(self._start)
+
+    def updated(self, change: Update) -> None:
+        """Follow the items whose resize is deferred."""
+        before, after = change.before, change.after
+        if after is not None and after.resizing_from is not None:
+            if after.uid not in self._due and self._reader.kind(after).eligibility.is_ours(after):
+                self._due.set(after.uid, self._reader.clock.monotonic())
+        elif before is not None and before.resizing_from is not None:
+            self._due.cancel(before.uid)
+            self._limits.forget(before.uid)
+
+    def _start(self, uid: str) -> None:
+        self._due.set(uid, self._reader.clock.monotonic() + RECHECK_SECONDS)
+        if uid not in self._running:
+            self._running.add(uid)
+            self._tasks.start(self._attempt(uid), f"preempt for the resize of {uid}")
+
+    async def _attempt(self, uid: str) -> None:
+        evictions: list[Eviction] = []
+        try:
+            async with self._lock:
+                plan = await self._plan(uid)
+                if plan is None:
+                    return
+                evictions = self._condemn(plan)
+            await self._evict(plan, evictions)
+        finally:
+            self._running.discard(uid)
+            self._limits.give_back(sum(map(self._evictor.conclude, evictions)))
+
+    async def _plan(self, uid: str) -> Preemption | None:
+        """Return a plan that has victims and may be carried out now."""
+        item = self._reader.state.items.get(uid)
+        if item is None or not self._may_evict(item.kind):
+            return None
+        if max(self._limits.repeat_allowed_at(uid), self._limits.rate_allows_at()) > self._reader.clock.monotonic():
+            return None
+        plan = await self._planner.for_resize(item)
+        return plan if isinstance(plan, Preemption) and plan.victims else None
+
+    def _condemn(self, plan: Preemption) -> list[Eviction]:
+        item = plan.placed[0].item
+        cause = EvictionCause(f"Preempted by {item.kind.lower()} {item.uid} on node {item.assigned_name}")
+        evictions = [eviction_of(self._reader, unit, item, plan, cause) for unit in plan.victims]
+        for eviction in evictions:
+            self._evictor.begin(eviction)
+        self._limits.take(len(plan.items), self._reader.clock.monotonic())
+        self._telemetry.log.info("preempting for a resize", preemptor=item.title, victims=len(plan.items))
+        return evictions
+
+    async def _evict(self, plan: Preemption, evictions: list[Eviction]) -> None:
+        """Whatever is left undone is called off, and the next attempt plans anew."""
+        item = plan.placed[0].item
+        if not await for_each(evictions, self._evictor.announce) or self._validator.victim_objection(plan):
+            if any(eviction.is_refused for eviction in evictions):
+                self._count(item)
+            return
+
+        def is_wanted() -> bool:
+            current = self._reader.state.items.get(item.uid)
+            if current is None or current.terminating or current.requests != item.requests:
+                return False
+            return bool(shortage(self._reader.state, current)) and not any(other.is_refused for other in evictions)
+
+        await for_each(evictions, lambda eviction: self._evictor.remove(eviction, is_wanted))
+        if any(eviction.is_committed for eviction in evictions):
+            self._telemetry.metrics.preemption_budget_violations.inc(plan.cost.violations)
+        if any(eviction.is_committed or eviction.is_refused for eviction in evictions):
+            self._count(item)
+
+    def _count(self, item: Item) -> None:
+        if item.uid in self._due:  # otherwise nothing would forget the count
+            self._limits.count_repeat(item.uid, self._reader.clock.monotonic())

@@ -1,0 +1,77 @@
+"""Chooses the victims for an assigned item whose resize is deferred, because its candidate lacks the capacity.
+
+The item stays where it is, so no filter runs. Only the candidate's own count of its resources decides.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+
+from berth_server.groups.model.outcome import Placed
+from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.choice import budget_uses
+from berth_server.placement.preemption.search.cost import Cost, broken_gangs, cost_of
+from berth_server.placement.preemption.search.covers import Cover, Covers
+from berth_server.placement.preemption.search.result import Preemption
+from berth_server.placement.preemption.search.units import Unit, Units
+from berth_server.state.cluster import ClusterState
+
+
+def shortage(state: ClusterState, item: Item) -> Counter[str]:
+    """Return what the item's candidate lacks of the resources that grow."""
+    candidate = state.candidates.get(state.occupancy.assigned_to(item) or "")
+    if candidate is None or item.resizing_from is None:
+        return Counter()
+    requests = Counter(dict(item.requests))
+    others = [other for other in _occupants(state, candidate.uid) if other.uid != item.uid]
+    lacking = requests + _granted(others) - Counter(candidate.capacity)
+    return Counter({name: lacking[name] for name in requests - _granted([item]) if lacking[name]})
+
+
+def choose_for_resize(units: Units, item: Item, is_tied: Callable[[Item], bool]) -> Preemption | None:
+    """Return the cheapest preemption, or None if no victims would do."""
+    state, candidate = units.state, units.state.occupancy.assigned_to(item) or ""
+    resources = sorted(shortage(state, item))
+    leaving = [
+        other for other in _occupants(state, candidate) if units.is_leaving(other) and units.rules.can_await(other)
+    ]
+    # What is freed for a nominee stays its own. The kubelet may give it to the resize, but then the victims repay it.
+    nominees = state.nominations.on(state.candidates[candidate]) if resources else []
+    held = _granted(other for other in nominees if state.groups.priority_of(other) >= units.priority)
+    lacking = shortage(state, item) + held - _granted(leaving)
+
+    def frees(unit: Unit) -> list[float]:
+        here = _granted(member for member, at in zip(unit.items, unit.candidates, strict=True) if at == candidate)
+        return [here[name] for name in resources]
+
+    def rank(cover: Cover) -> tuple[Cost, int, int]:
+        tied = sum(is_tied(member) for unit in cover for member in unit.items)
+        return cost_of(units, cover), broken_gangs(units, cover), tied
+
+    # The list of covers is bounded, so each priority gets its own: the cheap ones must not be crowded out.
+    offers = [(unit, frees(unit)) for unit in reversed(units.on(candidate))]
+    deficit = [lacking[name] for name in resources]
+    covers = [
+        cover
+        for level in sorted({unit.priority for unit, _ in offers}) or [units.priority]
+        for cover in Covers(deficit, [offer for offer in offers if offer[0].priority <= level]).found
+        if not (units.rules.hard_budgets and units.violations(cover))
+    ]
+    if not covers:
+        return None
+    victims = min(covers, key=rank)
+    placed = (Placed(item, candidate),)
+    return Preemption(
+        units.priority, placed, victims, tuple(leaving), cost_of(units, victims), budget_uses(units, victims)
+    )
+
+
+def _occupants(state: ClusterState, candidate: str) -> list[Item]:
+    return [state.items[uid] for uid in sorted(state.occupancy.ledger.items_on(candidate)) if uid in state.items]
+
+
+def _granted(items: Iterable[Item]) -> Counter[str]:
+    """Add up what the candidate has granted. Unlike the ledger, it does not count resizes that it has deferred."""
+    total = Counter[str]()
+    for item in items:
+        total.update(dict(item.requests if item.resizing_from is None else item.resizing_from))
+    return total

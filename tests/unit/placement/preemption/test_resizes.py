@@ -1,0 +1,117 @@
+"""Preemption for a running Pod whose resize the kubelet has deferred."""
+
+import pytest
+
+from berth_server.api.ports import RefusedError
+from berth_server.placement.preemption.resizes import RECHECK_SECONDS
+from testkit.group_objects import member_pod, pod_group
+from testkit.pods import budget_json, node_json, node_of, pod_json
+from testkit.preempting import ALL, Preempting
+from testkit.replays import check_replay
+
+NODE = node_json("n1", cpu="6")
+
+
+def growing(name="high", cpu="3", priority=100, reason="Deferred", **spec):
+    """Build a Pod that has 2 cpu, and asks for `cpu`."""
+    main = {"name": "main", "allocatedResources": {"cpu": "2"}, "resources": {"requests": {"cpu": "2"}}}
+    pending = {"type": "PodResizePending", "status": "True", "reason": reason}
+    status = {"containerStatuses": [main], "conditions": [pending]}
+    return pod_json(name, cpu=cpu, on="n1", priority=priority, status=status, **spec)
+
+
+def running(name, priority=0, cpu="2", **more):
+    return pod_json(name, cpu=cpu, on="n1", priority=priority, **more)
+
+
+FULL = [NODE, running("low", 1, labels={"app": "low"}), running("mid", 5)]
+OUTDATED = growing()
+OUTDATED["metadata"]["generation"] = 3
+OUTDATED["status"]["conditions"][0]["observedGeneration"] = 2
+OPTED_OUT = node_json("n1", cpu="6", podPreemptionPolicy={"disableResizePreemption": ["example.com/autoscaler"]})
+UNIT = [
+    pod_group("u", 2, disruptionMode=ALL),
+    *(member_pod(f"u{number}", "u", cpu="2", on=f"n{number}") for number in (1, 2)),
+]
+NOMINEE = pod_json("nominee", cpu="2", priority=200, scheduler="other", status={"nominatedNodeName": "n1"})
+LEAVING = running("leaving", terminating=True)
+CASES = {
+    "the lowest priority": ([*FULL, growing()], ["low"]),
+    "as many as it needs": ([*FULL, growing(cpu="5")], ["low", "mid"]),
+    "a budget": ([*FULL, budget_json(app="low"), growing()], ["mid"]),
+    "a whole unit": ([NODE, node_json("n2"), *UNIT, running("mid", 5), growing()], ["u1", "u2"]),
+    "a Node that no filter accepts": ([node_json("n1", cpu="6", unschedulable=True), *FULL[1:], growing()], ["low"]),
+    "it fits now": ([NODE, running("low"), growing()], []),
+    "another deferred resize takes nothing": ([NODE, running("low", cpu="1"), growing("b", "9"), growing()], []),
+    "a deferred victim frees only what it has": ([NODE, FULL[2], growing("b", "9", 1), growing(cpu="5")], ["b", "mid"]),
+    "a Pod is leaving": ([NODE, LEAVING, running("low"), growing()], []),
+    "it is leaving for a nominee": ([NODE, LEAVING, NOMINEE, running("low"), growing()], ["low"]),
+    "no victims would do": ([*FULL, growing(cpu="7")], []),
+    "equal priority": ([*FULL, growing(priority=1)], []),
+    "infeasible": ([*FULL, growing(reason="Infeasible")], []),
+    "the kubelet has not seen the spec": ([*FULL, OUTDATED], []),
+    "policy Never": ([*FULL, growing(preemptionPolicy="Never")], []),
+    "another scheduler": ([*FULL, growing(scheduler="default-scheduler")], []),
+    "terminating": ([*FULL, growing(terminating=True)], []),
+    "the Node opts out": ([OPTED_OUT, *FULL[1:], growing()], []),
+}
+
+
+@pytest.mark.parametrize(("things", "want"), CASES.values(), ids=CASES)
+async def test_the_victims_of_a_resize_are_evicted_once(things, want):
+    harness = await Preempting(*things).start()
+    await harness.run_for(2 * RECHECK_SECONDS + 1, step=3)
+    assert harness.evicted == want
+
+
+async def test_a_hard_budget_is_kept():
+    harness = await Preempting(*FULL, budget_json(), growing(), hard_budgets=True).start()
+    await harness.run_for(1)
+    assert harness.evicted == []
+
+
+async def test_the_freed_capacity_stays_with_the_resize(tmp_path):
+    harness = await Preempting(*FULL, growing(), pod_json("next", cpu="2", priority=1)).start()
+    await harness.run_for(1)
+    assert harness.condition("low", "DisruptionTarget")["reason"] == "PreemptionByScheduler"
+    assert harness.events.preempted == [("low", "Preempted by pod ns/high on node n1", "")]
+    await harness.terminate("low")
+    await harness.run_for(2 * RECHECK_SECONDS, step=5)
+    assert (harness.evicted, node_of(harness, "next"), harness.nominated("high")) == (["low"], "", "")
+    await check_replay(harness, tmp_path)
+
+
+async def test_a_resize_that_ends_after_the_announcement_evicts_nobody():
+    harness = await Preempting(*FULL).start()
+    harness.store.held = True
+    harness.put(growing())
+    harness.pump()
+    await harness.advance(0.1)
+    await harness.rest()
+    await harness.delete("Pod", "high")
+    harness.pump()
+    harness.store.held = False
+    await harness.store.answer(harness.store.writes[0])
+    await harness.run_for(1)
+    assert (harness.evicted, harness.condition("low", "DisruptionTarget")["status"]) == ([], "False")
+
+
+async def test_after_a_refused_eviction_another_victim_is_chosen():
+    harness = await Preempting(*FULL).start()
+    harness.store.failures.append(RefusedError("denied", code=403, reason="Forbidden"))
+    harness.put(growing())
+    await harness.run_for(RECHECK_SECONDS + 2)
+    assert harness.evicted == ["mid"]
+
+
+async def test_a_standby_replica_evicts_only_once_it_leads():
+    harness = await Preempting(*FULL).start()
+    harness.service.reader.replica.leader = False
+    harness.put(growing())
+    harness.pump()
+    await harness.advance(1)
+    await harness.rest()
+    assert harness.evicted == []
+    harness.service.reader.replica.leader = True
+    await harness.run_for(RECHECK_SECONDS)
+    assert harness.evicted == ["low"]
