@@ -28,6 +28,8 @@ imagePullSecrets: []
 
 # -- Number of replicas. One leads; the others answer reads and stand by.
 replicaCount: 2
+# -- Run one replica on each of these Nodes instead, so that Berth starts without any scheduler.
+nodeNames: []
 # -- `scheduler`, or `reader` for replicas that answer reads and never write.
 role: scheduler
 # -- `in-process` schedules the queue in the server; `off` leaves that to `berth-server drive`.
@@ -50,7 +52,7 @@ kinds:
     # -- `auto` (schedule Runs whenever kruntimes is installed), `schedule` (also stay unready until it is) or `off`.
     mode: auto
   pod:
-    # -- `off`, `read` (answer questions about Pods) or `schedule` (also bind them). `auto` is `off` if Runs are on, the cluster serves them and the extender is off, else `read`.
+    # -- `off`, `read` (answer questions about Pods) or `schedule` (also bind them). `auto` is `off` if Runs are on, the cluster serves them and neither the extender nor `schedulerConfig` is used, else `read`.
     mode: auto
     # -- Berth schedules the Pods whose `schedulerName` is listed here.
     schedulerNames: [berth]
@@ -71,6 +73,8 @@ preemption:
 
 # -- The rest of the configuration file, such as `profiles`. It is merged over what the chart writes.
 config: {}
+# -- The text of a KubeSchedulerConfiguration, as from `--set-file`; see docs/tasks/replace-kube-scheduler.md.
+schedulerConfig: ""
 
 tls:
   # -- Source of the certificate: `generated` (by Helm, kept on upgrades), `secret`, `certManager`, or `disabled` (loopback only, no Service).

@@ -47,7 +47,7 @@ class Rendered:
     @property
     def container(self) -> Json:
         """The server's container."""
-        found: Json = self["Deployment"]["spec"]["template"]["spec"]["containers"][0]
+        found: Json = self.all("Deployment")[0]["spec"]["template"]["spec"]["containers"][0]
         return found
 
     @property

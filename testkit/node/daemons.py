@@ -8,8 +8,10 @@ import json
 import os
 import subprocess
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -27,8 +29,18 @@ _CONFIG: Final = Path(__file__).parent / "config"
 _HOSTS: Final = Path("/run/hosts/services")
 
 
+@dataclass
+class Node:
+    """The running node. Its kube-scheduler starts without leader election, which a busy machine could make it lose."""
+
+    cluster: Cluster
+    scheduler: Process
+    start_scheduler: Callable[[], Process]
+    """Starts a kube-scheduler that holds its Lease, as in a real cluster."""
+
+
 @contextmanager
-def running_node() -> Iterator[Cluster]:
+def running_node() -> Iterator[Node]:
     """Run the node with the images imported and the CRDs of kruntimes installed, and point KUBECONFIG at it."""
     assert FOLDER_VARIABLE in os.environ, "a kubelet must not run on the host: use make node"
     folder, binaries = Path(os.environ[FOLDER_VARIABLE]), find()
@@ -53,7 +65,7 @@ def running_node() -> Iterator[Cluster]:
             subprocess.run(["ctr", "images", "import", archive], check=True, stdout=subprocess.DEVNULL)
         alone = (kubeconfig, "--leader-elect=false", "--secure-port=0")
         start(program("kube-controller-manager"), *alone, f"--root-ca-file={cluster.certificate}")
-        start(str(binaries.scheduler), *alone)
+        scheduler = start(str(binaries.scheduler), *alone)
         addresses = (f"--node-ip={BRIDGE.ip}", f"--cluster-dns={BRIDGE.ip}")
         kubelet = start(program("kubelet"), kubeconfig, f"--config={_CONFIG / 'kubelet.yaml'}", *addresses)
         # Leave the host's conntrack table size alone. Masquerading makes Services work without br_netfilter.
@@ -64,7 +76,7 @@ def running_node() -> Iterator[Cluster]:
         for crd in sorted(CRDS.glob("*.yaml")):
             install(cluster, crd)
         kubelet.wait_until(lambda: _takes_pods(cluster))
-        yield cluster
+        yield Node(cluster, scheduler, partial(start, str(binaries.scheduler), kubeconfig, "--secure-port=0"))
 
 
 def _apiserver_flags(folder: Path) -> tuple[str, ...]:

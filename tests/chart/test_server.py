@@ -10,6 +10,7 @@ import yaml
 from prometheus_client import CollectorRegistry, generate_latest
 
 from berth_server.app.doctor import KRUNTIMES_LEASE
+from berth_server.app.kube_scheduler import rival_lease
 from berth_server.app.needs import needed_rights
 from berth_server.app.wiring import engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.addresses import TcpAddress
@@ -22,6 +23,7 @@ from berth_server.objects.access import API_GROUP
 from berth_server.rpc.method_rights import READS, RIGHTS
 from testkit.chart.rendering import CHART, Chart, Json, Rendered
 from testkit.generators.chart_values import README, readme
+from testkit.property.scheduler_configs import scheduler_config
 
 SCHEDULES: Final[Json] = {"kinds": {"pod": {"mode": "schedule"}}}
 ALLOCATES: Final[Json] = {"kinds": {"pod": {"mode": "schedule", "allocateDevices": True}}}
@@ -32,7 +34,8 @@ MUTUAL: Final[Json] = {"mode": "secret", "secretName": "ours", "clientCertificat
 def understood(rendered: Rendered, folder: Path, pod_ip: str = "10.0.0.7") -> tuple[Settings, Config]:
     """Parse the rendered configuration file and flags as the server would in its container."""
     file = folder / "berth.yaml"
-    file.write_text(rendered.config)
+    file.write_text(rendered.config.replace("/etc/berth/config/scheduler.yaml", str(folder / "scheduler.yaml")))
+    (folder / "scheduler.yaml").write_text(rendered.named("ConfigMap", "berth")["data"].get("scheduler.yaml", ""))
     command, *args = rendered.container["args"]
     assert command == "serve"
     flags = dict(each.removeprefix("--").split("=", 1) for each in args)
@@ -197,3 +200,41 @@ def test_the_commands_of_the_documentation_render(chart: Chart, tmp_path: Path) 
         settings, _ = understood(Rendered(chart.run(["template", "berth", str(CHART), *flags])), tmp_path)
         leases.add(settings.lease_name)
     assert leases == {"berth", KRUNTIMES_LEASE}
+
+
+@pytest.mark.parametrize(
+    ("values", "file"),
+    [
+        pytest.param(SCHEDULES, scheduler_config(), id="default-scheduler"),
+        pytest.param(SCHEDULES, scheduler_config(leaderElection={"resourceName": "other"}), id="its own Lease"),
+        pytest.param(SCHEDULES, scheduler_config({"schedulerName": "packer"}), id="another name"),
+        pytest.param({}, scheduler_config(), id="only read"),
+        pytest.param(
+            {"kinds": {"pod": {"mode": "schedule", "schedulerNames": ["default-scheduler"]}}}, None, id="name"
+        ),
+    ],
+)
+def test_the_lease_of_kube_scheduler_is_readable_if_it_is_watched(chart, values, file, tmp_path):
+    rendered = chart.render(values | {"schedulerConfig": yaml.safe_dump(file) if file else ""})
+    settings, config = understood(rendered, tmp_path)
+    lease = rival_lease(settings, config, settings.lease_namespace)
+    rules = [rule for rule in rendered.named("ClusterRole", "berth")["rules"] if rule["resources"] == ["leases"]]
+    assert [rule["resourceNames"] for rule in rules] == ([[lease[1]]] if lease else [])
+    assert len(config.profiles) == (2 if file else 1)
+
+
+def test_the_values_that_replace_kube_scheduler(chart, tmp_path):
+    """Each replica starts without a scheduler, and waits for kube-scheduler's Lease."""
+    values = yaml.safe_load((CHART.parents[1] / "examples/helm/replace-kube-scheduler.yaml").read_text())
+    rendered = chart.render(values)
+    settings, config = understood(rendered, tmp_path)
+    assert f"{settings.lease_namespace}/{settings.lease_name}" == config.scheduler_lease
+    assert config.pods.scheduler_names == ("berth", "default-scheduler")
+    specs = [deployment["spec"] for deployment in rendered.all("Deployment")]
+    assert [(spec["replicas"], spec["template"]["spec"]["nodeName"]) for spec in specs] == [
+        (1, node) for node in values["nodeNames"]
+    ]
+    labels = [spec["template"]["metadata"]["labels"].items() for spec in specs]
+    selected = [[spec["selector"]["matchLabels"].items() <= of_pod for of_pod in labels] for spec in specs]
+    assert selected == [[True, False], [False, True]]
+    assert all(rendered["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"].items() <= pod for pod in labels)

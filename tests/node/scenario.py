@@ -15,14 +15,15 @@ from typing import Final
 import pytest
 import pytest_asyncio
 
+from testkit import markdown
 from testkit.chart.rendering import Rendered
 from testkit.cluster.api import JSON
 from testkit.cluster.kruntimes import run_manifest
-from testkit.cluster.processes import CRDS, Cluster
+from testkit.cluster.processes import CRDS
 from testkit.e2e.usage import usage_of
 from testkit.node.audit import Handover
 from testkit.node.commands import PATIENCE, eventually, sh, until_prints
-from testkit.node.daemons import running_node
+from testkit.node.daemons import Node, running_node
 from testkit.node.launch import REPOSITORY, VERSION
 from testkit.node.release import USER, Release, container_id, idle_pod, is_ready, prepared
 from testkit.node.webhook import interrupting
@@ -37,15 +38,15 @@ Handovers = dict[str, list[Handover]]
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Cluster]:
-    with running_node() as node:
-        yield node
+def node() -> Iterator[Node]:
+    with running_node() as running:
+        yield running
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module", autouse=True)
-async def release(cluster: Cluster) -> AsyncIterator[Release]:
+async def release(node: Node) -> AsyncIterator[Release]:
     """The observers of the release. The container logs are saved at the end."""
-    async with prepared(cluster) as made:
+    async with prepared(node.cluster) as made:
         yield made
         await sh("cp -r /var/log/pods ~; kubectl get pods,events --all-namespaces > ~/objects.log")
 
@@ -351,6 +352,49 @@ async def test_missing_rights_and_crds_are_one_line_each() -> None:
     output = await until_prints(log, "runs.kruntimes.io is available now")
     assert output.count("runs.kruntimes.io v1alpha1 is not served") == 1
     assert "Traceback" not in output
+
+
+async def follow_the_page(heading: str) -> str:
+    """Run the helm and kubectl commands below a heading of "Replace kube-scheduler", and return their output."""
+    page = (markdown.ROOT / "docs/tasks/replace-kube-scheduler.md").read_text()
+    section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0].replace("\\\n", "")
+    commands = "\n".join(re.findall(r"^ *\$ ((?:helm|kubectl) .+)$", section, re.MULTILINE))
+    assert commands
+    name = await sh("kubectl get nodes -o jsonpath={..metadata.name}")
+    return await sh(re.sub(r"control-plane-\d", name, commands).replace("registry.example.com/", ""))
+
+
+async def a_pod_starts(release: Release, name: str) -> str:
+    """Create a Pod that names no scheduler and has the label `runtime`. Return who bound it."""
+    pod = idle_pod("default", name)
+    pod["metadata"]["labels"] = {"runtime": "none"}
+    await release.api.create(pod)
+    await until_prints(f"kubectl get pod {name} -o jsonpath={{.status.phase}}", "Running")
+    events = f"kubectl get events --field-selector reason=Scheduled,involvedObject.name={name}"
+    await until_prints(events, "Successfully assigned")
+    return await sh(f"{events} -o jsonpath={{..reportingComponent}}")
+
+
+async def test_replace_kube_scheduler(node: Node, release: Release) -> None:
+    """Berth waits for kube-scheduler, takes over, survives the loss of all its Pods, and hands back."""
+    holder = "kubectl -n kube-system get lease kube-scheduler -o jsonpath={.spec.holderIdentity}"
+    node.scheduler.kill()
+    scheduler = node.start_scheduler()
+    await until_prints(holder, "_")
+    await follow_the_page("Install Berth")
+    assert await a_pod_starts(release, "before") == "default-scheduler"
+
+    scheduler.kill()
+    await until_prints(holder, "berth-")
+    assert "failed" not in await follow_the_page("Stop kube-scheduler")
+    assert "berth" in await a_pod_starts(release, "after")
+
+    await sh("kubectl -n berth delete pods --all")
+    assert "berth" in await a_pod_starts(release, "after-the-loss")
+
+    node.start_scheduler()
+    await follow_the_page("The way back")
+    assert await a_pod_starts(release, "back") == "default-scheduler"
 
 
 async def test_the_gaps_are_short(handovers: Handovers) -> None:

@@ -28,10 +28,27 @@ template here also has the default of its key.
 {{- $served := or ($apis.Has "kruntimes.io/v1alpha1/Run") ($apis.Has "kruntimes.io/v1alpha1") -}}
 {{- if ne $mode "auto" -}}
 {{- $mode -}}
-{{- else if and $served (ne (include "berth.runMode" .) "off") (not (include "berth.extender" . | fromJson)) -}}
+{{- else if and $served (ne (include "berth.runMode" .) "off") (not (include "berth.extender" . | fromJson)) (not .Values.schedulerConfig) -}}
 off
 {{- else -}}
 read
+{{- end -}}
+{{- end -}}
+
+{{- define "berth.replicas" -}}
+{{- len (.Values.nodeNames | default list) | default .Values.replicaCount -}}
+{{- end -}}
+
+{{/* The name of kube-scheduler's Lease, if the server checks that nobody renews it. */}}
+{{- define "berth.rivalLease" -}}
+{{- $text := .Values.schedulerConfig | default "" -}}
+{{- $election := (fromYaml $text).leaderElection | default dict -}}
+{{- $name := $election.resourceName | default "kube-scheduler" -}}
+{{- $shared := and (eq $name .Values.leaderElection.leaseName) (eq ($election.resourceNamespace | default "kube-system") (include "berth.leaseNamespace" .)) -}}
+{{- /* A profile without a schedulerName is that of default-scheduler. */ -}}
+{{- $inFile := and $text (or (contains "default-scheduler" $text) (not (contains "schedulerName" $text))) -}}
+{{- if and (or $inFile (has "default-scheduler" .Values.kinds.pod.schedulerNames)) (not $shared) -}}
+{{- $name -}}
 {{- end -}}
 {{- end -}}
 

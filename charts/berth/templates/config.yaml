@@ -26,6 +26,9 @@
 {{- $_ := set $own.preemption "taintNodes" true -}}
 {{- end -}}
 {{- end -}}
+{{- if .Values.schedulerConfig -}}
+{{- $_ := set $own "schedulerConfig" "/etc/berth/config/scheduler.yaml" -}}
+{{- end -}}
 {{- if .Values.socket.enabled -}}
 {{- $_ := set $own "listen" (append $own.listen "unix:///run/berth/berth.sock") -}}
 {{- end -}}
@@ -61,3 +64,6 @@ metadata:
 data:
   berth.yaml: |
     {{- mergeOverwrite $own (deepCopy .Values.config) | toYaml | nindent 4 }}
+  {{- with .Values.schedulerConfig }}
+  scheduler.yaml: {{ toJson . }}
+  {{- end }}

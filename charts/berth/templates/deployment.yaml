@@ -2,22 +2,32 @@
 {{- $extender := ternary (include "berth.extender" . | fromJson) dict $encrypted -}}
 {{- /* Secret files belong to root and to the fsGroup. Without one, the server can read them only as "other". */ -}}
 {{- $secretMode := hasKey (include "berth.podSecurityContext" . | fromYaml) "fsGroup" | ternary "0440" "0444" -}}
+{{- /* A Pod template has only one nodeName, so each of nodeNames gets its own Deployment. */ -}}
+{{- range $index, $node := .Values.nodeNames | default (list "") }}
+{{- with $ }}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ include "berth.fullname" . }}
+  name: {{ include "berth.fullname" . }}{{ if $node }}-{{ $index }}{{ end }}
   namespace: {{ include "berth.namespace" . }}
   labels: {{- include "berth.labels" . | nindent 4 }}
 spec:
-  replicas: {{ .Values.replicaCount }}
+  replicas: {{ empty $node | ternary .Values.replicaCount 1 }}
   {{- /* Helm merges in the default rollingUpdate, which the API server refuses beside Recreate. */}}
   strategy: {{- eq .Values.strategy.type "Recreate" | ternary (pick .Values.strategy "type") .Values.strategy | toYaml | nindent 4 }}
   selector:
     matchLabels: {{- include "berth.selector" . | nindent 6 }}
+      {{- if $node }}
+      berth.dev/replica: {{ quote $index }}
+      {{- end }}
   template:
     metadata:
       labels:
         {{- include "berth.labels" . | nindent 8 }}
+        {{- if $node }}
+        berth.dev/replica: {{ quote $index }}
+        {{- end }}
         {{- with .Values.podLabels }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -28,6 +38,9 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
+      {{- with $node }}
+      nodeName: {{ quote . }}
+      {{- end }}
       serviceAccountName: {{ include "berth.serviceAccount" . }}
       automountServiceAccountToken: true
       # They would be named BERTH_*, like the server's own variables.
@@ -140,3 +153,5 @@ spec:
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+{{- end }}
+{{- end }}

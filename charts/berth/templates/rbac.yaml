@@ -97,6 +97,12 @@ rules:
   - apiGroups: [scheduling.volcano.sh]
     resources: [podgroups, podgroups/status]
     verbs: [patch]
+  {{- with include "berth.rivalLease" . }}
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [{{ quote . }}]
+    verbs: [get]
+  {{- end }}
   {{- end }}
   {{- if and (eq $pods "schedule") .Values.kinds.pod.allocateDevices }}
   - apiGroups: [resource.k8s.io]

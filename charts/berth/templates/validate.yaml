@@ -14,6 +14,9 @@
 {{- if and (eq (include "berth.runMode" .) "off") (eq (include "berth.podMode" .) "off") -}}
 {{- fail "kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule" -}}
 {{- end -}}
+{{- if and .Values.schedulerConfig (eq (include "berth.podMode" .) "off") -}}
+{{- fail "schedulerConfig: needs kinds.pod.mode read or schedule" -}}
+{{- end -}}
 {{- with include "berth.extender" . | fromJson -}}
 {{- if or (eq $.Values.role "reader") (eq (include "berth.podMode" $) "off") -}}
 {{- fail "extender.enabled: needs role scheduler, and kinds.pod.mode read or schedule" -}}

@@ -1,0 +1,25 @@
+# Berth as the only scheduler of a cluster. See docs/tasks/replace-kube-scheduler.md.
+
+# No scheduler runs while Berth is down, so its own Pods name their Nodes. Put in two or more of yours.
+nodeNames: [control-plane-1, control-plane-2]
+# With this class, a kubelet whose Node is full evicts other Pods to start Berth.
+priorityClassName: system-cluster-critical
+
+# Berth and kube-scheduler share one Lease, so they never schedule at the same time.
+leaderElection:
+  leaseNamespace: kube-system
+  leaseName: kube-scheduler
+
+# kube-scheduler does all of this by default.
+kinds:
+  pod:
+    mode: schedule
+    runtimePods: true
+    allocateDevices: true
+preemption:
+  enabled: true
+
+# kube-scheduler's defaults. To use your own file: --set-file schedulerConfig=FILE
+schedulerConfig: |
+  apiVersion: kubescheduler.config.k8s.io/v1
+  kind: KubeSchedulerConfiguration
