@@ -29,7 +29,9 @@ from berth_server.state.pool import Columns, Pool
 from berth_server.state.view import Rows, View
 
 MAX_CLASSES = 256
+"""Each class keeps several arrays as long as its pool, so this bounds the memory."""
 WAYS = 4
+"""Only a cached class knows which plugins make up its key, so a lookup compares the item with up to this many."""
 
 
 @dataclass(slots=True)
@@ -75,6 +77,8 @@ class ClassCache:
         if not len(view.columns):
             return None  # each view creates its own empty pool, so a cached class would never match
         profile, item = cycle.profile, cycle.item
+        # A volatile plugin's result on one row depends on other rows: a Pod on one Node repels others from its whole
+        # zone. The change log names only the row that changed, so such results cannot be patched.
         fresh = prepare_some(profile, item, view, profile.volatile)
         is_volatile = any(prepared is not None for prepared in fresh.values())
         if is_volatile and any(fresh.get(plugin.NAME) is not None for plugin in profile.reservers):
@@ -92,6 +96,7 @@ class ClassCache:
             self._keep(slot, known)
         changed = view.pool.changed_since(known.position)
         if changed is None:
+            # The pool bounds its log, and has dropped changes that this class has not seen.
             known = _compute(cycle, fresh)
             assert known is not None
             self._keep(slot, known)
@@ -109,6 +114,7 @@ class ClassCache:
         if known.scored is not None and is_volatile:
             cycle.cycle_state = assemble(profile, {**known.cycle_state.prepared, **fresh})
             return _with_volatile(cycle, known, known.scored, fresh)
+        # The caller goes on to Reserve and to explain rejections. With the class's values it need not prepare again.
         cycle.cycle_state = known.cycle_state
         if known.scored is not None:
             return known.scored.best(), known.counts
@@ -137,6 +143,7 @@ class ClassCache:
                 free = slot if free is None else free
             elif self._holds(known, cycle):
                 return slot, known
+        # If all ways are taken, they are replaced in turn. A wrong choice costs only one full evaluation.
         self._turn += 1
         return free or (pool, requests, self._turn % WAYS), None
 
@@ -146,10 +153,13 @@ class ClassCache:
         The pool's generations must be unchanged, and the item must have the same class keys and skip the same plugins.
         """
         view, item = cycle.view, cycle.item
+        # The change log has only changes of usage. Prepared values and fixed results also rest on capacities, labels
+        # and taints, so a change of those discards the entry.
         return (
             known.capacity_generation == view.pool.capacity_generation
             and known.facet_generation == view.pool.facet_generation
             and known.key == _key(known.cycle_state.speaking, item)
+            # The key leaves out the plugins that skipped the first item, but this one may have, say, a host port.
             and all(guarded(plugin.NAME, plugin.prepare, item, view) is None for plugin in known.cycle_state.silent)
         )
 
@@ -177,6 +187,7 @@ def _with_volatile(cycle: Cycle, known: _Class, totals: Scored, volatile: Contai
     """Apply the volatile filters and scores to the results of the class. Return what `ClassCache.decide` does."""
     filters = [each for each in cycle.cycle_state.filters if each[0].NAME in volatile]
     codes = merge_codes(filters, cycle.view, ALL, known.codes, known.custom)
+    # `merge_codes` returns its argument if nothing more is rejected, and then the class's counts and totals still hold.
     counts = known.counts if codes is known.codes else np.bincount(codes).tolist()
     if not counts[0]:
         return -1, counts
@@ -199,6 +210,8 @@ def _compute(cycle: Cycle, volatile: Container[str]) -> _Class | None:
     measures: list[NDArray[Any]] = []
     totals: Scored | None = None
     by_row: tuple[RowChain, RowArgmaxScore, Prepared] | None = None
+    # An ArgmaxScore (for Runs) compares loads as exact fractions, which no sum of integer scores can represent. So its
+    # class keeps that plugin's own measures, and every other class keeps totals.
     leader = cycle_state.leader
     if leader is not None and cycle_state.is_cacheable(cycle.profile):
         codes = _chain(view, cycle_state.filters, cycle.profile.custom, slice(None), len(view.columns))
@@ -229,6 +242,7 @@ def _compute(cycle: Cycle, volatile: Container[str]) -> _Class | None:
 
 
 def _patch(known: _Class, changed: list[int], view: View) -> None:
+    # The log can name a row many times. `_recount` would then move it between the counts more than once.
     numbers = sorted(set(changed)) if len(changed) > 1 else changed
     if known.by_row is not None and len(numbers) <= FEW:
         for row in numbers:
@@ -276,11 +290,13 @@ def _chain(
     """Run every filter on all `count` rows. Return the code of each row's first rejection, or 0 if it is feasible."""
     codes: Codes | None = None
     for plugin, offset, prepared in filters:
+        # Running a built-in filter on all rows is cheaper than selecting the feasible ones. Custom plugins are
+        # promised only feasible rows.
         if codes is not None and plugin.NAME in custom:
             verdict = on_feasible(plugin.filter, prepared, view, rows, codes)
         else:
             verdict = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
-        if offset:
+        if offset:  # each filter numbers its reasons from 1, and the profile numbers them all in one sequence
             verdict = np.where(verdict, verdict + np.uint8(offset), np.uint8(0))
         codes = verdict if codes is None else np.where(codes, codes, verdict)
     return np.zeros(count, np.uint8) if codes is None else codes

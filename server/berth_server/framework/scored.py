@@ -26,6 +26,7 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 _INFEASIBLE: Final = -1
+"""Scores and weights are never negative, so `argmax` skips infeasible rows without a mask."""
 _ALL: Final = slice(None)
 _NONE: Final = np.uint8(0)
 _ONE: Final = np.uint8(1)
@@ -80,9 +81,11 @@ class Scored:
 
     def within(self, codes: Codes) -> Int64s:
         """Return totals that are valid for the feasible rows of `codes`, which reject more rows than the class does."""
+        # Scores are normalized over the feasible rows, so fewer rows can change the order of those that remain. They
+        # cannot if no score tells rows apart.
         if all(low == high for low, high in self.ends):
             return self.total
-        narrowed = replace(self)
+        narrowed = replace(self)  # a shallow copy is enough, because `scale` replaces arrays and writes into none
         narrowed.scale(codes)
         return narrowed.total
 
@@ -105,6 +108,8 @@ class Scored:
             for (plugin, _, prepared), keys in zip(self.moving, self.moving_keys, strict=True):
                 keys[rows] = _score(plugin, prepared, view, rows, found, self.custom)
             feasible = found == 0
+            # One row can move an end, and with it the normalized score of every other row. That takes a new key, or a
+            # row that joins or leaves the feasible ones. Otherwise only this row's total changes.
             if self.is_scaled and (self.moves_ends or ((before == 0) != feasible).any()):
                 is_rescaled = True
             else:
@@ -154,7 +159,7 @@ class Scored:
             )
         ]
         ends = self.ends[: len(self.fixed)]
-        if self.base_ends != ends:
+        if self.base_ends != ends:  # fixed keys never change, so their sum is stale only if their ends have moved
             self.base, self.base_ends = _sum(self.fixed, self.fixed_keys, ends, len(codes)), ends
         total = self.base + self._moving_sum(_ALL)
         self.total = total if everywhere else np.where(feasible, total, _INFEASIBLE)
@@ -188,7 +193,9 @@ def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Score
     fixed = [each for each in scores if each[0].FIXED]
     moving = [each for each in scores if not each[0].FIXED]
     by_row, by_score = row_chain(profile, chain.moving), row_scores(profile, moving)
+    # The fixed results are kept apart, so that a patch can restart from them when a row's usage falls again.
     fixed_codes = merge_codes(chain.fixed, view, _ALL, np.zeros(size, np.uint8), ())
+    # Patches write into the codes and the moving keys. Without copies, those could be `fixed_codes` or a plugin's own.
     codes = merge_codes(chain.moving, view, _ALL, fixed_codes, profile.custom).copy()
     result = Scored(
         chain=chain,
