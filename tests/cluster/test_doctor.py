@@ -1,6 +1,7 @@
 """Tests `berth-server doctor` on a real API server, and that the rights it checks are enough for Berth to work."""
 
 import asyncio
+import json
 import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -15,6 +16,7 @@ from berth_server.app.wiring import kinds_of
 from berth_server.config.file import Config
 from berth_server.config.groups import GroupsConfig
 from berth_server.config.kinds import PodsConfig
+from berth_server.config.resolve import resolve
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.clock import SECOND
@@ -22,6 +24,7 @@ from testkit.cluster.api import Api, admin
 from testkit.cluster.kruntimes import add_pod, beating, run_manifest
 from testkit.cluster.processes import Cluster
 from testkit.e2e.process import COMMAND, environment, process
+from testkit.property.scheduler_configs import scheduler_config
 
 pytestmark = pytest.mark.cluster
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
@@ -215,3 +218,23 @@ async def test_groups_are_checked(shared_cluster: Cluster) -> None:
     settings = Settings(kubeconfig=str(shared_cluster.kubeconfig()))
     found = [each async for each in examine(settings, Config(groups=GroupsConfig("v1beta1", "off")))]
     assert {each.check for each in found if "podgroups" in each.says} == {"served", "rights"}
+
+
+async def test_a_running_kube_scheduler_is_found(shared_cluster: Cluster, tmp_path: Path) -> None:
+    """It is a failure unless Berth shares its Lease, or the Lease has expired."""
+    (tmp_path / "berth.yaml").write_text("kinds: {pod: {mode: schedule}}")
+
+    async def findings(namespace: str, **flags: str) -> list[State]:
+        file = scheduler_config(leaderElection={"resourceNamespace": namespace})
+        (tmp_path / "s.json").write_text(json.dumps(file))
+        flags |= {"config": str(tmp_path / "berth.yaml"), "scheduler_config": str(tmp_path / "s.json")}
+        settings, config = resolve(flags | {"kubeconfig": str(shared_cluster.kubeconfig())}, {})
+        return [line.state async for line in examine(settings, config) if f"{namespace}/kube-scheduler" in line.says]
+
+    async with admin(shared_cluster) as api:
+        running, stopped = await api.new_namespace(), await api.new_namespace()
+        await lease_of(api, running, "kube-scheduler", "cp1")
+        await lease_of(api, stopped, "kube-scheduler", "cp1", seconds_ago=90)
+    assert await findings(running) == [State.FAILED]
+    assert await findings(running, lease_namespace=running, lease_name="kube-scheduler") == [State.OK]
+    assert await findings(stopped) == [State.OK]
