@@ -3,6 +3,8 @@
 from random import Random
 from typing import TYPE_CHECKING
 
+import numpy as np
+
 from berth_server.app.plugins import profiles_of
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import Profile
@@ -50,6 +52,8 @@ CLASSES = (
     pod("tolerates", tolerations=[{"operator": "Exists"}]),
     pod("nothing", containers=[{"name": "main"}]),
     pod("elsewhere", nodeSelector={"disk": "none"}),
+    pod("pinned", nodeSelector={"kubernetes.io/hostname": "n3"}),
+    pod("pinned and apart", nodeSelector={"kubernetes.io/hostname": "n4"}, affinity=APART),
 )
 
 
@@ -119,9 +123,18 @@ def check_cache(rng: Random, profile: Profile, steps: int) -> int:
         cycle = Engine(profile).cycle(item, view)
         codes = cycle.filter().tolist()
 
-        assert decision.row == cycle.choose()
+        assert decision.row == cycle.choose() == cycle.score(np.flatnonzero(cycle.filter() == 0)).best()
         assert cached.filter().tolist() == codes
         assert counts[0] == codes.count(0)
         assert all(counts[code] == codes.count(code) for code in set(codes))
         assert sum(counts) == len(codes)
     return kept
+
+
+def test_pods_that_name_their_nodes_are_not_cached():
+    """The Pods of a DaemonSet would push every other class out."""
+    state, engine = state_of(*(node(f"n{number}") for number in range(3))), Engine(PROFILE)
+    for row in range(3):
+        item = pod(nodeSelector={"kubernetes.io/hostname": f"n{row}"})
+        assert engine.decide(engine.cycle(item, state.view(item))).row == row
+    assert not len(engine.classes)

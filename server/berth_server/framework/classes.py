@@ -90,14 +90,16 @@ class ClassCache:
             fresh |= prepare_some(profile, item, view, profile.custom.keys() & profile.plugins.keys())
         slot, known = self._find(cycle, fresh)
         if known is None:
-            known = _compute(cycle, fresh)
+            stable = assemble(profile, _stable(cycle, fresh)) if profile.volatile else cycle.cycle_state
+            known = _compute(cycle, stable)
             if known is None:
+                cycle.cycle_state = assemble(profile, {**stable.prepared, **fresh}) if is_volatile else stable
                 return None
             self._keep(slot, known)
         changed = view.pool.changed_since(known.position)
         if changed is None:
             # The pool bounds its log, and has dropped changes that this class has not seen.
-            known = _compute(cycle, fresh)
+            known = _compute(cycle, known.cycle_state)
             assert known is not None
             self._keep(slot, known)
         elif changed:
@@ -204,9 +206,8 @@ def _key(speaking: Sequence[Plugin], item: Item) -> list[Hashable]:
     return [guarded(plugin.NAME, plugin.class_key, item) for plugin in speaking]
 
 
-def _compute(cycle: Cycle, volatile: Container[str]) -> _Class | None:
+def _compute(cycle: Cycle, cycle_state: CycleState) -> _Class | None:
     profile, view = cycle.profile, cycle.view
-    cycle_state = assemble(profile, _stable(cycle, volatile)) if profile.volatile else cycle.cycle_state
     measures: list[NDArray[Any]] = []
     totals: Scored | None = None
     by_row: tuple[RowChain, RowArgmaxScore, Prepared] | None = None

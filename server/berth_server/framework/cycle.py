@@ -201,6 +201,8 @@ class Cycle:
         `measures` if the result of that plugin's `measure` is already known for all rows.
         """
         rows = np.flatnonzero(codes == 0) if np.count_nonzero(codes) else _all_rows(len(codes))
+        if len(rows) == 1 and not self.profile.custom:
+            return int(rows[0])  # a custom Score still runs, so that its errors do not depend on the call
         beside = self.cycle_state.beside
         if beside is None or not len(rows):
             return self.score(rows).best()

@@ -175,7 +175,7 @@ class Scored:
 
 
 def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Scored, Codes] | None:
-    """Filter and score all rows. Return None if a filter or a score is not row-local."""
+    """Filter and score all rows. Return None if a filter or a score is not row-local, or if there is no choice."""
     scores: list[SpeakingScore] = []
     if not cycle_state.is_cacheable(profile):
         return None
@@ -190,11 +190,14 @@ def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Score
         [each for each in cycle_state.filters if each[0].NAME not in profile.fixed],
     )
     size = len(view.columns)
+    # The fixed results are kept apart, so that a patch can restart from them when a row's usage falls again.
+    fixed_codes = merge_codes(chain.fixed, view, _ALL, np.zeros(size, np.uint8), ())
+    if size > 1 and np.count_nonzero(fixed_codes) == size - 1:
+        # The item is tied to one candidate, as each Pod of a DaemonSet is. There is nothing to score or cache.
+        return None
     fixed = [each for each in scores if each[0].FIXED]
     moving = [each for each in scores if not each[0].FIXED]
     by_row, by_score = row_chain(profile, chain.moving), row_scores(profile, moving)
-    # The fixed results are kept apart, so that a patch can restart from them when a row's usage falls again.
-    fixed_codes = merge_codes(chain.fixed, view, _ALL, np.zeros(size, np.uint8), ())
     # Patches write into the codes and the moving keys. Without copies, those could be `fixed_codes` or a plugin's own.
     codes = merge_codes(chain.moving, view, _ALL, fixed_codes, profile.custom).copy()
     result = Scored(
