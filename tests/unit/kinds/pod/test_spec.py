@@ -208,3 +208,11 @@ def test_host_ports_conflict(one: dict[str, Any], other: dict[str, Any], *, want
     (right,) = parsed({"containers": [{"ports": [other]}]}).host_ports
 
     assert left.conflicts(right) is right.conflicts(left) is want_conflict
+
+
+def test_the_labels_that_a_binding_adds_do_not_cause_a_second_parse(monkeypatch):
+    named = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n1"]}]}
+    spec = affinity("nodeAffinity", {"nodeSelectorTerms": [named]})
+    pending = parsed(spec)
+    monkeypatch.delattr("berth_server.kinds.pod.model.spec._parse")
+    assert parsed(spec | {"nodeName": "n1"}, labels={"topology.kubernetes.io/zone": "a"}) is pending

@@ -42,7 +42,7 @@ VOLUME_BINDING: Final = "VolumeBinding"
 _MAX_CONTAINERS: Final = 512
 _MAX_PORT: Final = 65535
 _ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 -- the API's wildcard address; no socket is bound here
-_MAX_KEPT: Final = 16 * 1024
+_MAX_KEPT: Final = 8 * 1024
 """The largest manifest to cache, in bytes. Larger ones are parsed each time, which bounds the cache's memory."""
 
 
@@ -162,7 +162,9 @@ def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None)
     """Parse a Pod. `status` provides the resources that a bound Pod holds. Never raises, for any JSON."""
     volumes = [volume for volume in spec.volumes or () if volume.bears]
     names_claims = any(volume.ephemeral is not None for volume in volumes)
-    looks_at_labels = spec.affinity is not None or spec.topology_spread_constraints is not None
+    # A binding adds the Node's topology labels, so a Pod whose labels count is parsed a second time.
+    selects_pods = isinstance(spec.affinity, dict) and bool(spec.affinity.keys() - {"nodeAffinity"})
+    looks_at_labels = selects_pods or spec.topology_spread_constraints is not None
     manifest = _Manifest(
         msgspec.structs.replace(spec, node_name=None, scheduling_group=None, volumes=volumes),
         # A pending Pod holds nothing. Extra resources in its status are left from a binding that failed.
@@ -176,7 +178,7 @@ def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None)
     return _shared(_parse(manifest)) if len(data) > _MAX_KEPT else _parse_template(data)
 
 
-@lru_cache(maxsize=2048)
+@lru_cache(maxsize=8192)  # each Pod of a DaemonSet has its own, and is seen again once it is bound
 def _parse_template(data: bytes) -> PodNeeds:
     """Parse an encoded manifest. The result is cached, because thousands of Pods often share a few templates."""
     return _shared(_parse(_manifests.decode(data)))
