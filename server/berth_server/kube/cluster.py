@@ -5,8 +5,10 @@ during a write, the outcome is unknown and the caller must resolve it.
 """
 
 import asyncio
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
+from math import inf
 from typing import Any, Final
 
 import msgspec
@@ -36,9 +38,8 @@ from berth_server.observability.metrics import Metrics
 CLIENT_MARGIN_SECONDS: Final = 1.0
 """How long the client waits beyond the timeout at which the API server aborts a write."""
 BUSY_WRITES: Final = 16
-"""With this many writes in flight the store is busy, and the event recorder delays Kubernetes Events."""
-_BUSY_SECONDS: Final = 0.1
-"""Bridges the gap between two batches of binds."""
+BUSY_SECONDS: Final = 0.25
+"""With BUSY_WRITES writes in this time the store is busy, and the event recorder delays Kubernetes Events."""
 _OK: Final = 200
 _CREATED: Final = 201
 _ACCEPTED: Final = 202
@@ -79,8 +80,7 @@ class KubernetesStore:
         self._scheme = scheme
         self._monotonic = monotonic
         self._paused_until: dict[_Scope, float] = {}
-        self._writing = 0
-        self._busy_until = 0.0
+        self._sent_at = deque([-inf] * BUSY_WRITES, BUSY_WRITES)
         self._write_timeout = write_timeout or WriteTimeout(monotonic)
         self._informers = {
             name: Informer(followed, scheme.decoder, connection, metrics, log, monotonic, silence=silence)
@@ -100,8 +100,8 @@ class KubernetesStore:
         return self._informers[kind].age()
 
     def busy(self) -> bool:
-        """Whether a write has just been sent beside many others."""
-        return self._monotonic() < self._busy_until
+        """Whether many writes have just been sent."""
+        return self._monotonic() < self._sent_at[0] + BUSY_SECONDS
 
     async def newest(self, kind: str) -> int:
         """Return the API server's current resource version for `kind`. Raises a KubeError."""
@@ -181,9 +181,7 @@ class KubernetesStore:
             await asyncio.sleep(wait)
         path = self._scheme.api(ref.kind).path(ref.namespace, ref.name) + (f"/{subresource}" if subresource else "")
         timeout, began = self._write_timeout.seconds(), self._monotonic()
-        self._writing += 1
-        if self._writing >= BUSY_WRITES:
-            self._busy_until = began + _BUSY_SECONDS
+        self._sent_at.append(began)
         try:
             answer = await self._connection.request(
                 method,
@@ -202,8 +200,6 @@ class KubernetesStore:
             lost = OutcomeUnknownError(str(error))
             lost.timeout = timeout
             raise lost from None
-        finally:
-            self._writing -= 1
         took = self._monotonic() - began
         gets_more_time = self._write_timeout.answered(timeout, took, failed=answer.code >= _SERVER_ERROR)
         if answer.code in (_OK, _CREATED, _ACCEPTED):

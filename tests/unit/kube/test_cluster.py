@@ -1,9 +1,9 @@
-"""What a 429 pauses."""
+"""What a 429 pauses, and when Events must wait."""
 
 import pytest
 
 from berth_server.api.ports import ObjectRef, ThrottledError
-from berth_server.kube.cluster import KubernetesStore
+from berth_server.kube.cluster import BUSY_SECONDS, BUSY_WRITES, KubernetesStore
 from testkit.builders import SCHEME
 from testkit.fakes.log import NullLog
 from testkit.harness import new_metrics
@@ -31,3 +31,15 @@ async def test_a_429_pauses_only_what_got_it(monkeypatch, kind, namespace, want_
         await store.bind(ObjectRef("Pod", "throttled", "a"), "n1", version=1)
     await store.bind(ObjectRef(kind, namespace, "b"), "n1", version=1)
     assert pauses == want_pauses
+
+
+@pytest.mark.parametrize(("pause", "want_busy"), [(0.005, True), (0.1, False)], ids=["a burst", "a trickle"])
+async def test_the_rate_of_writes_makes_the_store_busy(pause, want_busy):
+    now = 0.0
+    store = KubernetesStore(FakeConnection(), SCHEME, new_metrics(), NullLog(), lambda: now)
+    for number in range(2 * BUSY_WRITES):
+        now += pause
+        await store.bind(ObjectRef("Pod", "ns", f"p{number}"), "n1", version=1)
+    assert store.busy() is want_busy
+    now += BUSY_SECONDS
+    assert not store.busy()
