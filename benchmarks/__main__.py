@@ -25,6 +25,7 @@ from benchmarks.measure import Figure, yardstick
 from benchmarks.memory import memory
 from benchmarks.plugins import plugins
 from benchmarks.previews import previews
+from benchmarks.explaining import explaining
 from benchmarks.reading import reading
 from benchmarks.remote_driving import remote_driving
 from benchmarks.serving import serving
@@ -53,6 +54,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "history": history,
     "simulating": simulating,
     "previews": previews,
+    "explaining": explaining,
     "watching": watching,
     "cluster": cluster,
     "remote": remote_driving,
