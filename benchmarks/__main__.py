@@ -12,6 +12,7 @@ from benchmarks.cluster import cluster
 from benchmarks.crowding import crowding
 from benchmarks.decisions import decisions
 from benchmarks.driving import driving
+from benchmarks.explaining import explaining
 from benchmarks.freeing import freeing
 from benchmarks.gang_driving import gang_driving
 from benchmarks.gang_steps import gang_steps
@@ -25,7 +26,6 @@ from benchmarks.measure import Figure, yardstick
 from benchmarks.memory import memory
 from benchmarks.plugins import plugins
 from benchmarks.previews import previews
-from benchmarks.explaining import explaining
 from benchmarks.reading import reading
 from benchmarks.remote_driving import remote_driving
 from benchmarks.serving import serving

@@ -38,7 +38,9 @@ def explaining() -> Iterator[Figure]:
 
 def _node(number: int) -> Json:
     if number < 3:
-        return node_json(f"n{number}", taints=[{"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}])
+        return node_json(
+            f"n{number}", taints=[{"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}]
+        )
     if number % 100 == 50:
         taint = {"key": "dedicated", "value": "batch", "effect": "NoSchedule"}
         return node_json(f"n{number}", cpu="64", labels={"pool": "batch"}, taints=[taint])
@@ -97,7 +99,9 @@ async def _measure() -> list[Figure]:
     figures = []
     for name, call in calls.items():
         seconds = await _cpu_seconds(call)
-        figures.append(Figure(name, seconds * decisions, f"{seconds * 1e3:.0f} ms, {seconds * decisions:,.0f} decisions"))
+        figures.append(
+            Figure(name, seconds * decisions, f"{seconds * 1e3:.0f} ms, {seconds * decisions:,.0f} decisions")
+        )
     await service.stop()
     gc.unfreeze()
     return figures

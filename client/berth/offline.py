@@ -19,7 +19,7 @@ from berth.errors import NotFoundError
 from berth.sync import SyncClient
 from berth.v1.inspection_service_pb2 import ExplainPendingResponse, ExplainResponse, PendingCause, PendingItem
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
-from berth.v1.resources_pb2 import ReasonCount, Verdict
+from berth.v1.resources_pb2 import Cause, ReasonCount, Verdict
 from berth.v1.simulation_pb2 import SimulationResult
 
 _KIND_OF_REASON: Final = {
@@ -111,17 +111,20 @@ class OfflineClient(Client):
         kinds = [kind for kind in self._called_missing(part) if kind in self._lacking]
         if kinds and isinstance(part, ReasonCount) and part.nearest_miss:
             part.nearest_miss = f"the dump contains no {self._words(kinds[0])[0]}"
+        if kinds and isinstance(part, Cause):
+            part.CopyFrom(Cause(reason=part.reason, message=f"the dump contains no {self._words(kinds[0])[0]}"))
         for field, value in part.ListFields():
             if field.message_type is not None and not field.message_type.GetOptions().map_entry:
                 for inner in [value] if isinstance(value, Message) else value:
                     kinds += self._blame_files(inner)
-        if kinds and hasattr(part, "would_fit_if"):
-            del part.would_fit_if[:]
+        for advice in ("would_fit_if", "remedies"):
+            if kinds and hasattr(part, advice):
+                part.ClearField(advice)
         return kinds
 
     def _called_missing(self, part: Any) -> Iterator[str]:
         """Yield the kinds of the objects that one message of a response calls missing, by its own fields."""
-        if isinstance(part, ReasonCount):
+        if isinstance(part, ReasonCount | Cause):
             yield part.missing_kind or _KIND_OF_REASON.get(part.reason, "")
         elif isinstance(part, PendingItem) or (isinstance(part, PendingCause) and "GroupNotFound" in part.reasons):
             for reason in part.reasons:
@@ -131,7 +134,7 @@ class OfflineClient(Client):
         elif isinstance(part, Verdict) and part.reason in ("NoNodes", "GroupNotFound"):
             yield self._kind_of(part.reason)
         elif isinstance(part, SimulationResult | PreviewPreemptionResponse):
-            yield from (caveat.partition(" ")[0] for caveat in part.caveats)  # each starts with a kind or a plugin
+            yield from part.missing_kinds
 
     def _kind_of(self, reason: str) -> str:
         if reason == "GroupNotFound":

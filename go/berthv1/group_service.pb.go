@@ -719,7 +719,7 @@ func (x *DomainResult) GetNearestMiss() *NearestMiss {
 // How close a group came to fitting.
 type NearestMiss struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A human-readable summary, such as `rack r7 lacks 2 members: gpu 14 of 16 free`.
+	// A human-readable summary, such as `rack r7 lacks 2 members: needs 16 gpu, has 14 free`.
 	Message string `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
 	// The domain, as a value of the group's own topology key. Empty if the group has no topology constraint.
 	Domain string `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`

@@ -2035,7 +2035,7 @@ type ExplainResponse struct {
 	Now *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=now,proto3" json:"now,omitempty"`
 	// Unset if the item is not in the queue, or if this replica is not the leader.
 	Queue *QueuePlace `protobuf:"bytes,7,opt,name=queue,proto3" json:"queue,omitempty"`
-	// Up to 3 human-readable remedies for an item that fits nowhere. Each one would help by itself.
+	// Up to 3 human-readable remedies, each of which would help by itself. For a Pod, these are `remedies` as text.
 	WouldFitIf []string `protobuf:"bytes,8,rep,name=would_fit_if,json=wouldFitIf,proto3" json:"would_fit_if,omitempty"`
 	// Set only if `matrix_rows` is positive and the candidates were evaluated.
 	Matrix *Matrix `protobuf:"bytes,9,opt,name=matrix,proto3" json:"matrix,omitempty"`
@@ -2046,9 +2046,16 @@ type ExplainResponse struct {
 	// Sentences that qualify the answer, such as the item's scheduling gates or a kind of object that a dump lacks.
 	Notes []string `protobuf:"bytes,21,rep,name=notes,proto3" json:"notes,omitempty"`
 	// The same as in `plan`.
-	Verdict       *Verdict `protobuf:"bytes,22,opt,name=verdict,proto3" json:"verdict,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Verdict *Verdict `protobuf:"bytes,22,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	// Why a Pod waits. Unset for a Run, and for a Pod that does not wait.
+	Cause *Cause `protobuf:"bytes,30,opt,name=cause,proto3" json:"cause,omitempty"`
+	// Up to 3 changes, the least harmful first. With each one, the Pod fits together with the other Pending Pods of its
+	// controller, or its group fits. Empty for callers who may not list Nodes.
+	Remedies []*Remedy `protobuf:"bytes,31,rep,name=remedies,proto3" json:"remedies,omitempty"`
+	// True if the search for remedies reached its limit, so that others may exist.
+	RemediesIncomplete bool `protobuf:"varint,32,opt,name=remedies_incomplete,json=remediesIncomplete,proto3" json:"remedies_incomplete,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ExplainResponse) Reset() {
@@ -2170,6 +2177,27 @@ func (x *ExplainResponse) GetVerdict() *Verdict {
 		return x.Verdict
 	}
 	return nil
+}
+
+func (x *ExplainResponse) GetCause() *Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetRemedies() []*Remedy {
+	if x != nil {
+		return x.Remedies
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetRemediesIncomplete() bool {
+	if x != nil {
+		return x.RemediesIncomplete
+	}
+	return false
 }
 
 // The rejected candidate that the fewest filters reject.
@@ -2383,8 +2411,8 @@ type PendingCause struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The kind of the items: Run or Pod.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// The cause in words from a fixed list. If nothing fits, there is one for each filter that rejects the nearest
-	// candidate. See docs/api/ExplainPending.md.
+	// The cause in words from a fixed list. If nothing fits, there is one for each filter that rejects the
+	// candidate that shows the cause. See docs/api/ExplainPending.md.
 	Reasons []string `protobuf:"bytes,2,rep,name=reasons,proto3" json:"reasons,omitempty"`
 	// The cause as a phrase that names what is at fault, such as `no Node has disktype=ssd`.
 	Summary string `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`
@@ -2488,6 +2516,93 @@ func (x *PendingCause) GetUnschedulable() bool {
 	return false
 }
 
+// Something that waits although it is not Pending: a workload that lacks Pods, or a running Pod with a pending resize.
+type Stalled struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Pod, or the kind of the top-level controller.
+	Kind  string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name  string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Cause *Cause `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
+	// For a workload, the number of Pods that its controller has not created, and the number that it wants.
+	Missing       int32 `protobuf:"varint,5,opt,name=missing,proto3" json:"missing,omitempty"`
+	Wanted        int32 `protobuf:"varint,6,opt,name=wanted,proto3" json:"wanted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Stalled) Reset() {
+	*x = Stalled{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Stalled) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Stalled) ProtoMessage() {}
+
+func (x *Stalled) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
+func (*Stalled) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *Stalled) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *Stalled) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Stalled) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Stalled) GetCause() *Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return nil
+}
+
+func (x *Stalled) GetMissing() int32 {
+	if x != nil {
+		return x.Missing
+	}
+	return 0
+}
+
+func (x *Stalled) GetWanted() int32 {
+	if x != nil {
+		return x.Wanted
+	}
+	return 0
+}
+
 // The causes for which Pods and Runs are Pending.
 type ExplainPendingResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2497,21 +2612,25 @@ type ExplainPendingResponse struct {
 	Pending int32 `protobuf:"varint,2,opt,name=pending,proto3" json:"pending,omitempty"`
 	// The number of items that the request selects, in any phase.
 	Selected int32 `protobuf:"varint,3,opt,name=selected,proto3" json:"selected,omitempty"`
-	// The verdict of the oldest item that would not be placed, or else of the oldest item. PLACED if nothing is Pending.
+	// The verdict of the oldest item that would not be placed, else of a workload that lacks Pods, else of the oldest
+	// item. PLACED if nothing waits.
 	Verdict *Verdict `protobuf:"bytes,4,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	// Sentences that qualify the whole answer, such as a kind of object that a dump lacks.
 	Notes []string `protobuf:"bytes,5,rep,name=notes,proto3" json:"notes,omitempty"`
 	// The kinds of items that were looked at: `Pod`, `Run` or both.
 	Kinds []string `protobuf:"bytes,14,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	// Whether `pending` may be too low, because Pods were not looked at or the namespace does not exist. `notes` says why.
-	Incomplete    bool `protobuf:"varint,15,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	Incomplete bool `protobuf:"varint,15,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// Up to `max_names`, workloads first. `stalled_count` includes those that are left out.
+	Stalled       []*Stalled `protobuf:"bytes,30,rep,name=stalled,proto3" json:"stalled,omitempty"`
+	StalledCount  int32      `protobuf:"varint,31,opt,name=stalled_count,json=stalledCount,proto3" json:"stalled_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExplainPendingResponse) Reset() {
 	*x = ExplainPendingResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2523,7 +2642,7 @@ func (x *ExplainPendingResponse) String() string {
 func (*ExplainPendingResponse) ProtoMessage() {}
 
 func (x *ExplainPendingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2536,7 +2655,7 @@ func (x *ExplainPendingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainPendingResponse.ProtoReflect.Descriptor instead.
 func (*ExplainPendingResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ExplainPendingResponse) GetCauses() []*PendingCause {
@@ -2588,6 +2707,20 @@ func (x *ExplainPendingResponse) GetIncomplete() bool {
 	return false
 }
 
+func (x *ExplainPendingResponse) GetStalled() []*Stalled {
+	if x != nil {
+		return x.Stalled
+	}
+	return nil
+}
+
+func (x *ExplainPendingResponse) GetStalledCount() int32 {
+	if x != nil {
+		return x.StalledCount
+	}
+	return 0
+}
+
 // When a waiting item is expected to get capacity. It can be sooner if running items end before their time limit.
 type ExpectedStart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2603,7 +2736,7 @@ type ExpectedStart struct {
 
 func (x *ExpectedStart) Reset() {
 	*x = ExpectedStart{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2615,7 +2748,7 @@ func (x *ExpectedStart) String() string {
 func (*ExpectedStart) ProtoMessage() {}
 
 func (x *ExpectedStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2628,7 +2761,7 @@ func (x *ExpectedStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedStart.ProtoReflect.Descriptor instead.
 func (*ExpectedStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ExpectedStart) GetEarliest() *timestamppb.Timestamp {
@@ -2661,7 +2794,7 @@ type GetServerInfoRequest struct {
 
 func (x *GetServerInfoRequest) Reset() {
 	*x = GetServerInfoRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2673,7 +2806,7 @@ func (x *GetServerInfoRequest) String() string {
 func (*GetServerInfoRequest) ProtoMessage() {}
 
 func (x *GetServerInfoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2686,7 +2819,7 @@ func (x *GetServerInfoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerInfoRequest.ProtoReflect.Descriptor instead.
 func (*GetServerInfoRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{30}
 }
 
 // One plugin of a profile.
@@ -2702,7 +2835,7 @@ type PluginInfo struct {
 
 func (x *PluginInfo) Reset() {
 	*x = PluginInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2714,7 +2847,7 @@ func (x *PluginInfo) String() string {
 func (*PluginInfo) ProtoMessage() {}
 
 func (x *PluginInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2727,7 +2860,7 @@ func (x *PluginInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PluginInfo.ProtoReflect.Descriptor instead.
 func (*PluginInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PluginInfo) GetName() string {
@@ -2763,7 +2896,7 @@ type ProfileInfo struct {
 
 func (x *ProfileInfo) Reset() {
 	*x = ProfileInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2775,7 +2908,7 @@ func (x *ProfileInfo) String() string {
 func (*ProfileInfo) ProtoMessage() {}
 
 func (x *ProfileInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2788,7 +2921,7 @@ func (x *ProfileInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProfileInfo.ProtoReflect.Descriptor instead.
 func (*ProfileInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ProfileInfo) GetName() string {
@@ -2827,7 +2960,7 @@ type ViewInfo struct {
 
 func (x *ViewInfo) Reset() {
 	*x = ViewInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2839,7 +2972,7 @@ func (x *ViewInfo) String() string {
 func (*ViewInfo) ProtoMessage() {}
 
 func (x *ViewInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2852,7 +2985,7 @@ func (x *ViewInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewInfo.ProtoReflect.Descriptor instead.
 func (*ViewInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ViewInfo) GetKind() string {
@@ -2927,7 +3060,7 @@ type GetServerInfoResponse struct {
 
 func (x *GetServerInfoResponse) Reset() {
 	*x = GetServerInfoResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2939,7 +3072,7 @@ func (x *GetServerInfoResponse) String() string {
 func (*GetServerInfoResponse) ProtoMessage() {}
 
 func (x *GetServerInfoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2952,7 +3085,7 @@ func (x *GetServerInfoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerInfoResponse.ProtoReflect.Descriptor instead.
 func (*GetServerInfoResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{33}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetServerInfoResponse) GetVersion() string {
@@ -3047,7 +3180,7 @@ type ClusterInfo struct {
 
 func (x *ClusterInfo) Reset() {
 	*x = ClusterInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3059,7 +3192,7 @@ func (x *ClusterInfo) String() string {
 func (*ClusterInfo) ProtoMessage() {}
 
 func (x *ClusterInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3072,7 +3205,7 @@ func (x *ClusterInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterInfo.ProtoReflect.Descriptor instead.
 func (*ClusterInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{34}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ClusterInfo) GetName() string {
@@ -3273,7 +3406,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\afilters\x18\x01 \x03(\tR\afilters\x12\x16\n" +
 	"\x06scores\x18\x02 \x03(\tR\x06scores\x12'\n" +
 	"\x04rows\x18\x03 \x03(\v2\x13.berth.v1.MatrixRowR\x04rows\x12\x19\n" +
-	"\bleft_out\x18\x04 \x01(\x05R\aleftOut\"\x9f\x04\n" +
+	"\bleft_out\x18\x04 \x01(\x05R\aleftOut\"\xa5\x05\n" +
 	"\x0fExplainResponse\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
@@ -3290,7 +3423,10 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	" \x01(\v2\x17.berth.v1.ExpectedStartR\rexpectedStart\x124\n" +
 	"\anearest\x18\x14 \x01(\v2\x1a.berth.v1.NearestCandidateR\anearest\x12\x14\n" +
 	"\x05notes\x18\x15 \x03(\tR\x05notes\x12+\n" +
-	"\averdict\x18\x16 \x01(\v2\x11.berth.v1.VerdictR\averdict\"y\n" +
+	"\averdict\x18\x16 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12%\n" +
+	"\x05cause\x18\x1e \x01(\v2\x0f.berth.v1.CauseR\x05cause\x12,\n" +
+	"\bremedies\x18\x1f \x03(\v2\x10.berth.v1.RemedyR\bremedies\x12/\n" +
+	"\x13remedies_incomplete\x18  \x01(\bR\x12remediesIncomplete\"y\n" +
 	"\x10NearestCandidate\x124\n" +
 	"\tcandidate\x18\x01 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12/\n" +
 	"\areasons\x18\x02 \x03(\v2\x15.berth.v1.ReasonCountR\areasons\"\xc0\x01\n" +
@@ -3313,7 +3449,14 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05items\x18\x05 \x03(\v2\x13.berth.v1.ObjectKeyR\x05items\x127\n" +
 	"\tworkloads\x18\x06 \x03(\v2\x19.berth.v1.PendingWorkloadR\tworkloads\x123\n" +
 	"\aexample\x18\a \x01(\v2\x19.berth.v1.ExplainResponseR\aexample\x12$\n" +
-	"\runschedulable\x18\b \x01(\bR\runschedulable\"\xf7\x01\n" +
+	"\runschedulable\x18\b \x01(\bR\runschedulable\"\xa8\x01\n" +
+	"\aStalled\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12%\n" +
+	"\x05cause\x18\x04 \x01(\v2\x0f.berth.v1.CauseR\x05cause\x12\x18\n" +
+	"\amissing\x18\x05 \x01(\x05R\amissing\x12\x16\n" +
+	"\x06wanted\x18\x06 \x01(\x05R\x06wanted\"\xc9\x02\n" +
 	"\x16ExplainPendingResponse\x12.\n" +
 	"\x06causes\x18\x01 \x03(\v2\x16.berth.v1.PendingCauseR\x06causes\x12\x18\n" +
 	"\apending\x18\x02 \x01(\x05R\apending\x12\x1a\n" +
@@ -3323,7 +3466,9 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05kinds\x18\x0e \x03(\tR\x05kinds\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x0f \x01(\bR\n" +
-	"incomplete\"\x9b\x01\n" +
+	"incomplete\x12+\n" +
+	"\astalled\x18\x1e \x03(\v2\x11.berth.v1.StalledR\astalled\x12#\n" +
+	"\rstalled_count\x18\x1f \x01(\x05R\fstalledCount\"\x9b\x01\n" +
 	"\rExpectedStart\x126\n" +
 	"\bearliest\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x122\n" +
 	"\x06latest\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06latest\x12\x1e\n" +
@@ -3425,7 +3570,7 @@ func file_berth_v1_inspection_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_inspection_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(GroupState)(0),                   // 0: berth.v1.GroupState
 	(PendingState)(0),                 // 1: berth.v1.PendingState
@@ -3456,132 +3601,139 @@ var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(*ExplainPendingRequest)(nil),     // 26: berth.v1.ExplainPendingRequest
 	(*PendingWorkload)(nil),           // 27: berth.v1.PendingWorkload
 	(*PendingCause)(nil),              // 28: berth.v1.PendingCause
-	(*ExplainPendingResponse)(nil),    // 29: berth.v1.ExplainPendingResponse
-	(*ExpectedStart)(nil),             // 30: berth.v1.ExpectedStart
-	(*GetServerInfoRequest)(nil),      // 31: berth.v1.GetServerInfoRequest
-	(*PluginInfo)(nil),                // 32: berth.v1.PluginInfo
-	(*ProfileInfo)(nil),               // 33: berth.v1.ProfileInfo
-	(*ViewInfo)(nil),                  // 34: berth.v1.ViewInfo
-	(*GetServerInfoResponse)(nil),     // 35: berth.v1.GetServerInfoResponse
-	(*ClusterInfo)(nil),               // 36: berth.v1.ClusterInfo
-	nil,                               // 37: berth.v1.RunSummary.RequestsEntry
-	nil,                               // 38: berth.v1.PodSummary.RequestsEntry
-	nil,                               // 39: berth.v1.CandidateSummary.ResourcesEntry
-	nil,                               // 40: berth.v1.CandidateSummary.LabelsEntry
-	nil,                               // 41: berth.v1.PluginInfo.ArgumentsEntry
-	nil,                               // 42: berth.v1.GetServerInfoResponse.CountsEntry
-	(*ObjectKey)(nil),                 // 43: berth.v1.ObjectKey
-	(*CandidateRef)(nil),              // 44: berth.v1.CandidateRef
-	(*timestamppb.Timestamp)(nil),     // 45: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 46: google.protobuf.Duration
-	(*Reservation)(nil),               // 47: berth.v1.Reservation
-	(*Item)(nil),                      // 48: berth.v1.Item
-	(*ReadOptions)(nil),               // 49: berth.v1.ReadOptions
-	(*Rejection)(nil),                 // 50: berth.v1.Rejection
-	(*PluginScore)(nil),               // 51: berth.v1.PluginScore
-	(*PlanResponse)(nil),              // 52: berth.v1.PlanResponse
-	(*Verdict)(nil),                   // 53: berth.v1.Verdict
-	(*ReasonCount)(nil),               // 54: berth.v1.ReasonCount
-	(*SimulateRequest)(nil),           // 55: berth.v1.SimulateRequest
-	(*PreviewPreemptionRequest)(nil),  // 56: berth.v1.PreviewPreemptionRequest
-	(*WatchDecisionsRequest)(nil),     // 57: berth.v1.WatchDecisionsRequest
-	(*DumpRequest)(nil),               // 58: berth.v1.DumpRequest
-	(*SimulateResponse)(nil),          // 59: berth.v1.SimulateResponse
-	(*PreviewPreemptionResponse)(nil), // 60: berth.v1.PreviewPreemptionResponse
-	(*WatchDecisionsResponse)(nil),    // 61: berth.v1.WatchDecisionsResponse
-	(*DumpResponse)(nil),              // 62: berth.v1.DumpResponse
+	(*Stalled)(nil),                   // 29: berth.v1.Stalled
+	(*ExplainPendingResponse)(nil),    // 30: berth.v1.ExplainPendingResponse
+	(*ExpectedStart)(nil),             // 31: berth.v1.ExpectedStart
+	(*GetServerInfoRequest)(nil),      // 32: berth.v1.GetServerInfoRequest
+	(*PluginInfo)(nil),                // 33: berth.v1.PluginInfo
+	(*ProfileInfo)(nil),               // 34: berth.v1.ProfileInfo
+	(*ViewInfo)(nil),                  // 35: berth.v1.ViewInfo
+	(*GetServerInfoResponse)(nil),     // 36: berth.v1.GetServerInfoResponse
+	(*ClusterInfo)(nil),               // 37: berth.v1.ClusterInfo
+	nil,                               // 38: berth.v1.RunSummary.RequestsEntry
+	nil,                               // 39: berth.v1.PodSummary.RequestsEntry
+	nil,                               // 40: berth.v1.CandidateSummary.ResourcesEntry
+	nil,                               // 41: berth.v1.CandidateSummary.LabelsEntry
+	nil,                               // 42: berth.v1.PluginInfo.ArgumentsEntry
+	nil,                               // 43: berth.v1.GetServerInfoResponse.CountsEntry
+	(*ObjectKey)(nil),                 // 44: berth.v1.ObjectKey
+	(*CandidateRef)(nil),              // 45: berth.v1.CandidateRef
+	(*timestamppb.Timestamp)(nil),     // 46: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 47: google.protobuf.Duration
+	(*Reservation)(nil),               // 48: berth.v1.Reservation
+	(*Item)(nil),                      // 49: berth.v1.Item
+	(*ReadOptions)(nil),               // 50: berth.v1.ReadOptions
+	(*Rejection)(nil),                 // 51: berth.v1.Rejection
+	(*PluginScore)(nil),               // 52: berth.v1.PluginScore
+	(*PlanResponse)(nil),              // 53: berth.v1.PlanResponse
+	(*Verdict)(nil),                   // 54: berth.v1.Verdict
+	(*Cause)(nil),                     // 55: berth.v1.Cause
+	(*Remedy)(nil),                    // 56: berth.v1.Remedy
+	(*ReasonCount)(nil),               // 57: berth.v1.ReasonCount
+	(*SimulateRequest)(nil),           // 58: berth.v1.SimulateRequest
+	(*PreviewPreemptionRequest)(nil),  // 59: berth.v1.PreviewPreemptionRequest
+	(*WatchDecisionsRequest)(nil),     // 60: berth.v1.WatchDecisionsRequest
+	(*DumpRequest)(nil),               // 61: berth.v1.DumpRequest
+	(*SimulateResponse)(nil),          // 62: berth.v1.SimulateResponse
+	(*PreviewPreemptionResponse)(nil), // 63: berth.v1.PreviewPreemptionResponse
+	(*WatchDecisionsResponse)(nil),    // 64: berth.v1.WatchDecisionsResponse
+	(*DumpResponse)(nil),              // 65: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
-	43, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
-	44, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
-	37, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
-	45, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
+	44, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
+	45, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
+	38, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
+	46, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
 	3,  // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
-	43, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
-	44, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
-	38, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
-	45, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
+	44, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
+	45, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
+	39, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
+	46, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
 	6,  // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
-	43, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
+	44, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
 	0,  // 11: berth.v1.GroupSummary.state:type_name -> berth.v1.GroupState
-	46, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
-	45, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
+	47, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
+	46, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
 	9,  // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
-	44, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
-	39, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
-	40, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
+	45, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
+	40, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
+	41, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
 	13, // 18: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
-	47, // 19: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
-	43, // 20: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
+	48, // 19: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
+	44, // 20: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
 	1,  // 21: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
-	45, // 22: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
-	46, // 23: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
+	46, // 22: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
+	47, // 23: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
 	18, // 24: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
-	48, // 25: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
-	49, // 26: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
+	49, // 25: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
+	50, // 26: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
 	18, // 27: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
-	44, // 28: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
-	50, // 29: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
-	51, // 30: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
+	45, // 28: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
+	51, // 29: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
+	52, // 30: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
 	22, // 31: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
-	52, // 32: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
-	45, // 33: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
-	45, // 34: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
+	53, // 32: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
+	46, // 33: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
+	46, // 34: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
 	21, // 35: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
 	23, // 36: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
-	30, // 37: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
+	31, // 37: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
 	25, // 38: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
-	53, // 39: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
-	44, // 40: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
-	54, // 41: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
-	49, // 42: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
-	43, // 43: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
-	27, // 44: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
-	24, // 45: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
-	28, // 46: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
-	53, // 47: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
-	45, // 48: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	45, // 49: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	41, // 50: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
-	32, // 51: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	46, // 52: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
-	34, // 53: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
-	33, // 54: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	42, // 55: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	45, // 56: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	36, // 57: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
-	12, // 58: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	2,  // 59: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	5,  // 60: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	8,  // 61: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	11, // 62: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	15, // 63: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	17, // 64: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	20, // 65: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	26, // 66: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
-	55, // 67: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	56, // 68: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
-	31, // 69: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	57, // 70: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	58, // 71: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	4,  // 72: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	7,  // 73: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	10, // 74: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	14, // 75: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	16, // 76: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	19, // 77: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	24, // 78: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	29, // 79: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	59, // 80: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	60, // 81: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
-	35, // 82: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	61, // 83: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	62, // 84: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	72, // [72:85] is the sub-list for method output_type
-	59, // [59:72] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	54, // 39: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
+	55, // 40: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
+	56, // 41: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
+	45, // 42: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
+	57, // 43: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
+	50, // 44: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
+	44, // 45: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
+	27, // 46: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
+	24, // 47: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
+	55, // 48: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
+	28, // 49: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
+	54, // 50: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
+	29, // 51: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
+	46, // 52: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	46, // 53: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	42, // 54: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	33, // 55: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
+	47, // 56: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	35, // 57: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
+	34, // 58: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
+	43, // 59: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	46, // 60: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	37, // 61: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
+	12, // 62: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	2,  // 63: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	5,  // 64: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	8,  // 65: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	11, // 66: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	15, // 67: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	17, // 68: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	20, // 69: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	26, // 70: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	58, // 71: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	59, // 72: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	32, // 73: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	60, // 74: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	61, // 75: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	4,  // 76: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	7,  // 77: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	10, // 78: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	14, // 79: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	16, // 80: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	19, // 81: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	24, // 82: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	30, // 83: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	62, // 84: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	63, // 85: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	36, // 86: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	64, // 87: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	65, // 88: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	76, // [76:89] is the sub-list for method output_type
+	63, // [63:76] is the sub-list for method input_type
+	63, // [63:63] is the sub-list for extension type_name
+	63, // [63:63] is the sub-list for extension extendee
+	0,  // [0:63] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }
@@ -3600,7 +3752,7 @@ func file_berth_v1_inspection_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_inspection_service_proto_rawDesc), len(file_berth_v1_inspection_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   41,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -497,7 +497,9 @@ type PreviewPreemptionResponse struct {
 	// Sentences that qualify the answer, such as that another scheduler owns the preemptor.
 	Notes []string `protobuf:"bytes,17,rep,name=notes,proto3" json:"notes,omitempty"`
 	// The verdict once the victims are gone.
-	Verdict       *Verdict `protobuf:"bytes,18,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	Verdict *Verdict `protobuf:"bytes,18,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	// The kinds of the objects that `caveats` call missing.
+	MissingKinds  []string `protobuf:"bytes,30,rep,name=missing_kinds,json=missingKinds,proto3" json:"missing_kinds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -658,6 +660,13 @@ func (x *PreviewPreemptionResponse) GetVerdict() *Verdict {
 	return nil
 }
 
+func (x *PreviewPreemptionResponse) GetMissingKinds() []string {
+	if x != nil {
+		return x.MissingKinds
+	}
+	return nil
+}
+
 var File_berth_v1_preemption_proto protoreflect.FileDescriptor
 
 const file_berth_v1_preemption_proto_rawDesc = "" +
@@ -688,7 +697,7 @@ const file_berth_v1_preemption_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1c\n" +
-	"\tcandidate\x18\x04 \x01(\tR\tcandidate\"\xd9\x05\n" +
+	"\tcandidate\x18\x04 \x01(\tR\tcandidate\"\xfe\x05\n" +
 	"\x19PreviewPreemptionResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\x14\n" +
 	"\x05title\x18\x02 \x01(\tR\x05title\x125\n" +
@@ -710,7 +719,8 @@ const file_berth_v1_preemption_proto_rawDesc = "" +
 	"\bunplaced\x18\x0f \x01(\x05R\bunplaced\x12\x18\n" +
 	"\acaveats\x18\x10 \x03(\tR\acaveats\x12\x14\n" +
 	"\x05notes\x18\x11 \x03(\tR\x05notes\x12+\n" +
-	"\averdict\x18\x12 \x01(\v2\x11.berth.v1.VerdictR\averdict*\xff\x01\n" +
+	"\averdict\x18\x12 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12#\n" +
+	"\rmissing_kinds\x18\x1e \x03(\tR\fmissingKinds*\xff\x01\n" +
 	"\x11PreemptionOutcome\x12\"\n" +
 	"\x1ePREEMPTION_OUTCOME_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17PREEMPTION_OUTCOME_FITS\x10\x01\x12\x1d\n" +

@@ -228,6 +228,82 @@ func (VerdictCode) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_resources_proto_rawDescGZIP(), []int{2}
 }
 
+// The kinds of remedies, from the least to the most harmful.
+type RemedyKind int32
+
+const (
+	RemedyKind_REMEDY_KIND_UNSPECIFIED RemedyKind = 0
+	// Wait until the Pods in `awaited` are gone.
+	RemedyKind_REMEDY_KIND_WAIT RemedyKind = 1
+	// Create or correct `claim`.
+	RemedyKind_REMEDY_KIND_CLAIM RemedyKind = 2
+	// Correct a label in the node selector or the required node affinity.
+	RemedyKind_REMEDY_KIND_SELECTOR RemedyKind = 3
+	// Uncordon `nodes`.
+	RemedyKind_REMEDY_KIND_UNCORDON RemedyKind = 4
+	// Make `nodes` healthy, and uncordon them if they are cordoned.
+	RemedyKind_REMEDY_KIND_REPAIR RemedyKind = 5
+	// Add `count` copies of the Node `like`.
+	RemedyKind_REMEDY_KIND_ADD RemedyKind = 6
+	// Add `tolerations` to the Pods.
+	RemedyKind_REMEDY_KIND_TOLERATION RemedyKind = 7
+	// Lower the requests of each Pod to `requests`.
+	RemedyKind_REMEDY_KIND_REQUESTS RemedyKind = 8
+)
+
+// Enum value maps for RemedyKind.
+var (
+	RemedyKind_name = map[int32]string{
+		0: "REMEDY_KIND_UNSPECIFIED",
+		1: "REMEDY_KIND_WAIT",
+		2: "REMEDY_KIND_CLAIM",
+		3: "REMEDY_KIND_SELECTOR",
+		4: "REMEDY_KIND_UNCORDON",
+		5: "REMEDY_KIND_REPAIR",
+		6: "REMEDY_KIND_ADD",
+		7: "REMEDY_KIND_TOLERATION",
+		8: "REMEDY_KIND_REQUESTS",
+	}
+	RemedyKind_value = map[string]int32{
+		"REMEDY_KIND_UNSPECIFIED": 0,
+		"REMEDY_KIND_WAIT":        1,
+		"REMEDY_KIND_CLAIM":       2,
+		"REMEDY_KIND_SELECTOR":    3,
+		"REMEDY_KIND_UNCORDON":    4,
+		"REMEDY_KIND_REPAIR":      5,
+		"REMEDY_KIND_ADD":         6,
+		"REMEDY_KIND_TOLERATION":  7,
+		"REMEDY_KIND_REQUESTS":    8,
+	}
+)
+
+func (x RemedyKind) Enum() *RemedyKind {
+	p := new(RemedyKind)
+	*p = x
+	return p
+}
+
+func (x RemedyKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RemedyKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_berth_v1_resources_proto_enumTypes[3].Descriptor()
+}
+
+func (RemedyKind) Type() protoreflect.EnumType {
+	return &file_berth_v1_resources_proto_enumTypes[3]
+}
+
+func (x RemedyKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RemedyKind.Descriptor instead.
+func (RemedyKind) EnumDescriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{3}
+}
+
 // Names one object of the cluster.
 type ObjectKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1410,6 +1486,428 @@ func (x *Reservation) GetWaitingFor() string {
 	return ""
 }
 
+// Why a Pod or a workload waits. docs/api/Explain.md lists the causes.
+type Cause struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One word. It is the reason of a filter, of the kubelet or of a controller, or one that the docs list.
+	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	// A clause about the subject, such as `it needs 3 cpu, more than is free on the 4 Nodes`.
+	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	// Sentences with the evidence, such as a Node's condition or the number of Pods in each zone.
+	Facts []string `protobuf:"bytes,3,rep,name=facts,proto3" json:"facts,omitempty"`
+	// Sentences that count the Nodes which are ruled out for other reasons.
+	Others []string `protobuf:"bytes,4,rep,name=others,proto3" json:"others,omitempty"`
+	// The kind of object that does not exist, if that is the cause.
+	MissingKind   string `protobuf:"bytes,5,opt,name=missing_kind,json=missingKind,proto3" json:"missing_kind,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Cause) Reset() {
+	*x = Cause{}
+	mi := &file_berth_v1_resources_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Cause) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Cause) ProtoMessage() {}
+
+func (x *Cause) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resources_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Cause.ProtoReflect.Descriptor instead.
+func (*Cause) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *Cause) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Cause) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *Cause) GetFacts() []string {
+	if x != nil {
+		return x.Facts
+	}
+	return nil
+}
+
+func (x *Cause) GetOthers() []string {
+	if x != nil {
+		return x.Others
+	}
+	return nil
+}
+
+func (x *Cause) GetMissingKind() string {
+	if x != nil {
+		return x.MissingKind
+	}
+	return ""
+}
+
+// A toleration, as in a Pod's spec.
+type Toleration struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Operator      string                 `protobuf:"bytes,2,opt,name=operator,proto3" json:"operator,omitempty"`
+	Value         string                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	Effect        string                 `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Toleration) Reset() {
+	*x = Toleration{}
+	mi := &file_berth_v1_resources_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Toleration) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Toleration) ProtoMessage() {}
+
+func (x *Toleration) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resources_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Toleration.ProtoReflect.Descriptor instead.
+func (*Toleration) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *Toleration) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *Toleration) GetOperator() string {
+	if x != nil {
+		return x.Operator
+	}
+	return ""
+}
+
+func (x *Toleration) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *Toleration) GetEffect() string {
+	if x != nil {
+		return x.Effect
+	}
+	return ""
+}
+
+// A label that a Pod asks for and no Node has, and the label to ask for instead.
+type SelectorFix struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	NewKey        string                 `protobuf:"bytes,3,opt,name=new_key,json=newKey,proto3" json:"new_key,omitempty"`
+	NewValue      string                 `protobuf:"bytes,4,opt,name=new_value,json=newValue,proto3" json:"new_value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SelectorFix) Reset() {
+	*x = SelectorFix{}
+	mi := &file_berth_v1_resources_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SelectorFix) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SelectorFix) ProtoMessage() {}
+
+func (x *SelectorFix) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resources_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SelectorFix.ProtoReflect.Descriptor instead.
+func (*SelectorFix) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *SelectorFix) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *SelectorFix) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *SelectorFix) GetNewKey() string {
+	if x != nil {
+		return x.NewKey
+	}
+	return ""
+}
+
+func (x *SelectorFix) GetNewValue() string {
+	if x != nil {
+		return x.NewValue
+	}
+	return ""
+}
+
+// A change to a PersistentVolumeClaim in the Pod's namespace.
+type ClaimFix struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Create the claim with this class. If empty, remove the claim's annotation `volume.kubernetes.io/selected-node`.
+	StorageClass  string `protobuf:"bytes,2,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimFix) Reset() {
+	*x = ClaimFix{}
+	mi := &file_berth_v1_resources_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimFix) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimFix) ProtoMessage() {}
+
+func (x *ClaimFix) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resources_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimFix.ProtoReflect.Descriptor instead.
+func (*ClaimFix) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ClaimFix) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ClaimFix) GetStorageClass() string {
+	if x != nil {
+		return x.StorageClass
+	}
+	return ""
+}
+
+// A change that the server has simulated, and with which the whole request fits. Only the fields of its kind are set.
+type Remedy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  RemedyKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=berth.v1.RemedyKind" json:"kind,omitempty"`
+	// The change, worded to follow "It would fit with". It names no other Pod.
+	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	// YAML to add to the manifest, if any.
+	Snippet string `protobuf:"bytes,3,opt,name=snippet,proto3" json:"snippet,omitempty"`
+	// The number of Pods that would be placed.
+	Items int32 `protobuf:"varint,4,opt,name=items,proto3" json:"items,omitempty"`
+	// The Node that a single Pod would go to, unless that is a new one.
+	Candidate   string        `protobuf:"bytes,5,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	Tolerations []*Toleration `protobuf:"bytes,6,rep,name=tolerations,proto3" json:"tolerations,omitempty"`
+	Selector    *SelectorFix  `protobuf:"bytes,7,opt,name=selector,proto3" json:"selector,omitempty"`
+	// The largest total requests of one Pod, by resource. cpu is in millicores.
+	Requests map[string]int64 `protobuf:"bytes,8,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Nodes    []string         `protobuf:"bytes,9,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Like     string           `protobuf:"bytes,10,opt,name=like,proto3" json:"like,omitempty"`
+	// The number of Nodes to add, or of Pods to wait for.
+	Count int32     `protobuf:"varint,11,opt,name=count,proto3" json:"count,omitempty"`
+	Claim *ClaimFix `protobuf:"bytes,12,opt,name=claim,proto3" json:"claim,omitempty"`
+	// Only the Pods of the namespaces in which the caller may list Pods.
+	Awaited       []*ObjectKey `protobuf:"bytes,13,rep,name=awaited,proto3" json:"awaited,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Remedy) Reset() {
+	*x = Remedy{}
+	mi := &file_berth_v1_resources_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Remedy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Remedy) ProtoMessage() {}
+
+func (x *Remedy) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resources_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Remedy.ProtoReflect.Descriptor instead.
+func (*Remedy) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Remedy) GetKind() RemedyKind {
+	if x != nil {
+		return x.Kind
+	}
+	return RemedyKind_REMEDY_KIND_UNSPECIFIED
+}
+
+func (x *Remedy) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *Remedy) GetSnippet() string {
+	if x != nil {
+		return x.Snippet
+	}
+	return ""
+}
+
+func (x *Remedy) GetItems() int32 {
+	if x != nil {
+		return x.Items
+	}
+	return 0
+}
+
+func (x *Remedy) GetCandidate() string {
+	if x != nil {
+		return x.Candidate
+	}
+	return ""
+}
+
+func (x *Remedy) GetTolerations() []*Toleration {
+	if x != nil {
+		return x.Tolerations
+	}
+	return nil
+}
+
+func (x *Remedy) GetSelector() *SelectorFix {
+	if x != nil {
+		return x.Selector
+	}
+	return nil
+}
+
+func (x *Remedy) GetRequests() map[string]int64 {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
+func (x *Remedy) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *Remedy) GetLike() string {
+	if x != nil {
+		return x.Like
+	}
+	return ""
+}
+
+func (x *Remedy) GetCount() int32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Remedy) GetClaim() *ClaimFix {
+	if x != nil {
+		return x.Claim
+	}
+	return nil
+}
+
+func (x *Remedy) GetAwaited() []*ObjectKey {
+	if x != nil {
+		return x.Awaited
+	}
+	return nil
+}
+
 var File_berth_v1_resources_proto protoreflect.FileDescriptor
 
 const file_berth_v1_resources_proto_rawDesc = "" +
@@ -1513,6 +2011,44 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"waitingFor\x1a;\n" +
 	"\rRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x8a\x01\n" +
+	"\x05Cause\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
+	"\x05facts\x18\x03 \x03(\tR\x05facts\x12\x16\n" +
+	"\x06others\x18\x04 \x03(\tR\x06others\x12!\n" +
+	"\fmissing_kind\x18\x05 \x01(\tR\vmissingKind\"h\n" +
+	"\n" +
+	"Toleration\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1a\n" +
+	"\boperator\x18\x02 \x01(\tR\boperator\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\tR\x05value\x12\x16\n" +
+	"\x06effect\x18\x04 \x01(\tR\x06effect\"k\n" +
+	"\vSelectorFix\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\x12\x17\n" +
+	"\anew_key\x18\x03 \x01(\tR\x06newKey\x12\x1b\n" +
+	"\tnew_value\x18\x04 \x01(\tR\bnewValue\"C\n" +
+	"\bClaimFix\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
+	"\rstorage_class\x18\x02 \x01(\tR\fstorageClass\"\x97\x04\n" +
+	"\x06Remedy\x12(\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x14.berth.v1.RemedyKindR\x04kind\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\x12\x18\n" +
+	"\asnippet\x18\x03 \x01(\tR\asnippet\x12\x14\n" +
+	"\x05items\x18\x04 \x01(\x05R\x05items\x12\x1c\n" +
+	"\tcandidate\x18\x05 \x01(\tR\tcandidate\x126\n" +
+	"\vtolerations\x18\x06 \x03(\v2\x14.berth.v1.TolerationR\vtolerations\x121\n" +
+	"\bselector\x18\a \x01(\v2\x15.berth.v1.SelectorFixR\bselector\x12:\n" +
+	"\brequests\x18\b \x03(\v2\x1e.berth.v1.Remedy.RequestsEntryR\brequests\x12\x14\n" +
+	"\x05nodes\x18\t \x03(\tR\x05nodes\x12\x12\n" +
+	"\x04like\x18\n" +
+	" \x01(\tR\x04like\x12\x14\n" +
+	"\x05count\x18\v \x01(\x05R\x05count\x12(\n" +
+	"\x05claim\x18\f \x01(\v2\x12.berth.v1.ClaimFixR\x05claim\x12-\n" +
+	"\aawaited\x18\r \x03(\v2\x13.berth.v1.ObjectKeyR\aawaited\x1a;\n" +
+	"\rRequestsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01*\xf3\x01\n" +
 	"\x10ReservationState\x12!\n" +
 	"\x1dRESERVATION_STATE_UNSPECIFIED\x10\x00\x12\x1a\n" +
@@ -1536,7 +2072,18 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\x14VERDICT_CODE_INVALID\x10\x06\x12\x1b\n" +
 	"\x17VERDICT_CODE_INELIGIBLE\x10\a\x12\x17\n" +
 	"\x13VERDICT_CODE_FAILED\x10\b\x12\x1b\n" +
-	"\x17VERDICT_CODE_WITH_GROUP\x10\tb\x06proto3"
+	"\x17VERDICT_CODE_WITH_GROUP\x10\t*\xed\x01\n" +
+	"\n" +
+	"RemedyKind\x12\x1b\n" +
+	"\x17REMEDY_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10REMEDY_KIND_WAIT\x10\x01\x12\x15\n" +
+	"\x11REMEDY_KIND_CLAIM\x10\x02\x12\x18\n" +
+	"\x14REMEDY_KIND_SELECTOR\x10\x03\x12\x18\n" +
+	"\x14REMEDY_KIND_UNCORDON\x10\x04\x12\x16\n" +
+	"\x12REMEDY_KIND_REPAIR\x10\x05\x12\x13\n" +
+	"\x0fREMEDY_KIND_ADD\x10\x06\x12\x1a\n" +
+	"\x16REMEDY_KIND_TOLERATION\x10\a\x12\x18\n" +
+	"\x14REMEDY_KIND_REQUESTS\x10\bb\x06proto3"
 
 var (
 	file_berth_v1_resources_proto_rawDescOnce sync.Once
@@ -1550,60 +2097,73 @@ func file_berth_v1_resources_proto_rawDescGZIP() []byte {
 	return file_berth_v1_resources_proto_rawDescData
 }
 
-var file_berth_v1_resources_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_berth_v1_resources_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_berth_v1_resources_proto_goTypes = []any{
 	(ReservationState)(0),         // 0: berth.v1.ReservationState
 	(Consistency)(0),              // 1: berth.v1.Consistency
 	(VerdictCode)(0),              // 2: berth.v1.VerdictCode
-	(*ObjectKey)(nil),             // 3: berth.v1.ObjectKey
-	(*Item)(nil),                  // 4: berth.v1.Item
-	(*CandidateRef)(nil),          // 5: berth.v1.CandidateRef
-	(*Pool)(nil),                  // 6: berth.v1.Pool
-	(*Snapshot)(nil),              // 7: berth.v1.Snapshot
-	(*ReadOptions)(nil),           // 8: berth.v1.ReadOptions
-	(*InvalidField)(nil),          // 9: berth.v1.InvalidField
-	(*Verdict)(nil),               // 10: berth.v1.Verdict
-	(*Rejection)(nil),             // 11: berth.v1.Rejection
-	(*Lack)(nil),                  // 12: berth.v1.Lack
-	(*ReasonCount)(nil),           // 13: berth.v1.ReasonCount
-	(*Diagnosis)(nil),             // 14: berth.v1.Diagnosis
-	(*PluginScore)(nil),           // 15: berth.v1.PluginScore
-	(*ScoredCandidate)(nil),       // 16: berth.v1.ScoredCandidate
-	(*Reservation)(nil),           // 17: berth.v1.Reservation
-	nil,                           // 18: berth.v1.Reservation.RequestsEntry
-	(*structpb.Struct)(nil),       // 19: google.protobuf.Struct
-	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
+	(RemedyKind)(0),               // 3: berth.v1.RemedyKind
+	(*ObjectKey)(nil),             // 4: berth.v1.ObjectKey
+	(*Item)(nil),                  // 5: berth.v1.Item
+	(*CandidateRef)(nil),          // 6: berth.v1.CandidateRef
+	(*Pool)(nil),                  // 7: berth.v1.Pool
+	(*Snapshot)(nil),              // 8: berth.v1.Snapshot
+	(*ReadOptions)(nil),           // 9: berth.v1.ReadOptions
+	(*InvalidField)(nil),          // 10: berth.v1.InvalidField
+	(*Verdict)(nil),               // 11: berth.v1.Verdict
+	(*Rejection)(nil),             // 12: berth.v1.Rejection
+	(*Lack)(nil),                  // 13: berth.v1.Lack
+	(*ReasonCount)(nil),           // 14: berth.v1.ReasonCount
+	(*Diagnosis)(nil),             // 15: berth.v1.Diagnosis
+	(*PluginScore)(nil),           // 16: berth.v1.PluginScore
+	(*ScoredCandidate)(nil),       // 17: berth.v1.ScoredCandidate
+	(*Reservation)(nil),           // 18: berth.v1.Reservation
+	(*Cause)(nil),                 // 19: berth.v1.Cause
+	(*Toleration)(nil),            // 20: berth.v1.Toleration
+	(*SelectorFix)(nil),           // 21: berth.v1.SelectorFix
+	(*ClaimFix)(nil),              // 22: berth.v1.ClaimFix
+	(*Remedy)(nil),                // 23: berth.v1.Remedy
+	nil,                           // 24: berth.v1.Reservation.RequestsEntry
+	nil,                           // 25: berth.v1.Remedy.RequestsEntry
+	(*structpb.Struct)(nil),       // 26: google.protobuf.Struct
+	(*timestamppb.Timestamp)(nil), // 27: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 28: google.protobuf.Duration
 }
 var file_berth_v1_resources_proto_depIdxs = []int32{
-	3,  // 0: berth.v1.Item.run:type_name -> berth.v1.ObjectKey
-	3,  // 1: berth.v1.Item.pod:type_name -> berth.v1.ObjectKey
-	19, // 2: berth.v1.Item.manifest:type_name -> google.protobuf.Struct
-	20, // 3: berth.v1.Snapshot.evaluated_at:type_name -> google.protobuf.Timestamp
-	21, // 4: berth.v1.Snapshot.view_age:type_name -> google.protobuf.Duration
-	21, // 5: berth.v1.ReadOptions.max_view_age:type_name -> google.protobuf.Duration
+	4,  // 0: berth.v1.Item.run:type_name -> berth.v1.ObjectKey
+	4,  // 1: berth.v1.Item.pod:type_name -> berth.v1.ObjectKey
+	26, // 2: berth.v1.Item.manifest:type_name -> google.protobuf.Struct
+	27, // 3: berth.v1.Snapshot.evaluated_at:type_name -> google.protobuf.Timestamp
+	28, // 4: berth.v1.Snapshot.view_age:type_name -> google.protobuf.Duration
+	28, // 5: berth.v1.ReadOptions.max_view_age:type_name -> google.protobuf.Duration
 	1,  // 6: berth.v1.ReadOptions.consistency:type_name -> berth.v1.Consistency
 	2,  // 7: berth.v1.Verdict.code:type_name -> berth.v1.VerdictCode
-	9,  // 8: berth.v1.Verdict.invalid_fields:type_name -> berth.v1.InvalidField
-	12, // 9: berth.v1.Rejection.lacks:type_name -> berth.v1.Lack
-	5,  // 10: berth.v1.ReasonCount.nearest:type_name -> berth.v1.CandidateRef
-	12, // 11: berth.v1.ReasonCount.lacks:type_name -> berth.v1.Lack
-	13, // 12: berth.v1.Diagnosis.reasons:type_name -> berth.v1.ReasonCount
-	5,  // 13: berth.v1.ScoredCandidate.candidate:type_name -> berth.v1.CandidateRef
-	15, // 14: berth.v1.ScoredCandidate.scores:type_name -> berth.v1.PluginScore
-	11, // 15: berth.v1.ScoredCandidate.rejection:type_name -> berth.v1.Rejection
-	3,  // 16: berth.v1.Reservation.item:type_name -> berth.v1.ObjectKey
-	5,  // 17: berth.v1.Reservation.candidate:type_name -> berth.v1.CandidateRef
-	18, // 18: berth.v1.Reservation.requests:type_name -> berth.v1.Reservation.RequestsEntry
+	10, // 8: berth.v1.Verdict.invalid_fields:type_name -> berth.v1.InvalidField
+	13, // 9: berth.v1.Rejection.lacks:type_name -> berth.v1.Lack
+	6,  // 10: berth.v1.ReasonCount.nearest:type_name -> berth.v1.CandidateRef
+	13, // 11: berth.v1.ReasonCount.lacks:type_name -> berth.v1.Lack
+	14, // 12: berth.v1.Diagnosis.reasons:type_name -> berth.v1.ReasonCount
+	6,  // 13: berth.v1.ScoredCandidate.candidate:type_name -> berth.v1.CandidateRef
+	16, // 14: berth.v1.ScoredCandidate.scores:type_name -> berth.v1.PluginScore
+	12, // 15: berth.v1.ScoredCandidate.rejection:type_name -> berth.v1.Rejection
+	4,  // 16: berth.v1.Reservation.item:type_name -> berth.v1.ObjectKey
+	6,  // 17: berth.v1.Reservation.candidate:type_name -> berth.v1.CandidateRef
+	24, // 18: berth.v1.Reservation.requests:type_name -> berth.v1.Reservation.RequestsEntry
 	0,  // 19: berth.v1.Reservation.state:type_name -> berth.v1.ReservationState
-	20, // 20: berth.v1.Reservation.held_until:type_name -> google.protobuf.Timestamp
-	20, // 21: berth.v1.Reservation.created_at:type_name -> google.protobuf.Timestamp
-	22, // [22:22] is the sub-list for method output_type
-	22, // [22:22] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	27, // 20: berth.v1.Reservation.held_until:type_name -> google.protobuf.Timestamp
+	27, // 21: berth.v1.Reservation.created_at:type_name -> google.protobuf.Timestamp
+	3,  // 22: berth.v1.Remedy.kind:type_name -> berth.v1.RemedyKind
+	20, // 23: berth.v1.Remedy.tolerations:type_name -> berth.v1.Toleration
+	21, // 24: berth.v1.Remedy.selector:type_name -> berth.v1.SelectorFix
+	25, // 25: berth.v1.Remedy.requests:type_name -> berth.v1.Remedy.RequestsEntry
+	22, // 26: berth.v1.Remedy.claim:type_name -> berth.v1.ClaimFix
+	4,  // 27: berth.v1.Remedy.awaited:type_name -> berth.v1.ObjectKey
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_resources_proto_init() }
@@ -1621,8 +2181,8 @@ func file_berth_v1_resources_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_resources_proto_rawDesc), len(file_berth_v1_resources_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   16,
+			NumEnums:      4,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -42,7 +42,10 @@ type SimulateRequest struct {
 	FillCopies bool `protobuf:"varint,6,opt,name=fill_copies,json=fillCopies,proto3" json:"fill_copies,omitempty"`
 	// Evict items of lower priority for each copy that does not fit, as PreviewPreemption would. Victims are not placed
 	// again, and the placements of the simulation are never victims. DaemonSets do not preempt.
-	Preempt       bool `protobuf:"varint,7,opt,name=preempt,proto3" json:"preempt,omitempty"`
+	Preempt bool `protobuf:"varint,7,opt,name=preempt,proto3" json:"preempt,omitempty"`
+	// If Pods do not fit, find their cause, and changes with which every step fits. This simulates each change, so it
+	// takes longer. It has no effect with `copies`, `fill_copies` or `preempt`.
+	Remedies      bool `protobuf:"varint,30,opt,name=remedies,proto3" json:"remedies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -122,6 +125,13 @@ func (x *SimulateRequest) GetFillCopies() bool {
 func (x *SimulateRequest) GetPreempt() bool {
 	if x != nil {
 		return x.Preempt
+	}
+	return false
+}
+
+func (x *SimulateRequest) GetRemedies() bool {
+	if x != nil {
+		return x.Remedies
 	}
 	return false
 }
@@ -720,9 +730,13 @@ type SimulationResult struct {
 	// The verdict on the first copy that was not placed, or on the last copy if the step fits.
 	Verdict *Verdict `protobuf:"bytes,16,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	// The parts of `title`: the kind of the item, of its controller or of the root group, its namespace and its name.
-	Kind          string `protobuf:"bytes,17,opt,name=kind,proto3" json:"kind,omitempty"`
-	Namespace     string `protobuf:"bytes,18,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name          string `protobuf:"bytes,19,opt,name=name,proto3" json:"name,omitempty"`
+	Kind      string `protobuf:"bytes,17,opt,name=kind,proto3" json:"kind,omitempty"`
+	Namespace string `protobuf:"bytes,18,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name      string `protobuf:"bytes,19,opt,name=name,proto3" json:"name,omitempty"`
+	// With `remedies`, why the next Pod does not fit.
+	Cause *Cause `protobuf:"bytes,30,opt,name=cause,proto3" json:"cause,omitempty"`
+	// The kinds of the objects that `caveats` call missing.
+	MissingKinds  []string `protobuf:"bytes,31,rep,name=missing_kinds,json=missingKinds,proto3" json:"missing_kinds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -890,6 +904,20 @@ func (x *SimulationResult) GetName() string {
 	return ""
 }
 
+func (x *SimulationResult) GetCause() *Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return nil
+}
+
+func (x *SimulationResult) GetMissingKinds() []string {
+	if x != nil {
+		return x.MissingKinds
+	}
+	return nil
+}
+
 // The candidates that one `add` created.
 type AddedCandidates struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -969,9 +997,13 @@ type SimulateResponse struct {
 	// With `copies` or `fill_copies`, the number of whole copies that fit.
 	Copies int32 `protobuf:"varint,6,opt,name=copies,proto3" json:"copies,omitempty"`
 	// The verdict of the first step that does not fit, if `fits` is false.
-	Verdict       *Verdict `protobuf:"bytes,7,opt,name=verdict,proto3" json:"verdict,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Verdict *Verdict `protobuf:"bytes,7,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	// With `remedies`, up to 3 changes, the least harmful first. A change to Pods applies to the steps that do not fit.
+	Remedies []*Remedy `protobuf:"bytes,30,rep,name=remedies,proto3" json:"remedies,omitempty"`
+	// True if the search for remedies reached its limit, so that others may exist.
+	RemediesIncomplete bool `protobuf:"varint,31,opt,name=remedies_incomplete,json=remediesIncomplete,proto3" json:"remedies_incomplete,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *SimulateResponse) Reset() {
@@ -1053,11 +1085,25 @@ func (x *SimulateResponse) GetVerdict() *Verdict {
 	return nil
 }
 
+func (x *SimulateResponse) GetRemedies() []*Remedy {
+	if x != nil {
+		return x.Remedies
+	}
+	return nil
+}
+
+func (x *SimulateResponse) GetRemediesIncomplete() bool {
+	if x != nil {
+		return x.RemediesIncomplete
+	}
+	return false
+}
+
 var File_berth_v1_simulation_proto protoreflect.FileDescriptor
 
 const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\n" +
-	"\x19berth/v1/simulation.proto\x12\bberth.v1\x1a\x1cberth/v1/group_service.proto\x1a\x19berth/v1/preemption.proto\x1a\x18berth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xa5\x02\n" +
+	"\x19berth/v1/simulation.proto\x12\bberth.v1\x1a\x1cberth/v1/group_service.proto\x1a\x19berth/v1/preemption.proto\x1a\x18berth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xc1\x02\n" +
 	"\x0fSimulateRequest\x12.\n" +
 	"\x05steps\x18\x01 \x03(\v2\x18.berth.v1.SimulationStepR\x05steps\x121\n" +
 	"\achanges\x18\x02 \x03(\v2\x17.berth.v1.ClusterChangeR\achanges\x12)\n" +
@@ -1066,7 +1112,8 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\x06copies\x18\x05 \x01(\x05R\x06copies\x12\x1f\n" +
 	"\vfill_copies\x18\x06 \x01(\bR\n" +
 	"fillCopies\x12\x18\n" +
-	"\apreempt\x18\a \x01(\bR\apreempt\"\x9f\x02\n" +
+	"\apreempt\x18\a \x01(\bR\apreempt\x12\x1a\n" +
+	"\bremedies\x18\x1e \x01(\bR\bremedies\"\x9f\x02\n" +
 	"\x0eSimulationStep\x12$\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemH\x00R\x04item\x122\n" +
 	"\tpod_group\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\bpodGroup\x12E\n" +
@@ -1104,7 +1151,7 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\x06change\"D\n" +
 	"\x0eCandidateCount\x12\x1c\n" +
 	"\tcandidate\x18\x01 \x01(\tR\tcandidate\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x05R\x05count\"\x9f\x05\n" +
+	"\x05count\x18\x02 \x01(\x05R\x05count\"\xeb\x05\n" +
 	"\x10SimulationResult\x12\x14\n" +
 	"\x05title\x18\x01 \x01(\tR\x05title\x12\x12\n" +
 	"\x04fits\x18\x02 \x01(\bR\x04fits\x12\x1c\n" +
@@ -1130,12 +1177,14 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\averdict\x18\x10 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12\x12\n" +
 	"\x04kind\x18\x11 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x12 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x13 \x01(\tR\x04name\"\\\n" +
+	"\x04name\x18\x13 \x01(\tR\x04name\x12%\n" +
+	"\x05cause\x18\x1e \x01(\v2\x0f.berth.v1.CauseR\x05cause\x12#\n" +
+	"\rmissing_kinds\x18\x1f \x03(\tR\fmissingKinds\"\\\n" +
 	"\x0fAddedCandidates\x12\x12\n" +
 	"\x04like\x18\x01 \x01(\tR\x04like\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x05R\x05count\x12\x1f\n" +
 	"\vdaemon_pods\x18\x03 \x01(\x05R\n" +
-	"daemonPods\"\xb8\x02\n" +
+	"daemonPods\"\x97\x03\n" +
 	"\x10SimulateResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\x12\n" +
 	"\x04fits\x18\x02 \x01(\bR\x04fits\x124\n" +
@@ -1143,7 +1192,9 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\aevicted\x18\x04 \x03(\v2\x1a.berth.v1.SimulationResultR\aevicted\x12/\n" +
 	"\x05added\x18\x05 \x03(\v2\x19.berth.v1.AddedCandidatesR\x05added\x12\x16\n" +
 	"\x06copies\x18\x06 \x01(\x05R\x06copies\x12+\n" +
-	"\averdict\x18\a \x01(\v2\x11.berth.v1.VerdictR\averdictb\x06proto3"
+	"\averdict\x18\a \x01(\v2\x11.berth.v1.VerdictR\averdict\x12,\n" +
+	"\bremedies\x18\x1e \x03(\v2\x10.berth.v1.RemedyR\bremedies\x12/\n" +
+	"\x13remedies_incomplete\x18\x1f \x01(\bR\x12remediesIncompleteb\x06proto3"
 
 var (
 	file_berth_v1_simulation_proto_rawDescOnce sync.Once
@@ -1180,7 +1231,9 @@ var file_berth_v1_simulation_proto_goTypes = []any{
 	(*PlanGroupResponse)(nil),         // 18: berth.v1.PlanGroupResponse
 	(*PreviewPreemptionResponse)(nil), // 19: berth.v1.PreviewPreemptionResponse
 	(*Verdict)(nil),                   // 20: berth.v1.Verdict
-	(*Snapshot)(nil),                  // 21: berth.v1.Snapshot
+	(*Cause)(nil),                     // 21: berth.v1.Cause
+	(*Snapshot)(nil),                  // 22: berth.v1.Snapshot
+	(*Remedy)(nil),                    // 23: berth.v1.Remedy
 }
 var file_berth_v1_simulation_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.SimulateRequest.steps:type_name -> berth.v1.SimulationStep
@@ -1208,16 +1261,18 @@ var file_berth_v1_simulation_proto_depIdxs = []int32{
 	18, // 22: berth.v1.SimulationResult.group:type_name -> berth.v1.PlanGroupResponse
 	19, // 23: berth.v1.SimulationResult.preemption:type_name -> berth.v1.PreviewPreemptionResponse
 	20, // 24: berth.v1.SimulationResult.verdict:type_name -> berth.v1.Verdict
-	21, // 25: berth.v1.SimulateResponse.snapshot:type_name -> berth.v1.Snapshot
-	7,  // 26: berth.v1.SimulateResponse.results:type_name -> berth.v1.SimulationResult
-	7,  // 27: berth.v1.SimulateResponse.evicted:type_name -> berth.v1.SimulationResult
-	8,  // 28: berth.v1.SimulateResponse.added:type_name -> berth.v1.AddedCandidates
-	20, // 29: berth.v1.SimulateResponse.verdict:type_name -> berth.v1.Verdict
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	21, // 25: berth.v1.SimulationResult.cause:type_name -> berth.v1.Cause
+	22, // 26: berth.v1.SimulateResponse.snapshot:type_name -> berth.v1.Snapshot
+	7,  // 27: berth.v1.SimulateResponse.results:type_name -> berth.v1.SimulationResult
+	7,  // 28: berth.v1.SimulateResponse.evicted:type_name -> berth.v1.SimulationResult
+	8,  // 29: berth.v1.SimulateResponse.added:type_name -> berth.v1.AddedCandidates
+	20, // 30: berth.v1.SimulateResponse.verdict:type_name -> berth.v1.Verdict
+	23, // 31: berth.v1.SimulateResponse.remedies:type_name -> berth.v1.Remedy
+	32, // [32:32] is the sub-list for method output_type
+	32, // [32:32] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_simulation_proto_init() }

@@ -30,7 +30,7 @@ ADMISSION = ["limitranges", "resourcequotas", "runtimeclasses", "priorityclasses
 DEVICES = ["deviceclasses", "resourceslices", "devicetaintrules", "resourceclaims", "resourceclaimtemplates"]
 STORAGE = ["storageclasses", "csidrivers", "csistoragecapacities", "volumeattachments", *DEVICES]
 BUDGETS = ["poddisruptionbudgets"]
-SPREAD = ["services", "replicationcontrollers", "replicasets", "statefulsets"]
+SPREAD = ["jobs", "services", "replicationcontrollers", "replicasets", "statefulsets"]
 
 
 def pod(name, cpu, **spec):
@@ -305,4 +305,4 @@ async def test_a_terminal_shows_progress(cluster):
         with on_terminal(line, server="") as screen:
             await asyncio.to_thread(screen.until, b"listing the cluster: ")
             shown.set()
-            await asyncio.to_thread(screen.until, b"\r\x1b[KScheduled by default-scheduler")
+            await asyncio.to_thread(screen.until, b"\r\x1b[Kpod/web is Pending")

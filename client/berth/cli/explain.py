@@ -81,7 +81,8 @@ def explain(
         elif form in ("json", "yaml"):
             print_data(fields_of(answer), form)
         else:
-            print_lines([*paragraph(answer), *_tables(answer, wide=form == "wide")])
+            lines = paragraph(answer, name=item[1] if item else "", namespace=session.settings.namespace)
+            print_lines([*lines, *_tables(answer, wide=form == "wide")])
         if not answer.HasField("matrix") and answer.plan.diagnosis.considered:
             click.echo("The plugin results are hidden: you need the right to list candidates.", err=True)
 

@@ -7,10 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from berth.cli import group_text, groups, pending_text, preemption_text, previews
+from berth.cli import advice_text, group_text, groups, item_text, pending_text, preemption_text, previews
 from berth.cli.all_clear import all_clear
 from berth.cli.failures import ServerError
-from berth.cli.item_text import OTHER_SCHEDULER, headline, paragraph, status
 from berth.cli.lines import as_line
 from berth.cli.lookup import first_kind
 from berth.cli.options import ANY_GROUP
@@ -31,6 +30,9 @@ from berth.v1.inspection_service_pb2 import ExplainResponse, PendingCause
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 
 _MAX_NAMES: Final = 1000
+_MEMBER_OF_GROUP: Final = "MemberOfGroup"
+_ADVICE: Final = ("cause", "remedies", "remediesIncomplete")
+"""The JSON fields that the answer for a group takes from that for a member."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,10 +72,18 @@ async def explained(
             if error.reason != "INVALID_FIELD":  # the server does not watch groups, or the member cannot join one
                 raise
     preview = await previews.summary(client, session, what, profile) if blocked and not is_refused else None
-    lines = paragraph(answer, _summary(preview, answer))
+    lines = item_text.paragraph(answer, _summary(preview, answer), _name(what), _namespace(what))
     return Explanation(
         list(map(as_line, lines)), fields_of(answer) | _data(preview), verdict_of(answer), answer, preview
     )
+
+
+def _name(item: pb.Item) -> str:
+    return item.pod.name or item.run.name or (fields_of(item.manifest).get("metadata") or {}).get("name") or ""
+
+
+def _namespace(item: pb.Item) -> str:
+    return item.pod.namespace or (fields_of(item.manifest).get("metadata") or {}).get("namespace") or ""
 
 
 def _summary(preview: PreviewPreemptionResponse | None, answer: ExplainResponse | None = None) -> list[str]:
@@ -109,20 +119,29 @@ async def explained_pending(
     )
     where = f" in namespace {namespace}" if namespace else ""
     causes = pending_text.counted(len(answer.causes), "cause")
-    if workload and not answer.selected:
+    if workload and not (answer.selected or answer.stalled):
         raise ServerError(
             "UNKNOWN_ITEM",
             f"there are no Pods of {workload}{where}. If it exists, `kubectl describe {workload.lower()}` shows why.",
         )
     if workload:
         head = f"{workload}: {answer.pending} of {pending_text.counted(answer.selected, 'Pod')} Pending"
+        head += pending_text.first_cause(answer)
     elif answer.pending:
         head = f"{pending_text.total(answer)} Pending{where}, {causes}"
     else:
         head = all_clear(answer, namespace, selector)
     found = [await _of_cause(client, session, cause, profile) for cause in answer.causes]
     summaries = [_summary(each, cause.example) for each, cause in zip(found, answer.causes, strict=True)]
-    lines = [printable(head), *pending_text.paragraphs(answer, summaries, namespaces=not namespace)]
+    pending = [printable(head), *pending_text.paragraphs(answer, summaries, namespaces=not namespace)]
+    stalled = list(pending_text.stalled(answer, namespaces=not namespace))
+    if stalled and not answer.pending:
+        lines = [*stalled, *pending[1:]]  # without the head, which would be an all-clear
+    elif stalled:
+        # Missing Pods are the first thing to know about a workload, and a footnote to a whole namespace.
+        lines = [*stalled, "", *pending] if workload else [*pending, "", *stalled]
+    else:
+        lines = pending
     data = fields_of(answer)
     for cause, preview in zip(data.get("causes", ()), found, strict=True):
         cause["example"] |= _data(preview)
@@ -135,7 +154,7 @@ async def _of_cause(
     """Preview the preemption for a cause's example, if its caveat or its group says that one may be possible."""
     plan = cause.example.plan
     is_member = bool(plan.unschedulable.group or plan.fits.group)
-    if not cause.unschedulable or not (is_member or any(preemption_text.CAVEAT in e for e in plan.diagnosis.caveats)):
+    if not cause.unschedulable or not (is_member or preemption_text.CAVEAT in plan.diagnosis.caveats):
         return None
     item = pb.Item(pod=cause.items[0]) if cause.kind == "Pod" else pb.Item(run=cause.items[0])
     return await previews.summary(client, session, item, profile)
@@ -149,7 +168,7 @@ async def _of_member(
     plan = await client.plan_group(tree, profile=profile)
     lines, blocked = list(group_text.paragraph(plan)), group_text.is_blocked(plan)
     kind = "Run" if item.HasField("run") or manifest.get("kind") == "Run" else "Pod"
-    name = item.pod.name or item.run.name or (manifest.get("metadata") or {}).get("name")
+    name = _name(item)
     # A member that is only in the request has no UID. The Pod of a template also has another name.
     members = (each for each in group_text.members_of(plan) if each.kind == kind)
     member = next((each for each in members if each.item.name == name or not each.item.uid), None)
@@ -158,7 +177,7 @@ async def _of_member(
         fate = f"would go to {member.candidate.name}" if is_placed else f"would be left out: {member.message}"
         lines.append(f"This member {fate}.")
     preview = await previews.summary(client, session, tree, profile) if _lacks_capacity(plan) else None
-    lines = _framed([*lines, *_summary(preview, answer)], answer)
+    lines = _framed(lines, _summary(preview, answer), answer, item)
     verdict = verdict_of(plan)
     data = fields_of(answer) | {"group": fields_of(plan), "verdict": fields_of(verdict)} | _data(preview)
     return Explanation(lines, data, verdict, answer, preview)
@@ -169,13 +188,26 @@ async def _of_group(
 ) -> Explanation:
     plan = await groups.planned(client, session, what, profile)
     preview = await previews.summary(client, session, what, profile) if _lacks_capacity(plan) else None
-    lines = [*group_text.paragraph(plan), *_summary(preview)]
-    first = next((each for each in group_text.members_of(plan) if not each.scheduled), None)
+    lines, data = list(group_text.paragraph(plan)), fields_of(plan) | _data(preview)
+    waiting = [member for member in group_text.members_of(plan) if not member.scheduled]
+    # A member that a filter rejects has the most exact cause.
+    first = next((member for member in waiting if member.HasField("diagnosis")), next(iter(waiting), None))
     if first is not None and isinstance(what, tuple):
-        # All members share one queue entry, so any member has the group's queue position.
-        member = await session.explain(client, session.item(first.kind, first.item.name), profile=profile)
-        lines = _framed(lines, member)
-    return Explanation(lines, fields_of(plan) | _data(preview), verdict_of(plan))
+        # All members share one queue entry and their remedies, so any member has those of the group.
+        item = session.item(first.kind, first.item.name)
+        member = await session.explain(client, item, profile=profile)
+        data |= {name: value for name, value in fields_of(member).items() if name in _ADVICE}
+        if member.cause.reason == _MEMBER_OF_GROUP:
+            member.ClearField("cause")  # the group's own lines start with it
+        return Explanation(_framed(lines, _summary(preview), member, item), data, verdict_of(plan), preview=preview)
+    if first is not None and first.kind == "Pod" and not isinstance(what, tuple) and _lacks_capacity(plan):
+        simulated = await client.simulate(what, remedies=True, profile=profile)
+        lines += advice_text.remedies(simulated.remedies, first.item.namespace, "The group")
+        data |= {name: value for name, value in fields_of(simulated).items() if name in _ADVICE}
+        if (result := simulated.results[0]).HasField("cause"):
+            lines[:0] = advice_text.cause("A member does not fit", result.cause)
+            data["cause"] = fields_of(result.cause)
+    return Explanation([*lines, *_summary(preview)], data, verdict_of(plan), preview=preview)
 
 
 def _lacks_capacity(plan: PlanGroupResponse) -> bool:
@@ -184,7 +216,8 @@ def _lacks_capacity(plan: PlanGroupResponse) -> bool:
     return is_partial or plan.outcome == GROUP_OUTCOME_UNSCHEDULABLE
 
 
-def _framed(lines: Sequence[str], member: ExplainResponse) -> list[str]:
-    """Append a member's status to the group's lines. If it uses another scheduler, say so in a first line."""
-    scheduler = [headline(member)] if member.reason == OTHER_SCHEDULER else []
-    return [*scheduler, *lines, *status(member)]
+def _framed(lines: Sequence[str], preview: Sequence[str], member: ExplainResponse, item: pb.Item) -> list[str]:
+    """Put a member's cause before the group's lines, and the remedies, the preview and its status after them."""
+    cause = item_text.cause(member, _name(item)) if member.HasField("cause") else ()
+    advice = item_text.advice(member, _namespace(item), "The group")
+    return [*cause, *lines, *advice, *preview, *item_text.status(member)]

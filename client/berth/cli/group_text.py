@@ -126,8 +126,8 @@ def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
     yield from indented(filter(None, (root.search, obstacle, *_claims_at_fault(root))))
     if obstacle:
         return
-    # Suggest no fix for a CompositePodGroup: even if the failing child fitted, the next child might not.
-    if root.kind == "PodGroup":
+    # Pods get simulated remedies. A CompositePodGroup gets no hint: if the failing child fitted, the next might not.
+    if root.kind == "PodGroup" and any(member.kind == "Run" for member in root.members):
         place = f" in {_domain(root, nearest.domain)}" if nearest.domain else ""
         yield from remedies([f"capacity for {counted(nearest.members, 'more member')}{place}"])
 

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
+from berth.cli import advice_text
 from berth.cli.lines import Count, Line, bullets, indented
 from berth.cli.table import printable
 from berth.durations import span
@@ -13,32 +14,40 @@ if TYPE_CHECKING:
 
 CAVEAT_PREFIX: Final = "not_judged: "
 OTHER_SCHEDULER: Final = "OtherScheduler"
-_WITHOUT_CANDIDATE: Final = (OTHER_SCHEDULER, "SchedulingGated")
+_WITHOUT_CANDIDATE: Final = (OTHER_SCHEDULER, "SchedulingGated", "SchedulerSilent")
 """The reasons of an item that fits whose message does not say where."""
+_INCOMPLETE: Final = "The search for remedies reached its limit."
 _CANDIDATE: Final = {"Pod": "node"}
 _STALE_SECONDS: Final = 60
 """An idle watch is renewed about every 30 s, so a younger view is healthy."""
 
 
-def paragraph(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str] = ()) -> Iterator[str]:
-    """Yield the lines of `berth why`: the verdict, its reasons, the fixes, `preemption`, and the item's status."""
+def paragraph(
+    answer: "inspection_pb.ExplainResponse", preemption: Sequence[str] = (), name: str = "", namespace: str = ""
+) -> Iterator[str]:
+    """Yield the lines of `berth why`: the cause, the remedies, `preemption`, and the status of the named item."""
     from berth import outcomes  # noqa: PLC0415 - imports protobuf
 
     diagnosis, outcome = answer.plan.diagnosis, outcomes.outcome(answer.plan)
     held = outcome.reservation if isinstance(outcome, outcomes.Fits | outcomes.Unschedulable) else None
     rejected = isinstance(outcome, outcomes.Unschedulable) and held is None and diagnosis.considered > 0
-    if not rejected or answer.reason != diagnosis.reasons[0].reason:
+    has_cause = answer.HasField("cause")
+    if has_cause:
+        yield from cause(answer, name)
+    elif not rejected or answer.reason != diagnosis.reasons[0].reason:
         yield headline(answer)
     if held is not None:
         yield f"Reservation: {held.id}"
-    elif isinstance(outcome, outcomes.Fits) and answer.reason in _WITHOUT_CANDIDATE:
+    elif isinstance(outcome, outcomes.Fits) and (answer.cause.reason or answer.reason) in _WITHOUT_CANDIDATE:
         yield f"It would fit on {outcome.candidate.name}."
-    if rejected:
+    # A caller who may not list Nodes gets no nearest one and no facts, so the counts are all that there is to show.
+    if rejected and not (has_cause and answer.HasField("nearest")):
         yield f"No {_CANDIDATE.get(answer.plan.pool.kind, 'runtime pod')} fits: {diagnosis.considered} considered"
         yield from reasons_of(diagnosis)
         if not _is_repeated(answer):
             yield from nearest(answer)
-    yield from remedies(answer.would_fit_if)
+    yield from advice(answer, namespace) if has_cause else remedies(answer.would_fit_if)
+    yield from answer.cause.others
     yield from preemption
     if answer.HasField("expected_start"):
         start = answer.expected_start
@@ -51,11 +60,26 @@ def paragraph(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str]
     yield from status(answer)
 
 
+def cause(answer: "inspection_pb.ExplainResponse", name: str) -> Iterator[str]:
+    """Yield the cause of the Pod with this name, and its facts."""
+    subject = f"pod/{name}" if name else "The Pod"
+    return advice_text.cause(
+        f"{subject} is {answer.phase}" if answer.phase else f"{subject} does not fit", answer.cause
+    )
+
+
+def advice(answer: "inspection_pb.ExplainResponse", namespace: str, subject: str = "") -> Iterator[str]:
+    """Yield the remedies of a Pod, and say so if there may be others."""
+    yield from advice_text.remedies(answer.remedies, namespace, subject)
+    if answer.remedies_incomplete and not answer.remedies:
+        yield _INCOMPLETE
+
+
 def nearest(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
     """Yield the candidate that the fewest filters reject, and what each of these filters finds."""
     if not answer.HasField("nearest"):
         return
-    misses = [each.nearest_miss.removeprefix("node(s) had ") or each.reason for each in answer.nearest.reasons]
+    misses = [each.nearest_miss or each.reason for each in answer.nearest.reasons]
     head = f"Nearest {_CANDIDATE.get(answer.plan.pool.kind, 'runtime pod')}: {answer.nearest.candidate.name}"
     if len(misses) == 1:
         yield f"{head} ({misses[0]})"
@@ -72,7 +96,7 @@ def _is_repeated(answer: "inspection_pb.ExplainResponse") -> bool:
 
 
 def headline(answer: "inspection_pb.ExplainResponse") -> str:
-    """Format `Reason: message`. For a Pod of another scheduler, which is not a problem, return only the message."""
+    """Format `Reason: message`. That a Pod has another scheduler is no problem, and needs no reason."""
     return answer.message if answer.reason == OTHER_SCHEDULER else f"{answer.reason}: {answer.message}"
 
 

@@ -5,7 +5,7 @@ from typing import Literal, NamedTuple, Self
 
 from berth.cli.table import printable
 
-Role = Literal["", "remedy", "status", "caveat", "preview"]
+Role = Literal["", "remedy", "snippet", "status", "caveat", "preview"]
 
 
 class Count(NamedTuple):

@@ -4,6 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
+from berth.cli import advice_text
 from berth.cli.item_text import caveat, nearest, remedies
 from berth.cli.lines import indented
 from berth.cli.table import printable, some
@@ -15,6 +16,8 @@ if TYPE_CHECKING:
 
 _NAMES_WIDTH: Final = 88
 _NAMESPACES: Final = 3
+_WITH_AMOUNTS: Final = ("InsufficientCapacity", "NodeTooSmall")
+"""The causes whose summary leaves out the request, because it differs between their Pods."""
 
 
 def paragraphs(
@@ -30,6 +33,22 @@ def paragraphs(
         yield from ("", f"{left_out} more have other causes. Select fewer with -n or -l.")
     if answer.notes:
         yield from ("", *map(printable, answer.notes))
+
+
+def first_cause(answer: "pb.ExplainPendingResponse") -> str:
+    """Return the end of the first line about a workload, such as `: insufficient cpu`. It is empty without a cause."""
+    others = f" (and {counted(len(answer.causes) - 1, 'other cause')})" if len(answer.causes) > 1 else ""
+    return f": {answer.causes[0].summary}{others}" if answer.causes else ""
+
+
+def stalled(answer: "pb.ExplainPendingResponse", *, namespaces: bool) -> Iterator[str]:
+    """Yield the cause of each workload that lacks Pods, and of each running Pod that waits for a resize."""
+    for entry in answer.stalled:
+        name = f"{entry.kind.lower()}/{entry.name}" + (f" in {entry.namespace}" if namespaces else "")
+        state = f"lacks {entry.missing} of {counted(entry.wanted, 'Pod')}" if entry.missing else "is Running"
+        yield from advice_text.cause(f"{name} {state}", entry.cause)
+    if left_out := answer.stalled_count - len(answer.stalled):
+        yield f"{left_out} more lack Pods or wait for a resize. Select fewer with -n or -l."
 
 
 def total(answer: "pb.ExplainPendingResponse") -> str:
@@ -67,9 +86,12 @@ def _names(cause: "pb.PendingCause", *, namespaces: bool) -> Iterator[str]:
 
 
 def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
-    """Return the nearest candidate and the remedies of the cause's example, and name it unless it is the only item."""
+    """Return the facts and the remedies of the cause's example, and name it unless it is the only item."""
     example, lines = cause.example, list(preemption)
-    if cause.unschedulable and example.plan.HasField("unschedulable"):
+    if example.HasField("cause"):
+        lines = [*_of_pod(cause), *preemption]
+        lines += map(caveat, example.plan.diagnosis.caveats if cause.unschedulable else ())
+    elif cause.unschedulable and example.plan.HasField("unschedulable"):
         is_new = any(each.nearest_miss and each.nearest.name for each in example.nearest.reasons)
         advised = list(remedies(example.would_fit_if))
         if group := example.plan.unschedulable.group:
@@ -79,3 +101,14 @@ def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
     if not lines or cause.count == 1:
         return lines
     return [f"For example, {cause.kind.lower()}/{cause.items[0].name}:", *indented(lines)]
+
+
+def _of_pod(cause: "pb.PendingCause") -> Iterator[str]:
+    example, key = cause.example, cause.items[0]
+    if example.cause.reason in _WITH_AMOUNTS:
+        yield f"{example.cause.message[:1].upper()}{example.cause.message[1:]}."
+    yield from example.cause.facts
+    is_member = example.plan.unschedulable.group or example.plan.fits.group
+    yield from advice_text.remedies(example.remedies, key.namespace, "Its group" if is_member else "")
+    if example.remedies_incomplete and not example.remedies:
+        yield f"For remedies, see `berth why pod/{key.name} -n {key.namespace}`."

@@ -9,7 +9,7 @@ from berth.cli.lines import Line, indented
 from berth.cli.table import Table, cut, printable
 from berth.v1 import preemption_pb2 as pb
 
-CAVEAT: Final = "DefaultPreemption"
+CAVEAT: Final = "not_judged: DefaultPreemption (see berth preempt --dry-run)"
 """The caveat of an answer that ignores preemption. A preview replaces it."""
 _NAMES_WIDTH: Final = 88
 _MAX_LISTED: Final = 5000

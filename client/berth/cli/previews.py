@@ -67,7 +67,7 @@ def add_previews(plain: "SimulationReport", preempting: "SimulationReport") -> N
 
 def drop_caveat(diagnosis: Diagnosis) -> None:
     """Remove the caveat that preemption is ignored, from an answer that is shown together with a preview."""
-    diagnosis.caveats[:] = [each for each in diagnosis.caveats if preemption_text.CAVEAT not in each]
+    diagnosis.caveats[:] = [caveat for caveat in diagnosis.caveats if caveat != preemption_text.CAVEAT]
 
 
 async def summary(

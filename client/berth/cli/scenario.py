@@ -43,6 +43,7 @@ class Scenario:
     drain: Sequence[CandidateSpec] = ()
     without: Sequence[CandidateSpec | Named] = ()
     preempt: bool = False
+    remedies: bool = False
     warns: bool = True
     """Whether to print warnings about invalid manifests. False for a second question about the same input."""
 
@@ -106,6 +107,7 @@ class Scenario:
             objects=application.objects,
             copies=self.copies,
             preempt=self.preempt,
+            remedies=self.remedies,
             profile=profile,
         )
         if self.warns and not automatic:

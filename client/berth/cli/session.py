@@ -245,6 +245,8 @@ class Session:
                 answer.message = (
                     f"It fits on {answer.plan.fits.candidate.name}. If it stays Pending, check its scheduler."
                 )
+            if answer.cause.reason == "PendingEvaluation":
+                answer.cause.message = f"it fits on {answer.plan.fits.candidate.name}; check that its scheduler runs"
         return answer
 
     def item(self, kind: str, name: str, uid: str = "") -> "pb.Item":

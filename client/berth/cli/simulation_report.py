@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Any, Final
 
 from berth.application import Application, Workload
-from berth.cli import group_text, preemption_text, simulation_text
+from berth.cli import advice_text, group_text, preemption_text, simulation_text
 from berth.cli.lines import indented
 from berth.cli.printing import fields_of
 from berth.cli.table import Table, printable
@@ -86,10 +86,16 @@ class SimulationReport:
         for lines in self.details(wide=wide, remedies=remedies):
             found += lines
         found += ["{} {}/{}: left out, and may create Pods".format(*each.name) for each in self.application.left_out]
+        found += self.remedies()
         if not self.counting:
             found += ["", *_table(results), ""] if len(results) > 1 else []
             found.append(self._last_line(results))
         return list(map(printable, found))
+
+    def remedies(self) -> list[str]:
+        """Return the lines about the changes with which everything would fit."""
+        namespace = next((result.namespace for result in self.answer.results), "")
+        return list(advice_text.remedies(self.answer.remedies, namespace))
 
     def summary(self) -> str:
         """Return the last line of the text."""

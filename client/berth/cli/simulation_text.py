@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from berth.cli import group_text, preemption_text
+from berth.cli import advice_text, group_text, preemption_text
 from berth.cli.item_text import caveat, reasons_of
 from berth.cli.lines import Line, bullets, indented
 from berth.v1 import simulation_pb2 as pb
@@ -14,7 +14,11 @@ LIMIT_REACHED: Final = "LimitReached"
 
 def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False) -> Iterator[str]:
     """Yield the verdict, where the copies go, and why the next copy does not fit. `wide` disables truncation."""
-    yield f"{result.title}: {_verdict(result)}"
+    verdict = f"{result.title}: {_verdict(result)}"
+    if result.HasField("cause"):
+        yield from advice_text.cause(f"{verdict}; the next does not" if result.placed else verdict, result.cause)
+    else:
+        yield verdict
     yield from indented(_details(result, wide=wide))
     if preemption_text.is_relevant(result.preemption):
         yield from indented(preemption_text.summary(result.preemption, wide=wide))
@@ -48,7 +52,9 @@ def _details(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
         yield from group_text.outcome(result.group, most=None if wide else group_text.MOST_DOMAINS)
         yield from group_text.caveats(result.group)
         return
-    if result.diagnosis.reasons:
+    if result.cause.facts or result.cause.others:
+        yield from result.cause.others
+    elif result.diagnosis.reasons:
         yield f"No candidate fits{' the next copy' if result.placed else ''}: {result.diagnosis.considered} considered"
         yield from reasons_of(result.diagnosis)
     elif result.reason:

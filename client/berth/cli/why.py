@@ -154,13 +154,15 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
             if first.verdict.code != VERDICT_CODE_REFUSED:
                 inputs.warn_of_invalid_fields(application, [first.verdict])
                 return first
-        report = await Scenario(session, application).ask(client, profile)
+        report = await Scenario(session, application, remedies=True).ask(client, profile)
         if not report.answer.fits:
             add_previews(report, await Scenario(session, application, preempt=True, warns=False).ask(client, profile))
         if first is None and single is not None:
             first = await explained(client, session, single, profile)
         data = report.data()
         of_first = {} if first is None else first.data | {"verdict": data["verdict"]}
+        for name in ("remedies", "remediesIncomplete", "wouldFitIf"):
+            of_first.pop(name, None)  # they would help only one Pod
         return Explanation(report.lines(remedies=True), data | of_first, report.verdict)
 
     return session.about(*subjects_of(*(each.manifest for each in application.entries))).call(ask)

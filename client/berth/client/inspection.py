@@ -75,6 +75,7 @@ class InspectionCalls(Transport):
         objects: Sequence[Mapping[str, Any] | Model] = (),
         copies: int | Literal["max"] | None = None,
         preempt: bool = False,
+        remedies: bool = False,
         profile: str = "",
         max_view_age: DurationLike | None = None,
         any_replica: bool = False,
@@ -85,7 +86,7 @@ class InspectionCalls(Transport):
         several copies of an item or group. `objects` are manifests that affect placement, such as claims and classes.
         `copies` repeats all steps. A list of manifests is read as `berth.application` reads it, which needs PyYAML; its
         warnings are added to the caveats of its results. With `preempt`, a copy that does not fit evicts items of lower
-        priority.
+        priority. With `remedies`, the answer has the cause for Pods that do not fit, and changes with which all would.
         """
         flat, applied, caveats = _flattened(steps)
         request = simulation_pb.SimulateRequest(
@@ -94,6 +95,7 @@ class InspectionCalls(Transport):
             copies=0 if copies == "max" else copies or 0,
             fill_copies=copies == "max",
             preempt=preempt,
+            remedies=remedies,
             objects=[to_item(each).manifest for each in (*objects, *applied)],
             read=read_options(profile, max_view_age, any_replica=any_replica),
         )

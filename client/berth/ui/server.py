@@ -136,7 +136,8 @@ async def _not_found(_source: Source, _query: Query) -> Page:
 async def _open_first_page(source: Source, _request: web.Request) -> web.Response:
     """Redirect to what waits, if anything does. The map reports errors."""
     with suppress(BerthError):
-        if (await waiting.read(source, source.namespace)).value.answer.pending:
+        answer = (await waiting.read(source, source.namespace)).value.answer
+        if answer.pending or answer.stalled:
             raise web.HTTPSeeOther("/waiting")
     raise web.HTTPSeeOther("/")
 

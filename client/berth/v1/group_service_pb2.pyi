@@ -377,7 +377,7 @@ class NearestMiss(_message.Message):
     MEMBERS_FIELD_NUMBER: _builtins.int
     LACKS_FIELD_NUMBER: _builtins.int
     message: _builtins.str
-    """A human-readable summary, such as `rack r7 lacks 2 members: gpu 14 of 16 free`."""
+    """A human-readable summary, such as `rack r7 lacks 2 members: needs 16 gpu, has 14 free`."""
     domain: _builtins.str
     """The domain, as a value of the group's own topology key. Empty if the group has no topology constraint."""
     pod_group: _builtins.str

@@ -1114,6 +1114,9 @@ class ExplainResponse(_message.Message):
     NEAREST_FIELD_NUMBER: _builtins.int
     NOTES_FIELD_NUMBER: _builtins.int
     VERDICT_FIELD_NUMBER: _builtins.int
+    CAUSE_FIELD_NUMBER: _builtins.int
+    REMEDIES_FIELD_NUMBER: _builtins.int
+    REMEDIES_INCOMPLETE_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
     """One word, chosen by the order of precedence in docs/api/Explain.md."""
     message: _builtins.str
@@ -1122,6 +1125,8 @@ class ExplainResponse(_message.Message):
     """
     phase: _builtins.str
     """The item's phase. Set only if the item exists in the cluster."""
+    remedies_incomplete: _builtins.bool
+    """True if the search for remedies reached its limit, so that others may exist."""
     @_builtins.property
     def plan(self) -> _placement_service_pb2.PlanResponse:
         """The result of a dry run of Plan on the same state."""
@@ -1138,7 +1143,7 @@ class ExplainResponse(_message.Message):
 
     @_builtins.property
     def would_fit_if(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Up to 3 human-readable remedies for an item that fits nowhere. Each one would help by itself."""
+        """Up to 3 human-readable remedies, each of which would help by itself. For a Pod, these are `remedies` as text."""
 
     @_builtins.property
     def matrix(self) -> Global___Matrix:
@@ -1160,6 +1165,16 @@ class ExplainResponse(_message.Message):
     def verdict(self) -> _resources_pb2.Verdict:
         """The same as in `plan`."""
 
+    @_builtins.property
+    def cause(self) -> _resources_pb2.Cause:
+        """Why a Pod waits. Unset for a Run, and for a Pod that does not wait."""
+
+    @_builtins.property
+    def remedies(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Remedy]:
+        """Up to 3 changes, the least harmful first. With each one, the Pod fits together with the other Pending Pods of its
+        controller, or its group fits. Empty for callers who may not list Nodes.
+        """
+
     def __init__(
         self,
         *,
@@ -1176,10 +1191,13 @@ class ExplainResponse(_message.Message):
         nearest: Global___NearestCandidate | None = ...,
         notes: _abc.Iterable[_builtins.str] | None = ...,
         verdict: _resources_pb2.Verdict | None = ...,
+        cause: _resources_pb2.Cause | None = ...,
+        remedies: _abc.Iterable[_resources_pb2.Remedy] | None = ...,
+        remedies_incomplete: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "nearest", b"nearest", "now", b"now", "plan", b"plan", "queue", b"queue", "verdict", b"verdict"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "nearest", b"nearest", "now", b"now", "plan", b"plan", "queue", b"queue", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "message", b"message", "nearest", b"nearest", "notes", b"notes", "now", b"now", "phase", b"phase", "plan", b"plan", "queue", b"queue", "reason", b"reason", "verdict", b"verdict", "would_fit_if", b"would_fit_if"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "message", b"message", "nearest", b"nearest", "notes", b"notes", "now", b"now", "phase", b"phase", "plan", b"plan", "queue", b"queue", "reason", b"reason", "remedies", b"remedies", "remedies_incomplete", b"remedies_incomplete", "verdict", b"verdict", "would_fit_if", b"would_fit_if"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1307,8 +1325,8 @@ class PendingCause(_message.Message):
     """True if the items do not fit, alone or with their group."""
     @_builtins.property
     def reasons(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The cause in words from a fixed list. If nothing fits, there is one for each filter that rejects the nearest
-        candidate. See docs/api/ExplainPending.md.
+        """The cause in words from a fixed list. If nothing fits, there is one for each filter that rejects the
+        candidate that shows the cause. See docs/api/ExplainPending.md.
         """
 
     @_builtins.property
@@ -1344,6 +1362,45 @@ class PendingCause(_message.Message):
 Global___PendingCause: _TypeAlias = PendingCause  # noqa: Y015
 
 @_typing.final
+class Stalled(_message.Message):
+    """Something that waits although it is not Pending: a workload that lacks Pods, or a running Pod with a pending resize."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAMESPACE_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    CAUSE_FIELD_NUMBER: _builtins.int
+    MISSING_FIELD_NUMBER: _builtins.int
+    WANTED_FIELD_NUMBER: _builtins.int
+    namespace: _builtins.str
+    kind: _builtins.str
+    """Pod, or the kind of the top-level controller."""
+    name: _builtins.str
+    missing: _builtins.int
+    """For a workload, the number of Pods that its controller has not created, and the number that it wants."""
+    wanted: _builtins.int
+    @_builtins.property
+    def cause(self) -> _resources_pb2.Cause: ...
+    def __init__(
+        self,
+        *,
+        namespace: _builtins.str = ...,
+        kind: _builtins.str = ...,
+        name: _builtins.str = ...,
+        cause: _resources_pb2.Cause | None = ...,
+        missing: _builtins.int = ...,
+        wanted: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "kind", b"kind", "missing", b"missing", "name", b"name", "namespace", b"namespace", "wanted", b"wanted"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Stalled: _TypeAlias = Stalled  # noqa: Y015
+
+@_typing.final
 class ExplainPendingResponse(_message.Message):
     """The causes for which Pods and Runs are Pending."""
 
@@ -1356,19 +1413,24 @@ class ExplainPendingResponse(_message.Message):
     NOTES_FIELD_NUMBER: _builtins.int
     KINDS_FIELD_NUMBER: _builtins.int
     INCOMPLETE_FIELD_NUMBER: _builtins.int
+    STALLED_FIELD_NUMBER: _builtins.int
+    STALLED_COUNT_FIELD_NUMBER: _builtins.int
     pending: _builtins.int
     """The number of Pending items, including those of the causes that are left out."""
     selected: _builtins.int
     """The number of items that the request selects, in any phase."""
     incomplete: _builtins.bool
     """Whether `pending` may be too low, because Pods were not looked at or the namespace does not exist. `notes` says why."""
+    stalled_count: _builtins.int
     @_builtins.property
     def causes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingCause]:
         """At most 50 causes: first those whose items do not fit, and among them those with the most items."""
 
     @_builtins.property
     def verdict(self) -> _resources_pb2.Verdict:
-        """The verdict of the oldest item that would not be placed, or else of the oldest item. PLACED if nothing is Pending."""
+        """The verdict of the oldest item that would not be placed, else of a workload that lacks Pods, else of the oldest
+        item. PLACED if nothing waits.
+        """
 
     @_builtins.property
     def notes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -1377,6 +1439,10 @@ class ExplainPendingResponse(_message.Message):
     @_builtins.property
     def kinds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The kinds of items that were looked at: `Pod`, `Run` or both."""
+
+    @_builtins.property
+    def stalled(self) -> _containers.RepeatedCompositeFieldContainer[Global___Stalled]:
+        """Up to `max_names`, workloads first. `stalled_count` includes those that are left out."""
 
     def __init__(
         self,
@@ -1388,10 +1454,12 @@ class ExplainPendingResponse(_message.Message):
         notes: _abc.Iterable[_builtins.str] | None = ...,
         kinds: _abc.Iterable[_builtins.str] | None = ...,
         incomplete: _builtins.bool = ...,
+        stalled: _abc.Iterable[Global___Stalled] | None = ...,
+        stalled_count: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "incomplete", b"incomplete", "kinds", b"kinds", "notes", b"notes", "pending", b"pending", "selected", b"selected", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["causes", b"causes", "incomplete", b"incomplete", "kinds", b"kinds", "notes", b"notes", "pending", b"pending", "selected", b"selected", "stalled", b"stalled", "stalled_count", b"stalled_count", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -236,6 +236,7 @@ class PreviewPreemptionResponse(_message.Message):
     CAVEATS_FIELD_NUMBER: _builtins.int
     NOTES_FIELD_NUMBER: _builtins.int
     VERDICT_FIELD_NUMBER: _builtins.int
+    MISSING_KINDS_FIELD_NUMBER: _builtins.int
     title: _builtins.str
     """A human-readable name for the preemptor, such as `PodGroup data/train`."""
     outcome: Global___PreemptionOutcome.ValueType
@@ -280,6 +281,10 @@ class PreviewPreemptionResponse(_message.Message):
     def verdict(self) -> _resources_pb2.Verdict:
         """The verdict once the victims are gone."""
 
+    @_builtins.property
+    def missing_kinds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The kinds of the objects that `caveats` call missing."""
+
     def __init__(
         self,
         *,
@@ -301,10 +306,11 @@ class PreviewPreemptionResponse(_message.Message):
         caveats: _abc.Iterable[_builtins.str] | None = ...,
         notes: _abc.Iterable[_builtins.str] | None = ...,
         verdict: _resources_pb2.Verdict | None = ...,
+        missing_kinds: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaited", b"awaited", "awaited_count", b"awaited_count", "broken_budget_count", b"broken_budget_count", "broken_budgets", b"broken_budgets", "budget_violations", b"budget_violations", "caveats", b"caveats", "message", b"message", "notes", b"notes", "outcome", b"outcome", "placements", b"placements", "priority", b"priority", "reason", b"reason", "snapshot", b"snapshot", "title", b"title", "unplaced", b"unplaced", "verdict", b"verdict", "victim_count", b"victim_count", "victims", b"victims"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaited", b"awaited", "awaited_count", b"awaited_count", "broken_budget_count", b"broken_budget_count", "broken_budgets", b"broken_budgets", "budget_violations", b"budget_violations", "caveats", b"caveats", "message", b"message", "missing_kinds", b"missing_kinds", "notes", b"notes", "outcome", b"outcome", "placements", b"placements", "priority", b"priority", "reason", b"reason", "snapshot", b"snapshot", "title", b"title", "unplaced", b"unplaced", "verdict", b"verdict", "victim_count", b"victim_count", "victims", b"victims"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -136,6 +136,52 @@ VERDICT_CODE_WITH_GROUP: VerdictCode.ValueType  # 9
 """The item is placed only with its group. PlanGroup with the item as `member` has the verdict."""
 Global___VerdictCode: _TypeAlias = VerdictCode  # noqa: Y015
 
+class _RemedyKind:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _RemedyKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_RemedyKind.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    REMEDY_KIND_UNSPECIFIED: _RemedyKind.ValueType  # 0
+    REMEDY_KIND_WAIT: _RemedyKind.ValueType  # 1
+    """Wait until the Pods in `awaited` are gone."""
+    REMEDY_KIND_CLAIM: _RemedyKind.ValueType  # 2
+    """Create or correct `claim`."""
+    REMEDY_KIND_SELECTOR: _RemedyKind.ValueType  # 3
+    """Correct a label in the node selector or the required node affinity."""
+    REMEDY_KIND_UNCORDON: _RemedyKind.ValueType  # 4
+    """Uncordon `nodes`."""
+    REMEDY_KIND_REPAIR: _RemedyKind.ValueType  # 5
+    """Make `nodes` healthy, and uncordon them if they are cordoned."""
+    REMEDY_KIND_ADD: _RemedyKind.ValueType  # 6
+    """Add `count` copies of the Node `like`."""
+    REMEDY_KIND_TOLERATION: _RemedyKind.ValueType  # 7
+    """Add `tolerations` to the Pods."""
+    REMEDY_KIND_REQUESTS: _RemedyKind.ValueType  # 8
+    """Lower the requests of each Pod to `requests`."""
+
+class RemedyKind(_RemedyKind, metaclass=_RemedyKindEnumTypeWrapper):
+    """The kinds of remedies, from the least to the most harmful."""
+
+REMEDY_KIND_UNSPECIFIED: RemedyKind.ValueType  # 0
+REMEDY_KIND_WAIT: RemedyKind.ValueType  # 1
+"""Wait until the Pods in `awaited` are gone."""
+REMEDY_KIND_CLAIM: RemedyKind.ValueType  # 2
+"""Create or correct `claim`."""
+REMEDY_KIND_SELECTOR: RemedyKind.ValueType  # 3
+"""Correct a label in the node selector or the required node affinity."""
+REMEDY_KIND_UNCORDON: RemedyKind.ValueType  # 4
+"""Uncordon `nodes`."""
+REMEDY_KIND_REPAIR: RemedyKind.ValueType  # 5
+"""Make `nodes` healthy, and uncordon them if they are cordoned."""
+REMEDY_KIND_ADD: RemedyKind.ValueType  # 6
+"""Add `count` copies of the Node `like`."""
+REMEDY_KIND_TOLERATION: RemedyKind.ValueType  # 7
+"""Add `tolerations` to the Pods."""
+REMEDY_KIND_REQUESTS: RemedyKind.ValueType  # 8
+"""Lower the requests of each Pod to `requests`."""
+Global___RemedyKind: _TypeAlias = RemedyKind  # noqa: Y015
+
 @_typing.final
 class ObjectKey(_message.Message):
     """Names one object of the cluster."""
@@ -710,3 +756,222 @@ class Reservation(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Reservation: _TypeAlias = Reservation  # noqa: Y015
+
+@_typing.final
+class Cause(_message.Message):
+    """Why a Pod or a workload waits. docs/api/Explain.md lists the causes."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REASON_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    FACTS_FIELD_NUMBER: _builtins.int
+    OTHERS_FIELD_NUMBER: _builtins.int
+    MISSING_KIND_FIELD_NUMBER: _builtins.int
+    reason: _builtins.str
+    """One word. It is the reason of a filter, of the kubelet or of a controller, or one that the docs list."""
+    message: _builtins.str
+    """A clause about the subject, such as `it needs 3 cpu, more than is free on the 4 Nodes`."""
+    missing_kind: _builtins.str
+    """The kind of object that does not exist, if that is the cause."""
+    @_builtins.property
+    def facts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Sentences with the evidence, such as a Node's condition or the number of Pods in each zone."""
+
+    @_builtins.property
+    def others(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Sentences that count the Nodes which are ruled out for other reasons."""
+
+    def __init__(
+        self,
+        *,
+        reason: _builtins.str = ...,
+        message: _builtins.str = ...,
+        facts: _abc.Iterable[_builtins.str] | None = ...,
+        others: _abc.Iterable[_builtins.str] | None = ...,
+        missing_kind: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["facts", b"facts", "message", b"message", "missing_kind", b"missing_kind", "others", b"others", "reason", b"reason"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Cause: _TypeAlias = Cause  # noqa: Y015
+
+@_typing.final
+class Toleration(_message.Message):
+    """A toleration, as in a Pod's spec."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEY_FIELD_NUMBER: _builtins.int
+    OPERATOR_FIELD_NUMBER: _builtins.int
+    VALUE_FIELD_NUMBER: _builtins.int
+    EFFECT_FIELD_NUMBER: _builtins.int
+    key: _builtins.str
+    operator: _builtins.str
+    value: _builtins.str
+    effect: _builtins.str
+    def __init__(
+        self,
+        *,
+        key: _builtins.str = ...,
+        operator: _builtins.str = ...,
+        value: _builtins.str = ...,
+        effect: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["effect", b"effect", "key", b"key", "operator", b"operator", "value", b"value"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Toleration: _TypeAlias = Toleration  # noqa: Y015
+
+@_typing.final
+class SelectorFix(_message.Message):
+    """A label that a Pod asks for and no Node has, and the label to ask for instead."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEY_FIELD_NUMBER: _builtins.int
+    VALUE_FIELD_NUMBER: _builtins.int
+    NEW_KEY_FIELD_NUMBER: _builtins.int
+    NEW_VALUE_FIELD_NUMBER: _builtins.int
+    key: _builtins.str
+    value: _builtins.str
+    new_key: _builtins.str
+    new_value: _builtins.str
+    def __init__(
+        self,
+        *,
+        key: _builtins.str = ...,
+        value: _builtins.str = ...,
+        new_key: _builtins.str = ...,
+        new_value: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "new_key", b"new_key", "new_value", b"new_value", "value", b"value"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SelectorFix: _TypeAlias = SelectorFix  # noqa: Y015
+
+@_typing.final
+class ClaimFix(_message.Message):
+    """A change to a PersistentVolumeClaim in the Pod's namespace."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    STORAGE_CLASS_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    storage_class: _builtins.str
+    """Create the claim with this class. If empty, remove the claim's annotation `volume.kubernetes.io/selected-node`."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        storage_class: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "storage_class", b"storage_class"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClaimFix: _TypeAlias = ClaimFix  # noqa: Y015
+
+@_typing.final
+class Remedy(_message.Message):
+    """A change that the server has simulated, and with which the whole request fits. Only the fields of its kind are set."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class RequestsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    KIND_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    SNIPPET_FIELD_NUMBER: _builtins.int
+    ITEMS_FIELD_NUMBER: _builtins.int
+    CANDIDATE_FIELD_NUMBER: _builtins.int
+    TOLERATIONS_FIELD_NUMBER: _builtins.int
+    SELECTOR_FIELD_NUMBER: _builtins.int
+    REQUESTS_FIELD_NUMBER: _builtins.int
+    NODES_FIELD_NUMBER: _builtins.int
+    LIKE_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    CLAIM_FIELD_NUMBER: _builtins.int
+    AWAITED_FIELD_NUMBER: _builtins.int
+    kind: Global___RemedyKind.ValueType
+    message: _builtins.str
+    """The change, worded to follow "It would fit with". It names no other Pod."""
+    snippet: _builtins.str
+    """YAML to add to the manifest, if any."""
+    items: _builtins.int
+    """The number of Pods that would be placed."""
+    candidate: _builtins.str
+    """The Node that a single Pod would go to, unless that is a new one."""
+    like: _builtins.str
+    count: _builtins.int
+    """The number of Nodes to add, or of Pods to wait for."""
+    @_builtins.property
+    def tolerations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Toleration]: ...
+    @_builtins.property
+    def selector(self) -> Global___SelectorFix: ...
+    @_builtins.property
+    def requests(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The largest total requests of one Pod, by resource. cpu is in millicores."""
+
+    @_builtins.property
+    def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def claim(self) -> Global___ClaimFix: ...
+    @_builtins.property
+    def awaited(self) -> _containers.RepeatedCompositeFieldContainer[Global___ObjectKey]:
+        """Only the Pods of the namespaces in which the caller may list Pods."""
+
+    def __init__(
+        self,
+        *,
+        kind: Global___RemedyKind.ValueType = ...,
+        message: _builtins.str = ...,
+        snippet: _builtins.str = ...,
+        items: _builtins.int = ...,
+        candidate: _builtins.str = ...,
+        tolerations: _abc.Iterable[Global___Toleration] | None = ...,
+        selector: Global___SelectorFix | None = ...,
+        requests: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        nodes: _abc.Iterable[_builtins.str] | None = ...,
+        like: _builtins.str = ...,
+        count: _builtins.int = ...,
+        claim: Global___ClaimFix | None = ...,
+        awaited: _abc.Iterable[Global___ObjectKey] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["claim", b"claim", "selector", b"selector"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaited", b"awaited", "candidate", b"candidate", "claim", b"claim", "count", b"count", "items", b"items", "kind", b"kind", "like", b"like", "message", b"message", "nodes", b"nodes", "requests", b"requests", "selector", b"selector", "snippet", b"snippet", "tolerations", b"tolerations"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Remedy: _TypeAlias = Remedy  # noqa: Y015

@@ -28,7 +28,7 @@ from berth.v1 import resources_pb2 as berth_dot_v1_dot_resources__pb2
 from google.protobuf import struct_pb2 as google_dot_protobuf_dot_struct__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19\x62\x65rth/v1/simulation.proto\x12\x08\x62\x65rth.v1\x1a\x1c\x62\x65rth/v1/group_service.proto\x1a\x19\x62\x65rth/v1/preemption.proto\x1a\x18\x62\x65rth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xe9\x01\n\x0fSimulateRequest\x12\'\n\x05steps\x18\x01 \x03(\x0b\x32\x18.berth.v1.SimulationStep\x12(\n\x07\x63hanges\x18\x02 \x03(\x0b\x32\x17.berth.v1.ClusterChange\x12#\n\x04read\x18\x03 \x01(\x0b\x32\x15.berth.v1.ReadOptions\x12(\n\x07objects\x18\x04 \x03(\x0b\x32\x17.google.protobuf.Struct\x12\x0e\n\x06\x63opies\x18\x05 \x01(\x05\x12\x13\n\x0b\x66ill_copies\x18\x06 \x01(\x08\x12\x0f\n\x07preempt\x18\x07 \x01(\x08\"\xe2\x01\n\x0eSimulationStep\x12\x1e\n\x04item\x18\x01 \x01(\x0b\x32\x0e.berth.v1.ItemH\x00\x12(\n\tpod_group\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\x32\n\x13\x63omposite_pod_group\x18\x03 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12-\n\x0cinline_group\x18\x04 \x01(\x0b\x32\x15.berth.v1.InlineGroupH\x00\x12\r\n\x05\x63ount\x18\x05 \x01(\x05\x12\x0c\n\x04\x66ill\x18\x06 \x01(\x08\x42\x06\n\x04what\"=\n\x0c\x43\x61ndidateKey\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\"\xae\x01\n\rAddCandidates\x12$\n\x04like\x18\x01 \x01(\x0b\x32\x16.berth.v1.CandidateKey\x12\r\n\x05\x63ount\x18\x02 \x01(\x05\x12\x37\n\x08\x63\x61pacity\x18\x03 \x03(\x0b\x32%.berth.v1.AddCandidates.CapacityEntry\x1a/\n\rCapacityEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xa8\x01\n\x0fResizeCandidate\x12)\n\tcandidate\x18\x01 \x01(\x0b\x32\x16.berth.v1.CandidateKey\x12\x39\n\x08\x63\x61pacity\x18\x02 \x03(\x0b\x32\'.berth.v1.ResizeCandidate.CapacityEntry\x1a/\n\rCapacityEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x8c\x03\n\rClusterChange\x12&\n\x03\x61\x64\x64\x18\x01 \x01(\x0b\x32\x17.berth.v1.AddCandidatesH\x00\x12+\n\x06resize\x18\x02 \x01(\x0b\x32\x19.berth.v1.ResizeCandidateH\x00\x12(\n\x06\x63ordon\x18\x03 \x01(\x0b\x32\x16.berth.v1.CandidateKeyH\x00\x12\x33\n\x11without_candidate\x18\x04 \x01(\x0b\x32\x16.berth.v1.CandidateKeyH\x00\x12&\n\x0cwithout_item\x18\x05 \x01(\x0b\x32\x0e.berth.v1.ItemH\x00\x12\x30\n\x11without_pod_group\x18\x06 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12:\n\x1bwithout_composite_pod_group\x18\x07 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\'\n\x05\x64rain\x18\x08 \x01(\x0b\x32\x16.berth.v1.CandidateKeyH\x00\x42\x08\n\x06\x63hange\"2\n\x0e\x43\x61ndidateCount\x12\x11\n\tcandidate\x18\x01 \x01(\t\x12\r\n\x05\x63ount\x18\x02 \x01(\x05\"\xe9\x03\n\x10SimulationResult\x12\r\n\x05title\x18\x01 \x01(\t\x12\x0c\n\x04\x66its\x18\x02 \x01(\x08\x12\x11\n\trequested\x18\x03 \x01(\x05\x12\x0e\n\x06placed\x18\x04 \x01(\x05\x12,\n\nplacements\x18\x05 \x03(\x0b\x32\x18.berth.v1.CandidateCount\x12\x0e\n\x06reason\x18\x06 \x01(\t\x12\x0f\n\x07message\x18\x07 \x01(\t\x12&\n\tdiagnosis\x18\x08 \x01(\x0b\x32\x13.berth.v1.Diagnosis\x12*\n\x05group\x18\t \x01(\x0b\x32\x1b.berth.v1.PlanGroupResponse\x12\x17\n\x0fitems_requested\x18\n \x01(\x05\x12\x14\n\x0citems_placed\x18\x0b \x01(\x05\x12\x14\n\x0cwould_fit_if\x18\x0c \x03(\t\x12\x0f\n\x07\x63\x61veats\x18\r \x03(\t\x12\x10\n\x08per_node\x18\x0e \x01(\x08\x12\x37\n\npreemption\x18\x0f \x01(\x0b\x32#.berth.v1.PreviewPreemptionResponse\x12\"\n\x07verdict\x18\x10 \x01(\x0b\x32\x11.berth.v1.Verdict\x12\x0c\n\x04kind\x18\x11 \x01(\t\x12\x11\n\tnamespace\x18\x12 \x01(\t\x12\x0c\n\x04name\x18\x13 \x01(\t\"C\n\x0f\x41\x64\x64\x65\x64\x43\x61ndidates\x12\x0c\n\x04like\x18\x01 \x01(\t\x12\r\n\x05\x63ount\x18\x02 \x01(\x05\x12\x13\n\x0b\x64\x61\x65mon_pods\x18\x03 \x01(\x05\"\xfe\x01\n\x10SimulateResponse\x12$\n\x08snapshot\x18\x01 \x01(\x0b\x32\x12.berth.v1.Snapshot\x12\x0c\n\x04\x66its\x18\x02 \x01(\x08\x12+\n\x07results\x18\x03 \x03(\x0b\x32\x1a.berth.v1.SimulationResult\x12+\n\x07\x65victed\x18\x04 \x03(\x0b\x32\x1a.berth.v1.SimulationResult\x12(\n\x05\x61\x64\x64\x65\x64\x18\x05 \x03(\x0b\x32\x19.berth.v1.AddedCandidates\x12\x0e\n\x06\x63opies\x18\x06 \x01(\x05\x12\"\n\x07verdict\x18\x07 \x01(\x0b\x32\x11.berth.v1.Verdictb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19\x62\x65rth/v1/simulation.proto\x12\x08\x62\x65rth.v1\x1a\x1c\x62\x65rth/v1/group_service.proto\x1a\x19\x62\x65rth/v1/preemption.proto\x1a\x18\x62\x65rth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xfb\x01\n\x0fSimulateRequest\x12\'\n\x05steps\x18\x01 \x03(\x0b\x32\x18.berth.v1.SimulationStep\x12(\n\x07\x63hanges\x18\x02 \x03(\x0b\x32\x17.berth.v1.ClusterChange\x12#\n\x04read\x18\x03 \x01(\x0b\x32\x15.berth.v1.ReadOptions\x12(\n\x07objects\x18\x04 \x03(\x0b\x32\x17.google.protobuf.Struct\x12\x0e\n\x06\x63opies\x18\x05 \x01(\x05\x12\x13\n\x0b\x66ill_copies\x18\x06 \x01(\x08\x12\x0f\n\x07preempt\x18\x07 \x01(\x08\x12\x10\n\x08remedies\x18\x1e \x01(\x08\"\xe2\x01\n\x0eSimulationStep\x12\x1e\n\x04item\x18\x01 \x01(\x0b\x32\x0e.berth.v1.ItemH\x00\x12(\n\tpod_group\x18\x02 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\x32\n\x13\x63omposite_pod_group\x18\x03 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12-\n\x0cinline_group\x18\x04 \x01(\x0b\x32\x15.berth.v1.InlineGroupH\x00\x12\r\n\x05\x63ount\x18\x05 \x01(\x05\x12\x0c\n\x04\x66ill\x18\x06 \x01(\x08\x42\x06\n\x04what\"=\n\x0c\x43\x61ndidateKey\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\"\xae\x01\n\rAddCandidates\x12$\n\x04like\x18\x01 \x01(\x0b\x32\x16.berth.v1.CandidateKey\x12\r\n\x05\x63ount\x18\x02 \x01(\x05\x12\x37\n\x08\x63\x61pacity\x18\x03 \x03(\x0b\x32%.berth.v1.AddCandidates.CapacityEntry\x1a/\n\rCapacityEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xa8\x01\n\x0fResizeCandidate\x12)\n\tcandidate\x18\x01 \x01(\x0b\x32\x16.berth.v1.CandidateKey\x12\x39\n\x08\x63\x61pacity\x18\x02 \x03(\x0b\x32\'.berth.v1.ResizeCandidate.CapacityEntry\x1a/\n\rCapacityEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x8c\x03\n\rClusterChange\x12&\n\x03\x61\x64\x64\x18\x01 \x01(\x0b\x32\x17.berth.v1.AddCandidatesH\x00\x12+\n\x06resize\x18\x02 \x01(\x0b\x32\x19.berth.v1.ResizeCandidateH\x00\x12(\n\x06\x63ordon\x18\x03 \x01(\x0b\x32\x16.berth.v1.CandidateKeyH\x00\x12\x33\n\x11without_candidate\x18\x04 \x01(\x0b\x32\x16.berth.v1.CandidateKeyH\x00\x12&\n\x0cwithout_item\x18\x05 \x01(\x0b\x32\x0e.berth.v1.ItemH\x00\x12\x30\n\x11without_pod_group\x18\x06 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12:\n\x1bwithout_composite_pod_group\x18\x07 \x01(\x0b\x32\x13.berth.v1.ObjectKeyH\x00\x12\'\n\x05\x64rain\x18\x08 \x01(\x0b\x32\x16.berth.v1.CandidateKeyH\x00\x42\x08\n\x06\x63hange\"2\n\x0e\x43\x61ndidateCount\x12\x11\n\tcandidate\x18\x01 \x01(\t\x12\r\n\x05\x63ount\x18\x02 \x01(\x05\"\xa0\x04\n\x10SimulationResult\x12\r\n\x05title\x18\x01 \x01(\t\x12\x0c\n\x04\x66its\x18\x02 \x01(\x08\x12\x11\n\trequested\x18\x03 \x01(\x05\x12\x0e\n\x06placed\x18\x04 \x01(\x05\x12,\n\nplacements\x18\x05 \x03(\x0b\x32\x18.berth.v1.CandidateCount\x12\x0e\n\x06reason\x18\x06 \x01(\t\x12\x0f\n\x07message\x18\x07 \x01(\t\x12&\n\tdiagnosis\x18\x08 \x01(\x0b\x32\x13.berth.v1.Diagnosis\x12*\n\x05group\x18\t \x01(\x0b\x32\x1b.berth.v1.PlanGroupResponse\x12\x17\n\x0fitems_requested\x18\n \x01(\x05\x12\x14\n\x0citems_placed\x18\x0b \x01(\x05\x12\x14\n\x0cwould_fit_if\x18\x0c \x03(\t\x12\x0f\n\x07\x63\x61veats\x18\r \x03(\t\x12\x10\n\x08per_node\x18\x0e \x01(\x08\x12\x37\n\npreemption\x18\x0f \x01(\x0b\x32#.berth.v1.PreviewPreemptionResponse\x12\"\n\x07verdict\x18\x10 \x01(\x0b\x32\x11.berth.v1.Verdict\x12\x0c\n\x04kind\x18\x11 \x01(\t\x12\x11\n\tnamespace\x18\x12 \x01(\t\x12\x0c\n\x04name\x18\x13 \x01(\t\x12\x1e\n\x05\x63\x61use\x18\x1e \x01(\x0b\x32\x0f.berth.v1.Cause\x12\x15\n\rmissing_kinds\x18\x1f \x03(\t\"C\n\x0f\x41\x64\x64\x65\x64\x43\x61ndidates\x12\x0c\n\x04like\x18\x01 \x01(\t\x12\r\n\x05\x63ount\x18\x02 \x01(\x05\x12\x13\n\x0b\x64\x61\x65mon_pods\x18\x03 \x01(\x05\"\xbf\x02\n\x10SimulateResponse\x12$\n\x08snapshot\x18\x01 \x01(\x0b\x32\x12.berth.v1.Snapshot\x12\x0c\n\x04\x66its\x18\x02 \x01(\x08\x12+\n\x07results\x18\x03 \x03(\x0b\x32\x1a.berth.v1.SimulationResult\x12+\n\x07\x65victed\x18\x04 \x03(\x0b\x32\x1a.berth.v1.SimulationResult\x12(\n\x05\x61\x64\x64\x65\x64\x18\x05 \x03(\x0b\x32\x19.berth.v1.AddedCandidates\x12\x0e\n\x06\x63opies\x18\x06 \x01(\x05\x12\"\n\x07verdict\x18\x07 \x01(\x0b\x32\x11.berth.v1.Verdict\x12\"\n\x08remedies\x18\x1e \x03(\x0b\x32\x10.berth.v1.Remedy\x12\x1b\n\x13remedies_incomplete\x18\x1f \x01(\x08\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -40,27 +40,27 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_RESIZECANDIDATE_CAPACITYENTRY']._loaded_options = None
   _globals['_RESIZECANDIDATE_CAPACITYENTRY']._serialized_options = b'8\001'
   _globals['_SIMULATEREQUEST']._serialized_start=153
-  _globals['_SIMULATEREQUEST']._serialized_end=386
-  _globals['_SIMULATIONSTEP']._serialized_start=389
-  _globals['_SIMULATIONSTEP']._serialized_end=615
-  _globals['_CANDIDATEKEY']._serialized_start=617
-  _globals['_CANDIDATEKEY']._serialized_end=678
-  _globals['_ADDCANDIDATES']._serialized_start=681
-  _globals['_ADDCANDIDATES']._serialized_end=855
-  _globals['_ADDCANDIDATES_CAPACITYENTRY']._serialized_start=808
-  _globals['_ADDCANDIDATES_CAPACITYENTRY']._serialized_end=855
-  _globals['_RESIZECANDIDATE']._serialized_start=858
-  _globals['_RESIZECANDIDATE']._serialized_end=1026
-  _globals['_RESIZECANDIDATE_CAPACITYENTRY']._serialized_start=808
-  _globals['_RESIZECANDIDATE_CAPACITYENTRY']._serialized_end=855
-  _globals['_CLUSTERCHANGE']._serialized_start=1029
-  _globals['_CLUSTERCHANGE']._serialized_end=1425
-  _globals['_CANDIDATECOUNT']._serialized_start=1427
-  _globals['_CANDIDATECOUNT']._serialized_end=1477
-  _globals['_SIMULATIONRESULT']._serialized_start=1480
-  _globals['_SIMULATIONRESULT']._serialized_end=1969
-  _globals['_ADDEDCANDIDATES']._serialized_start=1971
-  _globals['_ADDEDCANDIDATES']._serialized_end=2038
-  _globals['_SIMULATERESPONSE']._serialized_start=2041
-  _globals['_SIMULATERESPONSE']._serialized_end=2295
+  _globals['_SIMULATEREQUEST']._serialized_end=404
+  _globals['_SIMULATIONSTEP']._serialized_start=407
+  _globals['_SIMULATIONSTEP']._serialized_end=633
+  _globals['_CANDIDATEKEY']._serialized_start=635
+  _globals['_CANDIDATEKEY']._serialized_end=696
+  _globals['_ADDCANDIDATES']._serialized_start=699
+  _globals['_ADDCANDIDATES']._serialized_end=873
+  _globals['_ADDCANDIDATES_CAPACITYENTRY']._serialized_start=826
+  _globals['_ADDCANDIDATES_CAPACITYENTRY']._serialized_end=873
+  _globals['_RESIZECANDIDATE']._serialized_start=876
+  _globals['_RESIZECANDIDATE']._serialized_end=1044
+  _globals['_RESIZECANDIDATE_CAPACITYENTRY']._serialized_start=826
+  _globals['_RESIZECANDIDATE_CAPACITYENTRY']._serialized_end=873
+  _globals['_CLUSTERCHANGE']._serialized_start=1047
+  _globals['_CLUSTERCHANGE']._serialized_end=1443
+  _globals['_CANDIDATECOUNT']._serialized_start=1445
+  _globals['_CANDIDATECOUNT']._serialized_end=1495
+  _globals['_SIMULATIONRESULT']._serialized_start=1498
+  _globals['_SIMULATIONRESULT']._serialized_end=2042
+  _globals['_ADDEDCANDIDATES']._serialized_start=2044
+  _globals['_ADDEDCANDIDATES']._serialized_end=2111
+  _globals['_SIMULATERESPONSE']._serialized_start=2114
+  _globals['_SIMULATERESPONSE']._serialized_end=2433
 # @@protoc_insertion_point(module_scope)

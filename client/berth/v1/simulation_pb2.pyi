@@ -35,6 +35,7 @@ class SimulateRequest(_message.Message):
     COPIES_FIELD_NUMBER: _builtins.int
     FILL_COPIES_FIELD_NUMBER: _builtins.int
     PREEMPT_FIELD_NUMBER: _builtins.int
+    REMEDIES_FIELD_NUMBER: _builtins.int
     copies: _builtins.int
     """Place all steps this many times, as copies of one application. DaemonSets are placed once."""
     fill_copies: _builtins.bool
@@ -42,6 +43,10 @@ class SimulateRequest(_message.Message):
     preempt: _builtins.bool
     """Evict items of lower priority for each copy that does not fit, as PreviewPreemption would. Victims are not placed
     again, and the placements of the simulation are never victims. DaemonSets do not preempt.
+    """
+    remedies: _builtins.bool
+    """If Pods do not fit, find their cause, and changes with which every step fits. This simulates each change, so it
+    takes longer. It has no effect with `copies`, `fill_copies` or `preempt`.
     """
     @_builtins.property
     def steps(self) -> _containers.RepeatedCompositeFieldContainer[Global___SimulationStep]:
@@ -71,10 +76,11 @@ class SimulateRequest(_message.Message):
         copies: _builtins.int = ...,
         fill_copies: _builtins.bool = ...,
         preempt: _builtins.bool = ...,
+        remedies: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "copies", b"copies", "fill_copies", b"fill_copies", "objects", b"objects", "preempt", b"preempt", "read", b"read", "steps", b"steps"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "copies", b"copies", "fill_copies", b"fill_copies", "objects", b"objects", "preempt", b"preempt", "read", b"read", "remedies", b"remedies", "steps", b"steps"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -372,6 +378,8 @@ class SimulationResult(_message.Message):
     KIND_FIELD_NUMBER: _builtins.int
     NAMESPACE_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
+    CAUSE_FIELD_NUMBER: _builtins.int
+    MISSING_KINDS_FIELD_NUMBER: _builtins.int
     title: _builtins.str
     """A human-readable name for the step, such as `Run data/train`."""
     fits: _builtins.bool
@@ -423,6 +431,14 @@ class SimulationResult(_message.Message):
     def verdict(self) -> _resources_pb2.Verdict:
         """The verdict on the first copy that was not placed, or on the last copy if the step fits."""
 
+    @_builtins.property
+    def cause(self) -> _resources_pb2.Cause:
+        """With `remedies`, why the next Pod does not fit."""
+
+    @_builtins.property
+    def missing_kinds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The kinds of the objects that `caveats` call missing."""
+
     def __init__(
         self,
         *,
@@ -445,10 +461,12 @@ class SimulationResult(_message.Message):
         kind: _builtins.str = ...,
         namespace: _builtins.str = ...,
         name: _builtins.str = ...,
+        cause: _resources_pb2.Cause | None = ...,
+        missing_kinds: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "group", b"group", "preemption", b"preemption", "verdict", b"verdict"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "diagnosis", b"diagnosis", "group", b"group", "preemption", b"preemption", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["caveats", b"caveats", "diagnosis", b"diagnosis", "fits", b"fits", "group", b"group", "items_placed", b"items_placed", "items_requested", b"items_requested", "kind", b"kind", "message", b"message", "name", b"name", "namespace", b"namespace", "per_node", b"per_node", "placed", b"placed", "placements", b"placements", "preemption", b"preemption", "reason", b"reason", "requested", b"requested", "title", b"title", "verdict", b"verdict", "would_fit_if", b"would_fit_if"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "caveats", b"caveats", "diagnosis", b"diagnosis", "fits", b"fits", "group", b"group", "items_placed", b"items_placed", "items_requested", b"items_requested", "kind", b"kind", "message", b"message", "missing_kinds", b"missing_kinds", "name", b"name", "namespace", b"namespace", "per_node", b"per_node", "placed", b"placed", "placements", b"placements", "preemption", b"preemption", "reason", b"reason", "requested", b"requested", "title", b"title", "verdict", b"verdict", "would_fit_if", b"would_fit_if"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -496,10 +514,14 @@ class SimulateResponse(_message.Message):
     ADDED_FIELD_NUMBER: _builtins.int
     COPIES_FIELD_NUMBER: _builtins.int
     VERDICT_FIELD_NUMBER: _builtins.int
+    REMEDIES_FIELD_NUMBER: _builtins.int
+    REMEDIES_INCOMPLETE_FIELD_NUMBER: _builtins.int
     fits: _builtins.bool
     """True if every step and every evicted item fits. With `fill_copies`, one copy is enough."""
     copies: _builtins.int
     """With `copies` or `fill_copies`, the number of whole copies that fit."""
+    remedies_incomplete: _builtins.bool
+    """True if the search for remedies reached its limit, so that others may exist."""
     @_builtins.property
     def snapshot(self) -> _resources_pb2.Snapshot:
         """The state that the simulation started from."""
@@ -520,6 +542,10 @@ class SimulateResponse(_message.Message):
     def verdict(self) -> _resources_pb2.Verdict:
         """The verdict of the first step that does not fit, if `fits` is false."""
 
+    @_builtins.property
+    def remedies(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Remedy]:
+        """With `remedies`, up to 3 changes, the least harmful first. A change to Pods applies to the steps that do not fit."""
+
     def __init__(
         self,
         *,
@@ -530,10 +556,12 @@ class SimulateResponse(_message.Message):
         added: _abc.Iterable[Global___AddedCandidates] | None = ...,
         copies: _builtins.int = ...,
         verdict: _resources_pb2.Verdict | None = ...,
+        remedies: _abc.Iterable[_resources_pb2.Remedy] | None = ...,
+        remedies_incomplete: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["added", b"added", "copies", b"copies", "evicted", b"evicted", "fits", b"fits", "results", b"results", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["added", b"added", "copies", b"copies", "evicted", b"evicted", "fits", b"fits", "remedies", b"remedies", "remedies_incomplete", b"remedies_incomplete", "results", b"results", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -10,6 +10,7 @@ from datetime import datetime
 from berth_server.api.requests import ExistingItem, ItemRef, ReadOptions
 from berth_server.api.results import PendingItem, PlanResult, ReasonCount, Rejection, ScoredCandidate
 from berth_server.api.verdict import PLACED, Verdict
+from berth_server.objects.advice import Cause, Remedy
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.selectors import EVERYTHING, Selector
 
@@ -93,6 +94,9 @@ class ExplainResult:
     nearest: NearestCandidate | None = None
     notes: Sequence[str] = ()
     """Sentences that qualify the answer. They name no candidate."""
+    cause: Cause | None = None
+    remedies: Sequence[Remedy] = ()
+    remedies_incomplete: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +136,18 @@ class PendingCause:
 
 
 @dataclass(frozen=True, slots=True)
+class Stalled:
+    """A workload that lacks `missing` of its `wanted` items, or an item that has started and waits for a resize."""
+
+    namespace: str
+    kind: str
+    name: str
+    cause: Cause
+    missing: int = 0
+    wanted: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class ExplainPendingResult:
     """The most frequent causes, the number of pending items, and the number of selected items in any phase."""
 
@@ -142,3 +158,5 @@ class ExplainPendingResult:
     notes: Sequence[str] = ()
     kinds: Sequence[str] = ()
     incomplete: bool = False
+    stalled: Sequence[Stalled] = ()
+    stalled_count: int = 0

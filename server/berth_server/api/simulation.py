@@ -14,6 +14,7 @@ from berth_server.api.preemption import PreviewResult
 from berth_server.api.requests import ExistingItem, GroupRef, HypotheticalItem, InlineGroup, ItemRef, ReadOptions
 from berth_server.api.results import Diagnosis, SnapshotInfo
 from berth_server.api.verdict import FITS, Verdict, VerdictCode, worst
+from berth_server.objects.advice import Cause, Remedy
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
@@ -124,6 +125,8 @@ class SimulateRequest:
     """Whether to place all steps again and again, until one does not fit."""
     preempt: bool = False
     """Whether to evict items of lower priority for a copy that does not fit."""
+    remedies: bool = False
+    """Whether to search for changes with which every step fits."""
 
     @property
     def repeats(self) -> bool:
@@ -177,6 +180,7 @@ class StepResult:
     caveats: Sequence[str] = ()
     """What could not be predicted about the creation of the items. Scheduling caveats are in the diagnosis."""
     preemption: PreviewResult | None = None
+    cause: Cause | None = None
 
     @property
     def fits(self) -> bool:
@@ -215,6 +219,8 @@ class SimulateResult:
     added: Sequence[Added] = ()
     copies: int = 0
     """How many times all steps fitted, if the request repeats them."""
+    remedies: Sequence[Remedy] = ()
+    remedies_incomplete: bool = False
 
     @property
     def verdict(self) -> Verdict:

@@ -26,6 +26,7 @@ from berth_server.kinds.pod.model.node import NodeFacts, Unavailable
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.model.pod import Routing
 from berth_server.kinds.pod.model.pod_selectors import Controller
+from berth_server.kinds.pod.model.reports import Stall
 from berth_server.kinds.pod.model.requests import Asked
 from berth_server.kinds.pod.model.spec import ClaimUse, HostPort, NewClaim, PodNeeds
 from berth_server.kinds.pod.model.taints import Taint, Toleration
@@ -45,6 +46,7 @@ from berth_server.kinds.run.item import Retry
 from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.spec import ParsedSpec
 from berth_server.kinds.run.workspace import Workspace
+from berth_server.objects.advice import MissingReplicas
 from berth_server.objects.assumptions import Assumption
 from berth_server.objects.budget import Budget
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
@@ -81,6 +83,7 @@ RECORDS: Final = Registry(
     Record("Group", Group),
     Record("GangDeclaration", Declaration),
     Record("RelatedObject", Related),
+    Record("MissingReplicas", MissingReplicas),
     Record("Reference", Referring),
     Record("OlderApi", OlderApi),
     Record("LabelSelector", Selector),
@@ -98,6 +101,7 @@ RECORDS: Final = Registry(
     Record("PodSpec", PodNeeds),
     Record("PodRequests", Asked),
     Record("PodEligibility", Routing),
+    Record("PodStall", Stall),
     Record("PodAffinity", Affinities),
     Record("PodAffinityTerm", Term),
     Record("ExistingPodTerm", PlacedTerm),

@@ -15,8 +15,9 @@ from berth_server.api.ports import LEASE_SECONDS, Inspection, Service
 from berth_server.api.server_info import ServerInfo
 from berth_server.auth import rights
 from berth_server.auth.access import Authorizer
-from berth_server.auth.redaction import cause, counts, decided, explained, namespaces_of, previewed, simulated
+from berth_server.auth.redaction import awaiting, cause, counts, decided, explained, namespaces_of, previewed, simulated
 from berth_server.objects.access import Right
+from berth_server.objects.advice import Remedy
 from berth_server.objects.candidate import PoolKey
 
 
@@ -155,14 +156,19 @@ class AuthorizingInspection:
         """See ports.Inspection. A caller who may not list candidates gets only the reason and counts."""
         await self._authorizer.check(rights.READ.within(request.item.namespace))
         answer = await self._inspection.explain(request)
-        return answer if await self._may_list(answer.plan.pool) else explained(answer)
+        return await self._of_item(answer) if await self._may_list(answer.plan.pool) else explained(answer)
 
     async def explain_pending(self, request: explanation.ExplainPendingRequest) -> explanation.ExplainPendingResult:
         """See ports.Inspection. The result lists items, and each cause is redacted as in `explain`."""
         await self._authorizer.check(rights.READ.within(request.namespace))
         await self._authorizer.check(rights.ITEMS.within(request.namespace))
         answer = await self._inspection.explain_pending(request)
-        causes = [each if await self._may_list(each.example.plan.pool) else cause(each) for each in answer.causes]
+        causes = [
+            replace(pending, example=await self._of_item(pending.example))
+            if await self._may_list(pending.example.plan.pool)
+            else cause(pending)
+            for pending in answer.causes
+        ]
         return replace(answer, causes=causes)
 
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
@@ -180,11 +186,13 @@ class AuthorizingInspection:
             if isinstance(change, simulation.Drain):  # the answer names the evicted items
                 await self._authorizer.check(rights.ITEMS.within(change.what.namespace))
         answer = await self._inspection.simulate(request)
-        outcomes = []
+        outcomes, remedies = [], await self._of_remedies(answer.remedies)
         for each in answer.results:
             shown = [await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace)) for pool in each.pools]
             outcomes.append(await self._of_step(each if all(shown) else simulated(each)))
-        return replace(answer, results=outcomes, evicted=[await self._of_step(each) for each in answer.evicted])
+            remedies = remedies if all(shown) else []
+        evicted = [await self._of_step(each) for each in answer.evicted]
+        return replace(answer, results=outcomes, evicted=evicted, remedies=remedies)
 
     async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:
         """See ports.Inspection. Victims and budgets are named only where the caller may list items."""
@@ -196,9 +204,21 @@ class AuthorizingInspection:
 
     async def _of_preview(self, answer: preemption.PreviewResult) -> preemption.PreviewResult:
         named = namespaces_of(answer)
-        if not named or await self._authorizer.allows(rights.ITEMS):
-            return answer
-        return previewed(answer, {each for each in named if await self._authorizer.allows(rights.ITEMS.within(each))})
+        visible = await self._listable(named)
+        return answer if visible == named else previewed(answer, visible)
+
+    async def _of_item(self, answer: explanation.ExplainResult) -> explanation.ExplainResult:
+        return replace(answer, remedies=await self._of_remedies(answer.remedies)) if answer.remedies else answer
+
+    async def _of_remedies(self, remedies: Sequence[Remedy]) -> list[Remedy]:
+        named = {item.namespace for remedy in remedies for item in remedy.awaited}
+        return awaiting(remedies, await self._listable(named))
+
+    async def _listable(self, namespaces: set[str]) -> set[str]:
+        """Return the namespaces in which the caller may list items."""
+        if not namespaces or await self._authorizer.allows(rights.ITEMS):
+            return namespaces
+        return {name for name in namespaces if await self._authorizer.allows(rights.ITEMS.within(name))}
 
     async def list_items(self, query: ListQuery) -> results.Page[results.ItemSummary]:
         """See ports.Inspection."""

@@ -4,7 +4,7 @@ Such a caller still sees where its own Pod or Run is placed, and how many candid
 victims of a preemption are redacted by another right: that to list the items of their namespace.
 """
 
-from collections.abc import Container
+from collections.abc import Container, Sequence
 from dataclasses import replace
 
 from berth_server.api import results
@@ -12,6 +12,7 @@ from berth_server.api.explanation import ExplainResult, PendingCause
 from berth_server.api.group_results import GroupResult, MemberResult, PlanGroupResult
 from berth_server.api.preemption import PreviewResult
 from berth_server.api.simulation import StepResult
+from berth_server.objects.advice import Cause, Remedy
 
 
 def counts(diagnosis: results.Diagnosis) -> results.Diagnosis:
@@ -23,7 +24,19 @@ def counts(diagnosis: results.Diagnosis) -> results.Diagnosis:
 def explained(answer: ExplainResult) -> ExplainResult:
     """Return an explanation with only the reason and the counts."""
     plan = replace(answer.plan, diagnosis=counts(answer.plan.diagnosis), best=())
-    return replace(answer, plan=plan, would_fit_if=(), matrix=None, nearest=None)
+    bare = replace(answer, would_fit_if=(), remedies=(), remedies_incomplete=False, matrix=None, nearest=None)
+    return replace(bare, plan=plan, cause=_public(answer.cause))
+
+
+def _public(why: Cause | None) -> Cause | None:
+    return why if why is None or why.public is None else Cause(why.reason, why.public, missing_kind=why.missing_kind)
+
+
+def awaiting(remedies: Sequence[Remedy], visible: Container[str]) -> list[Remedy]:
+    """Return remedies that name terminating items only in the `visible` namespaces. `count` includes the others."""
+    return [
+        replace(remedy, awaited=[item for item in remedy.awaited if item.namespace in visible]) for remedy in remedies
+    ]
 
 
 def cause(found: PendingCause) -> PendingCause:
@@ -44,7 +57,9 @@ def simulated(result: StepResult) -> StepResult:
     """
     diagnosis = None if result.diagnosis is None else counts(result.diagnosis)
     group = None if result.group is None else decided(result.group)
-    return replace(result, placements={}, would_fit_if=(), diagnosis=diagnosis, group=group)
+    return replace(
+        result, placements={}, would_fit_if=(), diagnosis=diagnosis, group=group, cause=_public(result.cause)
+    )
 
 
 def namespaces_of(answer: PreviewResult) -> set[str]:

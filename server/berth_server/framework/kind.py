@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
+from berth_server.framework.advice import KindAdvice
 from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
 from berth_server.framework.metadata import KeptMetadata
@@ -389,3 +390,5 @@ class Kind:
     writes: KindWrites
     messages: Messages
     simulation: KindSimulation
+    advice: KindAdvice | None = None
+    """Without it, explanations have only the rejections of the filters and `Messages.remedies`."""

@@ -21,6 +21,7 @@ from berth_server.inspection import scope
 from berth_server.inspection.explain.explainer import Explainer
 from berth_server.inspection.explain.pending import PendingExplainer
 from berth_server.inspection.group_list import summaries
+from berth_server.inspection.remedies.simulated import simulate_with_remedies
 from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.registry import Registry
 from berth_server.inspection.simulate.simulator import Simulator
@@ -64,7 +65,7 @@ class Inspector:
 
     async def explain(self, request: ExplainRequest) -> ExplainResult:
         """See ports.Inspection."""
-        return await self._explainer.explain(request)
+        return await self._pending.explain_one(request)
 
     async def explain_pending(self, request: ExplainPendingRequest) -> ExplainPendingResult:
         """See ports.Inspection."""
@@ -75,6 +76,8 @@ class Inspector:
 
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
         """See ports.Inspection."""
+        if request.remedies and not (request.repeats or request.preempt):
+            return await simulate_with_remedies(self._simulator, request)
         return await self._simulator.simulate(request, self._preemption_planner())
 
     async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:

@@ -8,6 +8,19 @@ APPLIED: Final = "applied:"
 """The UID prefix of an object that exists only in a simulation."""
 
 
+class MissingObject(str):  # noqa: SLOT000 -- a subclass of str cannot have slots that hold values
+    """The text of a caveat that is about an object which Berth did not find, with the kind of that object."""
+
+    kind: str
+
+    @classmethod
+    def of(cls, kind: str, text: str) -> "MissingObject":
+        """Return the caveat."""
+        caveat = cls(text)
+        caveat.kind = kind
+        return caveat
+
+
 @dataclass(frozen=True, slots=True)
 class Charge:
     """What one item counts against one limit of a ResourceQuota. Amounts are in the units of `Item.requests`."""

@@ -7,6 +7,7 @@ emits an event when one changes. Only the plugins that depend on an object inter
 from dataclasses import dataclass
 from typing import Any, Final
 
+from berth_server.objects.advice import MissingReplicas
 from berth_server.objects.candidate import PoolKey
 
 RelatedKey = tuple[str, str, str, str]
@@ -45,6 +46,8 @@ class Related:
     version: int
     value: Any
     """The object's content, as translated by the adapter for items of the kind `near.kind`."""
+    missing_replicas: MissingReplicas | None = None
+    """For a controller that has not created all its items. No decision reads it."""
 
     @property
     def key(self) -> RelatedKey:

@@ -5,7 +5,7 @@ candidates (Nodes and Runtime Pods). Time stands still in a fork, so its heartbe
 immutable values with the original.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from itertools import count
@@ -29,18 +29,16 @@ class Fork(ClusterState):
         self._serial = count()
         self._copied_uids: Mapping[Named, str] = {}
 
-    def copy_from(self, state: ClusterState, namespaces: AbstractSet[str]) -> Iterator[None]:
+    def copy_from(
+        self, state: ClusterState, namespaces: AbstractSet[str], only: Sequence[str] | None = None
+    ) -> Iterator[None]:
         """Capture the candidates and items of these namespaces now. Return an iterator that indexes them step by step.
 
         The fork is ready when the iterator is exhausted. Each step is short, and `state` may change between steps.
+        With `only`, the fork has just the candidates with these UIDs, and the items on them.
         """
-        candidates = [
-            each
-            for key, pool in state.pools.items()
-            if key.namespace in namespaces
-            for each in zip(pool.candidates(), pool.columns().availability.tolist(), strict=True)
-        ]
-        items, where, groups = list(state.items.values()), state.occupancy.snapshot(), list(state.groups)
+        candidates, items = _all_of(state, namespaces) if only is None else _part_of(state, only)
+        where, groups = state.occupancy.snapshot(), list(state.groups)
         self._copied_uids = state.item_uids.copy()
         self.related.update(state.related)
         related = list(state.related.values())
@@ -143,3 +141,21 @@ class Fork(ClusterState):
     def _know(self, item: Item) -> None:
         self.groups.follow(self.items.get(item.uid), item)
         self.items[item.uid] = item
+
+
+def _all_of(state: ClusterState, namespaces: AbstractSet[str]) -> tuple[list[tuple[Candidate, int]], list[Item]]:
+    """Return the candidates of the namespaces with their availability, and all items."""
+    candidates = [
+        pair
+        for key, pool in state.pools.items()
+        if key.namespace in namespaces
+        for pair in zip(pool.candidates(), pool.columns().availability.tolist(), strict=True)
+    ]
+    return candidates, list(state.items.values())
+
+
+def _part_of(state: ClusterState, uids: Sequence[str]) -> tuple[list[tuple[Candidate, int]], list[Item]]:
+    candidates = [state.candidates[uid] for uid in uids if uid in state.candidates]
+    on_them = dict.fromkeys(item for uid in uids for item in state.occupancy.ledger.items_on(uid))
+    items = [state.items[uid] for uid in on_them if uid in state.items]
+    return [(candidate, state.availability(candidate)) for candidate in candidates], items

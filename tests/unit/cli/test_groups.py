@@ -19,8 +19,8 @@ GANG = [pod_group("train", 16, key=RACK), *(member_run(f"w{n:02}", "train", requ
 NEEDS = "PodGroup ns/train needs 16 members in one rack: 16 members waiting, 0 scheduled"
 TOO_SMALL = [
     "No rack fits: 2 considered",
-    "  rack r7 lacks 2 members: gpu 14 of 16 free",
-    "  rack r1 lacks 8 members: gpu 8 of 16 free",
+    "  rack r7 lacks 2 members: needs 16 gpu, has 14 free",
+    "  rack r1 lacks 8 members: needs 16 gpu, has 8 free",
     "It would fit with:",
     "  - capacity for 2 more members in rack r7",
     NEEDS,
@@ -70,7 +70,7 @@ def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:
         pytest.param(
             [composite("c", 1), pod_group("g", 1, parent="c"), member_pod("a", cpu="2"), node_json("n", cpu="1")],
             "group/c",
-            "The group does not fit: g: lacks 1 member: cpu 1 of 2 free",
+            "The group does not fit: g: lacks 1 member: needs 2 cpu, has 1 free",
             3,
             id="a composite",
         ),
@@ -84,7 +84,7 @@ def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:
         pytest.param(
             [pod_group("g", 1), member_pod("a", schedulerName="other"), node_json("n")],
             "group/g",
-            "Scheduled by other.",
+            "pod/a is Pending: no scheduler named other has answered.",
             0,
             id="another scheduler",
         ),

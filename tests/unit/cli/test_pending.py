@@ -15,6 +15,7 @@ OTHER = "default-scheduler"
 GPU = [{"key": "gpu", "value": "yes", "effect": "NoSchedule"}]
 HOST = "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+TOO_LARGE = "insufficient cpu, even on an empty Node"
 DB = [{"topologyKey": HOST, "labelSelector": {"matchLabels": {"app": "db"}}}]
 
 
@@ -54,30 +55,36 @@ def causes(cluster, *arguments):
     [
         pytest.param({"nodeSelector": {"a": "1", "disk": "ssd"}}, "no Node has disk=ssd", id="label"),
         pytest.param({"nodeSelector": {"a": "I"}}, "no Node has a=I (Nodes have 1)", id="label-value"),
-        pytest.param({"nodeSelector": {"a": "1", "b": "2"}}, "lacks b=2", id="labels-on-different-nodes"),
+        pytest.param(
+            {"nodeSelector": {"a": "1", "b": "2"}},
+            "no Node meets all conditions of the node selector and affinity",
+            id="labels-on-different-nodes",
+        ),
         pytest.param(
             {"affinity": node_affinity([("x", "Exists", []), ("y", "Exists", [])], [("a", "Gt", ["3"])])},
             "no Node has a>3 (Nodes have 1)",
             id="nearest-term",
         ),
         pytest.param({"containers": ports(79, 80)}, "host port 80/TCP is in use", id="port"),
-        pytest.param({"topologySpreadConstraints": spread("zone")}, "lacks the topology label zone", id="topology-key"),
+        pytest.param(
+            {"topologySpreadConstraints": spread("zone")},
+            "no suitable Node has the topology label zone",
+            id="topology-key",
+        ),
         pytest.param(
             {"topologySpreadConstraints": spread(HOST), "labels": {"app": "db"}},
-            f"would exceed maxSkew 1 over {HOST}",
+            f"topology spread would exceed maxSkew 1 over {HOST}",
             id="skew",
         ),
         pytest.param(
             {"affinity": {"podAntiAffinity": {REQUIRED: DB}}},
-            "must avoid a Pod with app=db on the same Node",
+            "anti-affinity: must avoid a Pod with app=db on the same Node",
             id="anti-affinity",
         ),
-        pytest.param({"cpu": "9"}, "insufficient cpu", id="resource"),
+        pytest.param({"cpu": "9"}, TOO_LARGE, id="resource"),
         pytest.param({"gates": ["kueue"]}, "held by the scheduling gate kueue", id="gate"),
         pytest.param({}, "fits, but default-scheduler has not placed it", id="fits"),
-        pytest.param(
-            {"on": "n1", "phase": "Pending"}, "already assigned; waiting for images, volumes or start-up", id="bound"
-        ),
+        pytest.param({"on": "n1", "phase": "Pending"}, "bound, but not started by the kubelet", id="bound"),
     ],
 )
 def test_the_cause_names_what_is_at_fault(tmp_path, spec, want):
@@ -119,16 +126,17 @@ def test_items_are_grouped_by_cause(tmp_path):
     assert result.stdout.splitlines() == [
         "4 Pods Pending, 2 causes",
         "",
-        "3 Pods: insufficient cpu",
+        f"3 Pods: {TOO_LARGE}",
         "  far: pod/c",
         "  ns: pod/a, pod/b",
         "  For example, pod/c:",
-        "    Nearest node: n1 (cpu: needs 5, free 2)",
-        "    It would fit with:",
-        "      - another Node with cpu=5",
+        "    It requests 5 cpu, more than the only Node could hold even when empty.",
+        "    n1 is the largest, with 2 cpu.",
+        "    It would fit on n1 with requests of at most 2 cpu per Pod.",
         "",
         "1 Pod: held by the scheduling gate g",
         "  ns: pod/d",
+        "  No scheduler tries it until spec.schedulingGates is empty.",
     ]
     assert result.exit_code == 3
 
@@ -136,8 +144,8 @@ def test_items_are_grouped_by_cause(tmp_path):
 def test_the_namespace_and_labels_select(tmp_path):
     pods = [waiting("a", "3", labels={"app": "x"}), waiting("b", "3"), waiting("c", "3", namespace="far")]
     cluster = Cluster(tmp_path, node_json(), *pods)
-    assert causes(cluster) == [("insufficient cpu", ["a", "b"])]
-    assert causes(cluster, "-l", "app=x") == [("insufficient cpu", ["a"])]
+    assert causes(cluster) == [(TOO_LARGE, ["a", "b"])]
+    assert causes(cluster, "-l", "app=x") == [(TOO_LARGE, ["a"])]
     result = cluster.ask("why", "-l", "app=y", "--exit-code")
     assert (result.stdout, result.exit_code) == ("There are no Pods or Runs with these labels in namespace ns.\n", 0)
 
@@ -145,23 +153,25 @@ def test_the_namespace_and_labels_select(tmp_path):
 def test_members_that_fit_alone_get_the_cause_of_their_group(tmp_path):
     members = [pod_json(name, cpu="2", schedulingGroup={"podGroupName": "g"}) for name in "ab"]
     ((summary, names),) = causes(Cluster(tmp_path, node_json(), pod_group("g", 2), *members))
-    assert (summary, names) == ("group ns/g: lacks 1 member: cpu 2 of 4 free", ["a", "b"])
+    assert (summary, names) == ("group ns/g: lacks 1 member: needs 4 cpu, has 2 free", ["a", "b"])
 
 
 @pytest.mark.parametrize("scheduler", ["berth", OTHER])
 def test_a_member_does_not_get_the_remedy_of_a_lone_pod(tmp_path, scheduler):
     members = [pod_json(name, cpu="3", scheduler=scheduler, schedulingGroup={"podGroupName": "g"}) for name in "ab"]
     cluster = Cluster(tmp_path, node_json(), pod_group("g", 2), *members)
-    assert cluster.ask("why", "-A").stdout.splitlines()[-2:] == [
-        "    Nearest node: n1 (cpu: needs 3, free 2)",
-        "    It is placed with its group: see `berth why group/g -n ns`.",
-    ]
-    assert "wouldFitIf" not in cluster.ask("why", "-A", "-o", "json").stdout
+    want = "would fit with requests of at most 1 cpu per Pod."
+    assert cluster.ask("why", "-A").stdout.splitlines()[-1] == f"    Its group {want}"
+    for subject in ("pod/a", "group/g"):
+        assert f"The group {want}" in cluster.ask("why", subject).stdout
+        assert json.loads(cluster.ask("why", subject, "-o", "json").stdout)["remedies"][0]["requests"] == {
+            "cpu": "1000"
+        }
 
 
 @pytest.mark.parametrize(
     ("name", "want"),
-    [("both", "Run ns/both"), ("only-pod", "Scheduled by default-scheduler"), ("g", "PodGroup ns/g")],
+    [("both", "Run ns/both"), ("only-pod", "pod/only-pod is Pending"), ("g", "PodGroup ns/g")],
 )
 def test_a_name_without_a_kind(tmp_path, name, want):
     things = [run("both"), pod("p1"), waiting("both", uid="other"), waiting("only-pod"), pod_group("g")]
@@ -170,7 +180,7 @@ def test_a_name_without_a_kind(tmp_path, name, want):
 
 def test_the_gate_of_another_schedulers_pod_is_named(tmp_path):
     said = Cluster(tmp_path, node_json(), waiting("p", gates=["kueue"])).ask("why", "p").stdout
-    assert "No scheduler places it while spec.schedulingGates has kueue." in said
+    assert "it is held by the scheduling gate kueue." in said
 
 
 def test_get_pending_and_top_include_other_schedulers(tmp_path):
@@ -211,5 +221,5 @@ def test_a_workload_selects_its_pods(tmp_path, asked, kind, name, labels):
     owned = waiting("owned", "3", labels=labels)
     owned["metadata"]["ownerReferences"] = [{"kind": kind, "name": name, "controller": True}]
     cluster = Cluster(tmp_path, node_json(), owned, waiting("other", "3"))
-    assert causes(cluster, asked) == [("insufficient cpu", ["owned"])]
+    assert causes(cluster, asked) == [(TOO_LARGE, ["owned"])]
     assert "there are no Pods of" in cluster.ask("why", f"{asked}-2").stderr

@@ -17,7 +17,7 @@ def test_files_are_merged_also_before_the_verb(tmp_path):
     (tmp_path / "a").write_text(json.dumps(node_json()))
     (tmp_path / "b").write_text(json.dumps(pod_json("p", cpu="3")))
     result = berth("--cluster", str(tmp_path / "a"), "--namespace=ns", "why", "p", "--cluster", str(tmp_path / "b"))
-    assert "cpu: needs 3, free 2 (n1)" in result.stdout
+    assert "n1 is the largest, with 2 cpu" in result.stdout
 
 
 @pytest.mark.parametrize("kind", ["node", "NODE", "Nodes"])
@@ -59,7 +59,7 @@ BOUND = {
 def test_a_lacking_kind_is_not_a_missing_object(command, objects, want):
     said = berth(*command.split(), "-n", "ns", "--cluster", "-", text="".join(map(json.dumps, objects))).output
     assert want in said
-    assert "It would fit with" not in said
+    assert "would fit" not in said
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_a_lacking_kind_is_not_a_missing_object(command, objects, want):
 def test_a_claim_that_is_really_missing(claims):
     text = "".join(map(json.dumps, [node_json(), USER, claims]))
     said = berth("why", "p", "-n", "ns", "--cluster", "-", text=text).output
-    assert 'persistentvolumeclaim "data" not found' in said
+    assert "its claim data does not exist" in said
     assert "dump" not in said
 
 

@@ -1,11 +1,13 @@
 """The list of groups, and the page of one tree of groups."""
 
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from berth import listing
-from berth.cli import columns, group_text, groups, previews
+from berth.cli import columns, group_text, groups
+from berth.cli.explanation import explained
 from berth.cli.failures import is_not_watched, optional
 from berth.errors import InvalidArgumentError
 from berth.ui.cluster_map import Map, map_of
@@ -31,6 +33,8 @@ class Tree:
     preview: PreviewPreemptionResponse | None = None
     map: Map | None = None
     notes: list[str] = field(default_factory=list)
+    lines: Sequence[str] = ()
+    """The text of `berth why`, if the tree does not fit."""
 
 
 async def show_all(source: Source, query: Query) -> Page:
@@ -55,11 +59,12 @@ async def show(source: Source, query: Query) -> Page:
     await node_labels(source)
     reading = await source.read(("group", query["namespace"], named), lambda: _read(source, query["namespace"], named))
     plan = reading.value.plan
+    blocks = outline(reading.value.lines or group_text.paragraph(plan, most=3))
     values = {
         "tree": reading.value,
         "plan": plan,
         "kind": named[0],
-        "blocks": outline(group_text.paragraph(plan, most=3)),
+        "blocks": [block for block in blocks if block.role != "preview"],  # the preview has a section of its own
     }
     helpers = {"text": group_text, "nearest": _nearest, "outcome": _outcome}
     return Page("group.html", named[1], values | helpers, reading)
@@ -69,7 +74,8 @@ async def _read(source: Source, namespace: str, named: groups.Named) -> Tree:
     session = source.session_in(namespace)
     tree = Tree(await groups.planned(source.client, session, named, ""))
     if tree.plan.outcome == pb.GROUP_OUTCOME_UNSCHEDULABLE:
-        tree.preview = await previews.summary(source.client, session, named, "")
+        why = await explained(source.client, session, named)
+        tree.lines, tree.preview = why.lines, why.preview
     root = tree.plan.root
     member = next(group_text.members_of(tree.plan), None)
     if member is None or not root.domains:

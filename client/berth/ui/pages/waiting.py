@@ -53,7 +53,9 @@ class Waiting(NamedTuple):
 async def show(source: Source, query: Query) -> Page:
     """Show all causes, or one (`cause`), for a `namespace` and a label `selector`."""
     reading = await read(source, query["namespace"], query.get("selector", ""), query.get("cause", ""))
-    values = reading.value._asdict() | {"total": pending_text.total(reading.value.answer)}
+    answer = reading.value.answer
+    stalled = [] if query.get("cause") else outline(pending_text.stalled(answer, namespaces=not query["namespace"]))
+    values = reading.value._asdict() | {"total": pending_text.total(answer), "stalled": stalled}
     return Page("waiting.html", "Waiting", values, reading)
 
 

@@ -90,7 +90,7 @@ async def _simulated(source: Source, form: Query) -> dict[str, Any]:
     drain = [candidate_specs.candidate(f"node/{name}") for name in form["drain"].replace(",", " ").split()]
     if not found.entries and not drain:
         raise CliError("There is nothing to place. Paste a workload, or name a Node to drain.")
-    report = await Scenario(session, found, add=_added(form), drain=drain).ask(source.client, "")
+    report = await Scenario(session, found, add=_added(form), drain=drain, remedies=True).ask(source.client, "")
     results, notes = report.results(), list(found.warnings)
     if found.skipped:
         notes.append(f"Skipped, because they need no capacity: {', '.join(sorted(found.skipped))}.")
@@ -98,7 +98,8 @@ async def _simulated(source: Source, form: Query) -> dict[str, Any]:
     with optional(notes, "the map"):
         maps = await _maps(source, report, drain)
     blocks = list(zip(results, map(outline, report.details(remedies=True)), strict=True))
-    return {"report": report, "summary": report.summary(), "results": blocks, "maps": maps, "notes": notes}
+    shown = {"summary": report.summary(), "results": blocks, "remedies": outline(report.remedies())}
+    return {"report": report, "maps": maps, "notes": notes} | shown
 
 
 def _application(manifest: str, namespace: str) -> application.Application:

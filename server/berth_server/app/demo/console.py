@@ -234,17 +234,17 @@ def news(before: Items, after: Items, clock: str) -> Iterator[str]:
     changed = [item for item in after if item.uid not in known or known[item.uid].phase != item.phase]
     if not changed and len(before) == len(after):
         return
-    phases = Counter("over" if item.phase in _OVER else item.phase for item in after)
-    running = phases.total() - phases["Pending"] - phases["Scheduled"] - phases["over"]
+    phases = Counter("finished" if item.phase in _OVER else item.phase for item in after)
+    running = phases.total() - phases["Pending"] - phases["Scheduled"] - phases["finished"]
     yield (
         f"{clock} {phases['Pending']:4} waiting {phases['Scheduled']:4} starting {running:4} running"
-        f" {phases['over']:4} over"
+        f" {phases['finished']:4} finished"
     )
     placed = [
         f"{_key(item)} on {item.assigned.name}" for item in changed if item.assigned and _waited(known.get(item.uid))
     ]
     over = [_key(item) for item in changed if item.phase in _OVER]
-    for what, names in (("placed", placed), ("over", over)):
+    for what, names in (("placed", placed), ("finished", over)):
         if names:
             head = f"{'':{len(clock)}}  {what}: "
             yield head + some(names, WIDTH - len(head))

@@ -43,6 +43,7 @@ _EFFECTS: Final = {
     **dict.fromkeys(("DeviceClass", "ResourceSlice", "DeviceTaintRule", "ResourceClaim"), "devices are not evaluated"),
     "ResourceClaimTemplate": "answers about manifests ignore claims from the cluster's templates",
     "PodDisruptionBudget": "previews of preemption ignore budgets",
+    "Job": "Jobs that are suspended or cannot create their Pods are not reported",
     "PersistentWorkspace": "Runs that use a workspace appear not to fit",
     "Pod": "the members of groups are not counted",
     "Run": "the members of groups are not counted",

@@ -4,7 +4,7 @@ It evaluates the item itself and does not use the queue, so it works for the ite
 """
 
 import re
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -19,6 +19,9 @@ from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Inel
 from berth_server.framework.kind import Kind
 from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.inspection.explain.reason import WaitReason
+from berth_server.inspection.hints import held_for_nominees
+from berth_server.inspection.remedies.search import nearest_domain
+from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -39,6 +42,8 @@ class WaitCause:
         detail: A more exact phrase, which may be true of this item only. Empty if `summary` says it all.
         message: The numbers of rejected candidates. Set whenever `summary` may describe candidates.
         verdict: The verdict on this item, or on its group.
+        cause: The cause with its facts, if the item's kind has advice. None if the item only waits for the queue.
+        domain: See `Shortage.domain`.
     """
 
     reasons: tuple[str, ...]
@@ -47,6 +52,17 @@ class WaitCause:
     detail: str = field(default="", compare=False)
     message: str = field(default="", compare=False)
     verdict: Verdict = field(default=FITS, compare=False)
+    cause: Cause | None = field(default=None, compare=False)
+    domain: tuple[str, str] | None = field(default=None, compare=False)
+
+    @property
+    def key(self) -> Hashable:
+        """What the items of one cause share. What else rejects the candidate that shows a `cause` does not count."""
+        return self if self.cause is None else (self.cause.reason, self.summary, self.unschedulable)
+
+    def worded(self, clause: str, *facts: str, public: str | None = None) -> "WaitCause":
+        """Add a `cause` with the first of the reasons."""
+        return replace(self, cause=Cause(self.reasons[0], clause, facts, public=public))
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,28 +85,41 @@ class CauseFinder:
         self._classes: dict[Hashable, WaitCause | None] = {}
         self._groups: dict[tuple[str, str], _GroupAnswer | None] = {}
 
-    async def of(self, item: Item) -> WaitCause:
-        """Return the cause of an item that is pending."""
+    async def of(self, item: Item, *, is_stored: bool = True) -> WaitCause:
+        """Return the cause of an item that is pending. A manifest, which is not stored, waits only if it cannot fit."""
         evaluation = self._evaluation(item)
+        kind = evaluation.kind
         if obstacle := evaluation.obstacle():
-            return replace(_settled(evaluation.kind, item), verdict=obstacle)
+            wait = replace(_settled(evaluation), verdict=obstacle)
+            has_advice = kind.advice is not None and is_stored
+            return wait if has_advice else replace(wait, cause=None)
         await self._reader.warm_up(item)
-        cause = await self._of_member(item) if item.group else self._alone(item)
+        wait = await self._of_member(item) if item.group and is_stored else self._alone(item)
+        has_advice = kind.advice is not None and (is_stored or (wait.unschedulable and not item.group))
         # A gate or a delay comes first, but the item must still fit afterwards.
-        return replace(self._postponed(evaluation.kind, item) or cause, verdict=cause.verdict)
+        if postponed := self._postponed(kind, item, wait):
+            wait = replace(postponed, verdict=wait.verdict)
+        elif is_stored and wait.unschedulable and wait.cause and (silent := _unserved(kind, item)):
+            facts = [*wait.cause.facts, f"Besides, {silent.message}."]
+            wait = replace(wait, cause=replace(wait.cause, facts=facts))
+        return wait if has_advice else replace(wait, cause=None)
 
     def _evaluation(self, item: Item) -> Evaluation:
         return Evaluation(self._reader, self._reader.new_cycle(item, self._read.profile))
 
-    def _postponed(self, kind: Kind, item: Item) -> WaitCause | None:
+    def _postponed(self, kind: Kind, item: Item, afterwards: WaitCause) -> WaitCause | None:
         clock = self._reader.clock
         if kind.eligibility.delayed(item, wall=clock.wall(), monotonic=clock.monotonic()):
             return WaitCause((IneligibleReason.RETRY_DELAY.value,), "waiting for the retry delay to end")
-        if gates := kind.eligibility.gates(item):
-            return WaitCause(
-                (IneligibleReason.SCHEDULING_GATED.value,), f"held by the scheduling gate {', '.join(gates)}"
-            )
-        return None
+        gates = kind.eligibility.gates(item)
+        if not gates:
+            return None
+        summary = f"held by the scheduling gate {', '.join(gates)}"
+        facts = ["No scheduler tries it until spec.schedulingGates is empty."]
+        if afterwards.unschedulable and afterwards.cause and not item.group:
+            facts.append(f"Then it would not fit: {afterwards.cause.message}.")
+        wait = WaitCause((IneligibleReason.SCHEDULING_GATED.value,), summary)
+        return wait.worded(f"it is {summary}", *facts, public=f"it is {summary}")
 
     def _alone(self, item: Item) -> WaitCause:
         evaluation = self._evaluation(item)
@@ -103,18 +132,24 @@ class CauseFinder:
         key = item.pool, engine.signature(item, evaluation.cycle.view), *scored
         if key not in self._classes:
             try:
-                self._classes[key] = _no_fit(evaluation, self._now)
+                self._classes[key] = _no_fit(self._reader, evaluation, self._now)
             except CustomPluginError as error:
                 self._classes[key] = _failed(error)
         return self._classes[key]
 
     def _waiting(self, evaluation: Evaluation) -> WaitCause:
         """Return the cause of an item that fits."""
-        item, unjudged = evaluation.item, evaluation.if_unjudged()
+        item, kind, unjudged = evaluation.item, evaluation.kind, evaluation.if_unjudged()
         why = self._reader.ineligibility(item)
+        reason = why.why if isinstance(why, Ineligible) else WaitReason.PENDING_EVALUATION
+        stalled = kind.advice and kind.advice.stalled(item, evaluation.cycle.view)
+        if cause := stalled or _unserved(kind, item):
+            return WaitCause((reason.value,), cause.summary, verdict=unjudged or FITS, cause=cause)
         if isinstance(why, Ineligible):
-            but = f"{why.scheduler} has not placed it" if why.scheduler else why.detail
-            return WaitCause((why.why.value,), f"fits, but {but}", verdict=unjudged or FITS)
+            # Another scheduler may have rules that Berth cannot see, and then only its own message names them.
+            report = f"reports: {item.message.removesuffix('.')}" if item.message else "has not placed it"
+            summary = f"fits, but {why.scheduler} {report}" if why.scheduler else f"fits, but {why.detail}"
+            return WaitCause((reason.value,), summary, verdict=unjudged or FITS).worded(f"it {summary}")
         if unjudged is not None:
             blockers = evaluation.kind.eligibility.blockers(item, evaluation.cycle.view)
             return WaitCause((unjudged.reason,), f"Berth cannot evaluate {', '.join(blockers)}", verdict=unjudged)
@@ -129,9 +164,10 @@ class CauseFinder:
         if surplus := group.left_out.get((item.kind, item.name)):
             summary = f"group {item.namespace}/{item.group} fits, but without this member"
             cause = WaitCause((surplus.reason,), summary, unschedulable=True, message=surplus.message)
+            cause = cause.worded(f"its {summary}")
             return replace(self._rejected(evaluation) or cause, verdict=surplus)
         cause = self._waiting(evaluation) if group.cause is None else self._rejected(evaluation) or group.cause
-        return replace(cause, verdict=group.verdict)
+        return replace(cause, verdict=group.verdict, domain=group.cause.domain if group.cause else None)
 
     async def _of_group(self, item: Item) -> _GroupAnswer | None:
         key = item.namespace, item.group or ""
@@ -148,23 +184,34 @@ class CauseFinder:
         return self._groups[key]
 
 
-def _settled(kind: Kind, item: Item) -> WaitCause:
+def _settled(evaluation: Evaluation) -> WaitCause:
     """Return the cause of an item whose verdict does not depend on the candidates."""
+    item, kind = evaluation.item, evaluation.kind
     match kind.eligibility.settled(item):
         case AlreadyAssigned():
-            return WaitCause((WaitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")
-        case Invalid(violations=violations):
-            return WaitCause((violations[0].reason,), violations[0].message)
+            wait = WaitCause((WaitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")
+        case Invalid(violations=[violation, *_]):
+            return WaitCause((violation.reason,), violation.message).worded(violation.message)
+        case Ineligible(why=IneligibleReason.UNSUPPORTED_FIELD as why, detail=detail):
+            return WaitCause((why.value,), detail).worded(detail)
         case Ineligible(why=why, detail=detail):
             return WaitCause((why.value,), detail)
-    return WaitCause((WaitReason.RESERVED.value,), "reserved, and not bound yet")
+        case _:
+            wait = WaitCause((WaitReason.RESERVED.value,), "reserved, and not bound yet")
+    stalled = kind.advice and kind.advice.stalled(item, evaluation.cycle.view)
+    return replace(wait, summary=stalled.summary, cause=stalled) if stalled else wait
+
+
+def _unserved(kind: Kind, item: Item) -> Cause | None:
+    return None if kind.advice is None or kind.eligibility.is_ours(item) else kind.advice.unserved(item)
 
 
 def _failed(error: CustomPluginError) -> WaitCause:
     """Return the cause of the items on which a custom plugin fails."""
     # The error names a candidate, which a verdict must not.
     verdict = Verdict(VerdictCode.FAILED, SCHEDULER_ERROR, f"plugin {error.plugin} fails")
-    return WaitCause((SCHEDULER_ERROR,), str(error), unschedulable=True, verdict=verdict)
+    wait = WaitCause((SCHEDULER_ERROR,), str(error), unschedulable=True, verdict=verdict)
+    return wait.worded(str(error), public=verdict.message)
 
 
 def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> WaitCause | None:
@@ -173,21 +220,35 @@ def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> WaitCause | Non
     namespace, name = key
     group = f"group {namespace}/{plan.root.group.name if plan.root else name}"
     miss = plan.root and plan.root.nearest_miss
-    summary = f"{group}: {miss.message if miss else plan.message}"
+    problem = miss.message if miss else plan.message
     reasons = (WaitReason.MEMBER_OF_GROUP.value, plan.reason or plan.outcome.value)
-    return WaitCause(reasons, summary, unschedulable=True, message=f"{group}: {reasons[1]}")
+    message = f"{group}: {reasons[1]}"
+    wait = WaitCause(reasons, f"{group}: {problem}", unschedulable=True, message=message, domain=nearest_domain(plan))
+    lead = f"its {group} {'does not fit' if miss else 'is not placed'}"
+    return wait.worded(f"{lead}: {problem.removesuffix('.')}", public=f"{lead} ({reasons[1]})")
 
 
-def _no_fit(evaluation: Evaluation, now: int) -> WaitCause | None:
+def _no_fit(reader: Reader, evaluation: Evaluation, now: int) -> WaitCause | None:
     kind, cycle, verdict = evaluation.kind, evaluation.cycle, evaluation.by_filters()
     if not verdict.is_negative:
         if cycle.profile.custom:
             _ = evaluation.ranked  # an item that fits waits too if a plugin fails to score it
         return None
-    nearest = nearest_candidate(kind, cycle, now)
-    if nearest is None:
+    rejected = WaitCause((), "", unschedulable=True, message=verdict.message, verdict=verdict)
+    if not len(cycle.view.columns):
         summary = f"needs {kind.messages.describe(cycle.item.pool)}, and there is none"
-        return WaitCause((kind.messages.none,), summary, unschedulable=True, message=verdict.message, verdict=verdict)
+        return replace(rejected, reasons=(kind.messages.none,), summary=summary).worded(f"it {summary}")
+    if kind.advice is not None:
+        verdicts = cycle.verdicts()
+        cause, row = kind.advice.obstacle(cycle, verdicts)
+        reasons = tuple(cycle.profile.reasons[code - 1][1] for code in verdicts[:, row].tolist() if code)
+        if held := held_for_nominees(reader.state, cycle):
+            summary = f"the place is held for a nominated {kind.name}"
+            clause = f"it would fit on {held}, but {summary}"
+            cause = Cause("HeldForNominee", clause, summary=summary, public=summary)
+        return replace(rejected, reasons=reasons, summary=cause.summary, cause=cause)
+    nearest = nearest_candidate(kind, cycle, now)
+    assert nearest is not None
     # The result of a row-local filter comes from the candidate's own labels or taints, which many items run into.
     row_local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
     custom = {
@@ -200,9 +261,7 @@ def _no_fit(evaluation: Evaluation, now: int) -> WaitCause | None:
     ]
     own = [custom.get(each.reason) or _phrase(kind, each, exact=True) for each in nearest.reasons]
     reasons = tuple(each.reason for each in nearest.reasons)
-    return WaitCause(
-        reasons, _joined(shared), unschedulable=True, detail=_joined(own), message=verdict.message, verdict=verdict
-    )
+    return replace(rejected, reasons=reasons, summary="; ".join(shared), detail="; ".join(own))
 
 
 def _phrase(kind: Kind, found: ReasonCount, *, exact: bool) -> str:
@@ -210,7 +269,3 @@ def _phrase(kind: Kind, found: ReasonCount, *, exact: bool) -> str:
         return f"insufficient {' and '.join(each.resource for each in found.lacks)}"
     general = kind.messages.phrases.get(found.reason) or _WORD_START.sub(" ", found.reason).lower()
     return (exact and found.reason not in kind.messages.unavailable and found.nearest_miss) or general
-
-
-def _joined(phrases: Sequence[str]) -> str:
-    return "; ".join(each.removeprefix("node(s) had ").removeprefix("node(s) ") for each in phrases)

@@ -1,4 +1,4 @@
-"""Implements Explain: an item's verdict, queue position and remedies. It changes nothing.
+"""Implements Explain: an item's verdict and queue position. It changes nothing.
 
 The placement in the answer is a dry run of Plan, so Explain and Plan always agree.
 """
@@ -9,18 +9,18 @@ from datetime import datetime
 
 from berth_server.api.explanation import ExplainRequest, ExplainResult, QueuePlace
 from berth_server.api.requests import ExistingItem
-from berth_server.api.results import Fits, PlanResult, Unschedulable
+from berth_server.api.results import Fits, Unschedulable
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.eligibility import IneligibleReason, Member
-from berth_server.framework.kind import Kind
 from berth_server.groups.model.assembly import refusal_of, root_of
 from berth_server.inspection.explain.expected_start import expected_start
 from berth_server.inspection.explain.matrix import matrix
 from berth_server.inspection.explain.nearest import nearest_candidate
-from berth_server.inspection.explain.reason import reason_of
-from berth_server.inspection.explain.remedies import remedies
+from berth_server.inspection.explain.reason import reason_of, wait_of
+from berth_server.inspection.hints import hints
 from berth_server.inspection.standing import standing_notes
+from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
@@ -29,7 +29,7 @@ from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
-from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.placement.cycle.evaluation import RESERVED, Evaluation
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.reservations import Reservations
@@ -53,8 +53,8 @@ class Explainer:
         self._breaker = breaker
         self._as_of = None if as_of is None else micros(format_time(as_of))
 
-    async def explain(self, request: ExplainRequest) -> ExplainResult:
-        """See ports.Inspection."""
+    async def explain(self, request: ExplainRequest) -> tuple[Item, ExplainResult]:
+        """Return the item with its explanation, to which an `Advisor` adds the cause and the remedies."""
         read, place = request.read, None
         item = await self._reader.locate_for_cycle(request.item, read)
         is_known = isinstance(request.item, ExistingItem)
@@ -76,6 +76,11 @@ class Explainer:
             reason, message = IneligibleReason.NOT_JUDGED.value, f"{refusal_of(group)}."
         is_foreign = reason == IneligibleReason.OTHER_SCHEDULER.value
         is_judged = isinstance(plan.result, Fits | Unschedulable)
+        is_rejected = isinstance(plan.result, Unschedulable)
+        cause = None
+        if kind.advice and is_known and (isinstance(plan.result, Fits) or plan.verdict.reason == RESERVED):
+            word, predicate = wait_of(item, plan, ineligibility, place, brake, blocked=blocked)
+            cause = Cause(word, f"it {predicate}")
         answer = ExplainResult(
             reason=reason,
             message=message,
@@ -84,14 +89,15 @@ class Explainer:
             phase=(item.phase or "Pending") if is_known else "",
             created_at=instant(item.arrival) if is_known and item.arrival else None,
             queue=place,
-            would_fit_if=remedies(self._reader.state, kind, cycle) if isinstance(plan.result, Unschedulable) else (),
+            would_fit_if=hints(self._reader.state, kind, cycle) if is_rejected and kind.advice is None else (),
             matrix=matrix(cycle, request.matrix_rows) if is_judged and request.matrix_rows else None,
-            nearest=nearest_candidate(kind, cycle, now) if isinstance(plan.result, Unschedulable) else None,
-            notes=_notes(kind, item, plan) if is_foreign else standing_notes(self._reader.state, item, now),
+            nearest=nearest_candidate(kind, cycle, now) if is_rejected else None,
+            notes=() if is_foreign else standing_notes(self._reader.state, item, now),
+            cause=cause,
         )
         if plan.result != Unschedulable() or ineligibility is not None or blocked:
-            return answer
-        return replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_known))
+            return item, answer
+        return item, replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_known))
 
     def failed(self, item: Item, error: CustomPluginError) -> ExplainResult:
         """Return the answer for an existing item on which `explain` raised `error`."""
@@ -139,10 +145,3 @@ class Explainer:
         waits = isinstance(self._reader.ineligibility(item), Member) and item.uid not in self._reader.state.holds
         root = root_of(self._reader.state, group) if group is not None and waits else None
         return root.uid if isinstance(root, Group) else item.uid
-
-
-def _notes(kind: Kind, item: Item, plan: PlanResult) -> list[str]:
-    """Return what else may keep another scheduler from placing the item."""
-    if gates := kind.eligibility.gates(item):
-        return [f"No scheduler places it while spec.schedulingGates has {', '.join(gates)}."]
-    return [f"Its scheduler last reported: {item.message}"] if item.message and isinstance(plan.result, Fits) else []

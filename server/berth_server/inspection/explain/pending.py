@@ -1,7 +1,7 @@
-"""Implements ExplainPending, and lists the pending items (Pods or Runs) that are not in the queue."""
+"""Implements Explain and ExplainPending, and lists the pending items (Pods or Runs) that are not in the queue."""
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -10,6 +10,7 @@ from berth_server.api.explanation import (
     ExplainPendingRequest,
     ExplainPendingResult,
     ExplainRequest,
+    ExplainResult,
     PendingCause,
     PendingWorkload,
 )
@@ -17,8 +18,13 @@ from berth_server.api.requests import ExistingItem, ReadOptions
 from berth_server.api.results import PendingItem, PendingState
 from berth_server.api.verdict import worst
 from berth_server.framework.contracts import CustomPluginError
+from berth_server.inspection.explain.advisor import Advisor
 from berth_server.inspection.explain.causes import CauseFinder, WaitCause
 from berth_server.inspection.explain.explainer import Explainer
+from berth_server.inspection.explain.stalled import stalled
+from berth_server.inspection.remedies import search
+from berth_server.inspection.remedies.pending import RemedyFinder
+from berth_server.inspection.simulate.simulator import Simulator
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.selectors import Selector
 from berth_server.placement.context.steps import ShortSteps
@@ -35,6 +41,16 @@ class PendingExplainer:
         self._service = service
         self._reader = service.reader
         self._explainer = explainer
+        # A simulator of its own, so that an explanation does not wait for the long simulations of other callers.
+        self._simulator = Simulator(service.reader)
+
+    async def explain_one(self, request: ExplainRequest) -> ExplainResult:
+        """Implement Explain."""
+        item, answer = await self._explainer.explain(request)
+        if self._reader.kind(item).advice is None:
+            return answer
+        advisor = self._advisor(request.read, search.FOR_ONE_REQUEST)
+        return await advisor.advised(answer, item, request.item, await advisor.cause(item, request.item))
 
     async def explain(self, request: ExplainPendingRequest) -> ExplainPendingResult:
         """See ports.Inspection."""
@@ -44,15 +60,20 @@ class PendingExplainer:
         selected = await self._items(
             request.namespace, request.selector, lambda item: not workload or workload in map(str.lower, item.owners)
         )
-        found = await self._causes([item for item in selected if _is_pending(item)], request.read)
+        advisor = self._advisor(request.read, search.FOR_ONE_REQUEST if workload else search.FOR_OVERVIEW)
+        pending = [item for item in selected if _is_pending(item)]
+        found = await self._causes(pending, lambda item: advisor.cause(item, _ref(item)))
         groups: defaultdict[tuple[object, ...], _Found] = defaultdict(list)
         for item, cause in found:
             # Causes are redacted by pool, so one that describes candidates must not span pools.
-            groups[item.pool if cause.unschedulable else item.kind, cause].append((item, cause))
+            groups[item.pool if cause.unschedulable else item.kind, cause.key].append((item, cause))
         ranked = sorted(groups.values(), key=lambda each: (not each[0][1].unschedulable, -len(each)))
-        causes = [await self._described(each, request) for each in ranked[:MAX_CAUSES]]
-        verdict = worst(cause.verdict for _, cause in found)
-        return ExplainPendingResult([cause for cause in causes if cause], len(found), len(selected), verdict)
+        causes = [await self._described(each, request, advisor) for each in ranked[:MAX_CAUSES]]
+        others = await stalled(self._reader, request, selected)
+        verdict = worst([*(cause.verdict for _, cause in found), *others.verdicts])
+        shown = [cause for cause in causes if cause]
+        result = ExplainPendingResult(shown, len(found), len(selected), verdict)
+        return replace(result, stalled=others.shown, stalled_count=others.total)
 
     async def unqueued(self, namespace: str, selector: Selector, start: int, count: int) -> list[PendingItem]:
         """Return `count` of the unassigned items that are neither queued nor reserved, oldest first, from `start`."""
@@ -63,7 +84,13 @@ class PendingExplainer:
             return self._explainer.queue_key(item) not in self._service.queue
 
         items = sorted(await self._items(namespace, selector, wants), key=_oldest_first)[start : start + count]
-        return [self._row(item, cause) for item, cause in await self._causes(items, ReadOptions())]
+        return [self._row(item, cause) for item, cause in await self._causes(items, self._finder(ReadOptions()).of)]
+
+    def _finder(self, read: ReadOptions) -> CauseFinder:
+        return CauseFinder(self._reader, self._service, read, self._explainer.now())
+
+    def _advisor(self, read: ReadOptions, work: int) -> Advisor:
+        return Advisor(self._finder(read), RemedyFinder(self._reader, self._simulator, read, work))
 
     async def _items(self, namespace: str, selector: Selector, wants: Callable[[Item], bool]) -> list[Item]:
         return [
@@ -72,21 +99,20 @@ class PendingExplainer:
             if namespace in ("", item.namespace) and selector.matches(item.labels) and wants(item)
         ]
 
-    async def _causes(self, items: Sequence[Item], read: ReadOptions) -> _Found:
+    async def _causes(self, items: Sequence[Item], cause_of: Callable[[Item], Awaitable[WaitCause]]) -> _Found:
         """Return the items with their causes, oldest first. Items that stop being pending meanwhile are left out."""
-        finder = CauseFinder(self._reader, self._service, read, self._explainer.now())
         pause, found = ShortSteps(self._reader.clock), []
         for listed in sorted(items, key=_oldest_first):
             await pause()
             if (item := self._reader.state.items.get(listed.uid)) is not None and _is_pending(item):
-                found.append((item, await finder.of(item)))
+                found.append((item, await cause_of(item)))
         return found
 
-    async def _described(self, found: _Found, request: ExplainPendingRequest) -> PendingCause | None:
+    async def _described(self, found: _Found, request: ExplainPendingRequest, advisor: Advisor) -> PendingCause | None:
         """Describe one cause, or return None if all its items were deleted meanwhile."""
         for start, (first, cause) in enumerate(found):
             try:
-                example = await self._explainer.explain(ExplainRequest(_ref(first), request.read))
+                _, example = await self._explainer.explain(ExplainRequest(_ref(first), request.read))
             except CustomPluginError as error:
                 example = self._explainer.failed(first, error)
             except PlacementError:
@@ -103,8 +129,7 @@ class PendingExplainer:
                 count=len(items),
                 items=[_ref(item) for item in items[: request.max_names]],
                 workloads=[PendingWorkload(*name, count) for name, count in workloads],
-                # Capacity for one member does not place its group.
-                example=replace(example, would_fit_if=()) if first.group else example,
+                example=await advisor.advised(example, first, _ref(first), cause),
                 unschedulable=cause.unschedulable,
             )
         return None

@@ -74,22 +74,36 @@ def reason_of(
             return violations[0].reason, not_eligible(item, why).message
         case Unschedulable(reservation=None):
             return _no_fit(kind, item, plan.diagnosis)
+    reason, predicate = wait_of(item, plan, ineligibility, place, brake, blocked=blocked)
+    return reason, f"{item.title} {predicate}."
+
+
+def wait_of(
+    item: Item,
+    plan: PlanResult,
+    ineligibility: Ineligibility | None,
+    place: QueuePlace | None,
+    brake: str | None,
+    *,
+    blocked: bool,
+) -> tuple[str, str]:
+    """Return the reason of an item that fits or is reserved, with a predicate such as `fits on n1, and ...`."""
+    result = plan.result
     assert isinstance(result, Fits | Unschedulable)
     if (held := result.reservation) is not None:
         waits = f", and waits for {held.waiting_for}" if held.waiting_for else ""
-        return WaitReason.RESERVED.value, f"{item.title} is reserved on {held.candidate.name} by {held.owner}{waits}."
+        return WaitReason.RESERVED.value, f"is reserved on {held.candidate.name} by {held.owner}{waits}"
     assert isinstance(result, Fits)
-    fits = f"{item.title} fits on {result.candidate.name}"
-    as_member = f"{fits} by itself, but is placed only with its group {item.group}."
+    fits = f"fits on {result.candidate.name}"
+    as_member = f"{fits} by itself, but is placed only with its group {item.group}"
     if brake is None:
-        return WaitReason.FITS.value, as_member if item.group else f"{item.title} would go to {result.candidate.name}."
+        return WaitReason.FITS.value, as_member if item.group else f"would go to {result.candidate.name}"
     if blocked:
-        unsupported = "has unsupported constraints, so Berth will not place it"
-        return IneligibleReason.NOT_JUDGED.value, f"{fits}, but {unsupported}."
+        return IneligibleReason.NOT_JUDGED.value, f"{fits}, but has unsupported constraints, so Berth will not place it"
     if isinstance(ineligibility, Member):
-        return WaitReason.MEMBER_OF_GROUP.value, f"{as_member} Placement is paused: {brake}." if brake else as_member
+        return WaitReason.MEMBER_OF_GROUP.value, f"{as_member}. Placement is paused: {brake}" if brake else as_member
     if brake:
-        return WaitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}."
+        return WaitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}"
     return _queue_reason(fits, place)
 
 
@@ -104,12 +118,12 @@ def _no_fit(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
 
 def _queue_reason(fits: str, place: QueuePlace | None) -> tuple[str, str]:
     if place is not None and place.item.state is PendingState.IN_FLIGHT:
-        return WaitReason.IN_FLIGHT.value, f"{fits}, and is being placed."
+        return WaitReason.IN_FLIGHT.value, f"{fits}, and is being placed"
     if place is not None and place.item.state is PendingState.BACKOFF:
         left = f"{place.item.backoff_left:.0f} s"
         after = _attempts(place) + (f": {place.item.message}" if place.item.errors and place.item.message else "")
-        return WaitReason.BACKING_OFF.value, f"{fits}, but is in backoff for another {left} after {after}."
-    return WaitReason.PENDING_EVALUATION.value, f"{fits}, and is waiting in the queue."
+        return WaitReason.BACKING_OFF.value, f"{fits}, but is in backoff for another {left} after {after}"
+    return WaitReason.PENDING_EVALUATION.value, f"{fits}, and is waiting in the queue"
 
 
 def _attempts(place: QueuePlace) -> str:

@@ -18,7 +18,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
 from berth_server.groups.model.assembly import seat_of
 from berth_server.groups.model.outcome import Placed
-from berth_server.inspection.explain.remedies import remedies
+from berth_server.inspection.hints import hints
 from berth_server.inspection.simulate.budget import LimitReachedError, SimulationLimits, limit_reached
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.preemptor import Preemptor
@@ -147,7 +147,7 @@ class Placer:
             diagnosis = replace(
                 diagnosis, caveats=tuple(kind.eligibility.caveats(item, cycle.view))
             )  # preemption was evaluated
-        would_fit_if = remedies(self._fork, kind, cycle)
+        would_fit_if = hints(self._fork, kind, cycle)
         return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis, would_fit_if=would_fit_if)
 
     def _daemon_rows(self, step: Step, item: Item) -> Sequence[int]:

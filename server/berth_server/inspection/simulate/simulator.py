@@ -5,9 +5,9 @@ a metric, record a decision, or touch the queue.
 """
 
 import asyncio
-from collections.abc import Iterator, Sequence
-from contextlib import closing
-from dataclasses import replace
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, closing
+from dataclasses import dataclass, replace
 from typing import Final
 
 from berth_server.api.errors import invalid_field
@@ -45,6 +45,22 @@ SHARE_OF_DEADLINE: Final = 0.8
 """A simulation stops after this share of the caller's remaining time, so that a partial result arrives in time."""
 
 
+@dataclass(frozen=True, slots=True)
+class Simulation:
+    """A fork with the objects and changes of a request, on which nothing is placed yet. `reader` reads the fork."""
+
+    fork: Fork
+    reader: Reader
+    steps: Sequence[tuple[Step, Subject]]
+    _request: SimulateRequest
+    _runner: Runner
+    _editor: Editor
+
+    async def run(self, steps: Sequence[tuple[Step, Subject]]) -> SimulateResult:
+        """Place the DaemonSets of added candidates, the evicted items, and `steps`. Call it once."""
+        return replace(await self._runner.run(self._request, steps, self._editor), added=self._editor.added)
+
+
 class Simulator:
     """Runs simulations on the event loop, yielding to other tasks at intervals. Not thread-safe."""
 
@@ -58,6 +74,14 @@ class Simulator:
 
     async def simulate(self, request: SimulateRequest, planner: PreemptionPlanner) -> SimulateResult:
         """See ports.Inspection. `planner` is used only if the request preempts."""
+        async with self.prepared(request, planner) as simulation:
+            return await simulation.run(simulation.steps)
+
+    @asynccontextmanager
+    async def prepared(
+        self, request: SimulateRequest, planner: PreemptionPlanner | None = None, only: Sequence[str] | None = None
+    ) -> AsyncIterator[Simulation]:
+        """Fork the state and apply the request's changes. See `Fork.copy_from` for `only`."""
         read = request.read
         self._reader.check_view(read)
         steps = [await self._resolved(_as_copy(step) if request.repeats else step, read) for step in request.steps]
@@ -71,14 +95,15 @@ class Simulator:
                 reader.kinds = self._kinds
                 budget = SimulationLimits(reader.clock, pause, self._until(read))
                 runner = Runner(reader, fork, snapshot, read, budget, planner if request.preempt else None)
-                async for _ in pause.each(fork.copy_from(self._reader.state, set(_namespaces([*subjects, *targets])))):
+                namespaces = set(_namespaces([*subjects, *targets]))
+                async for _ in pause.each(fork.copy_from(self._reader.state, namespaces, only)):
                     pass
                 await self._apply_objects(reader, request, pause)
                 pools = {pool async for pool in pause.each(self._pools(subjects))}
                 editor = Editor(reader.kinds, fork, pause, pools, request.changes)
                 for change, target in zip(request.changes, targets, strict=True):
                     await editor.apply(change, target)
-                return replace(await runner.run(request, steps, editor), added=editor.added)
+                yield Simulation(fork, reader, steps, request, runner, editor)
 
     async def _apply_objects(self, reader: Reader, request: SimulateRequest, pause: ShortSteps) -> None:
         """Apply cluster-scoped objects first, because the admission of a claim looks for the default class."""

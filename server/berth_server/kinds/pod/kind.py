@@ -3,10 +3,12 @@
 from typing_extensions import override
 
 from berth_server.framework.kind import Kind, KindDecoding, Seen
+from berth_server.kinds.pod.advice import PodAdvice
 from berth_server.kinds.pod.devices.kept_counters import remember_counters
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.eligibility import Ownership, PodEligibility, with_ownership
 from berth_server.kinds.pod.messages import MESSAGES
+from berth_server.kinds.pod.model.controllers import JOBS
 from berth_server.kinds.pod.model.gangs import with_gang
 from berth_server.kinds.pod.model.node import candidate_of
 from berth_server.kinds.pod.model.objects import FOLLOWS, POD, Node, Pod
@@ -38,6 +40,7 @@ def pod_kind(ownership: Ownership) -> Kind:
         writes=PodWrites(),
         messages=MESSAGES,
         simulation=PodSimulation(),
+        advice=PodAdvice(),
     )
 
 
@@ -47,7 +50,7 @@ class _PodDecoding(KindDecoding):
         devices = device_resources(allocates=ownership.allocates_devices and bool(ownership.schedulers))
         self._is_ours = PodEligibility(ownership).is_ours
         gangs = foreign_groups(schedules=bool(ownership.schedulers))
-        self.follows = (*policies.FOLLOWS, *devices, *STORAGE, BUDGETS, *gangs, *FOLLOWS)
+        self.follows = (*policies.FOLLOWS, *devices, *STORAGE, BUDGETS, *gangs, JOBS, *FOLLOWS)
 
     @override
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:

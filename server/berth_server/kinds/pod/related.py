@@ -7,10 +7,12 @@ from collections.abc import Mapping
 from typing import Final
 
 from berth_server.kinds.pod.devices.stored import device_related_of
+from berth_server.kinds.pod.model.controllers import Job, missing_of_job, missing_replicas
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import Namespace
-from berth_server.kinds.pod.model.pod_selectors import Selecting
+from berth_server.kinds.pod.model.pod_selectors import Replicating, Selecting
 from berth_server.kinds.pod.volumes.facts import storage_value
+from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import ForeignGroup, declaration_of_group
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
@@ -19,6 +21,8 @@ from berth_server.state.view import View
 NAMESPACE: Final = Namespace.kind
 TERMINATING: Final = "/terminating"
 """Marks the labels of a Namespace that is being deleted. It is no valid key, so no selector can name it."""
+_NO_POOL: Final = PoolKey(NODES.kind, "", "jobs")
+"""A change to a Job wakes no Pod."""
 
 
 def related_of(resource: Resource) -> Related | None:
@@ -27,13 +31,18 @@ def related_of(resource: Resource) -> Related | None:
     The stored value depends on the type:
     - Namespace: its labels.
     - Service or controller: its Selector.
+    - Job: nothing. It is stored only while it lacks Pods.
     - Objects of resource.k8s.io: a DeviceObject.
     - Another project's PodGroup: its Declaration.
     - Storage objects: see `storage_value`.
     """
     metadata = resource.metadata
+    identity = resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version
     value: object
     match resource:
+        case Job():
+            missing = missing_of_job(resource)
+            return None if missing is None else Related(_NO_POOL, *identity, None, missing)
         case Namespace():
             value = (metadata.labels or {}) | ({TERMINATING: ""} if metadata.deletion_timestamp else {})
         case Selecting():
@@ -44,7 +53,7 @@ def related_of(resource: Resource) -> Related | None:
             value = storage_value(resource)
     if value is None:
         return device_related_of(resource)
-    return Related(NODES, resource.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
+    return Related(NODES, *identity, value, missing_replicas(resource) if isinstance(resource, Replicating) else None)
 
 
 def namespace_labels(view: View, namespace: str) -> Mapping[str, str]:

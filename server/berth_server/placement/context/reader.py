@@ -5,7 +5,7 @@ against its pool (its candidate Nodes or Runtime Pods). The driver and all other
 `Reader.new_cycle`, so they get the same results.
 """
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import partial
@@ -71,6 +71,8 @@ class Reader:
         """By kind, for calls that name no profile."""
         self.clock = clock
         self.replica = replica
+        self.amend: Callable[[Item, str], Item] = lambda item, _: item
+        """Changes the item of the manifest with a given field. A simulation sets it to try a remedy."""
         self._ingest = ingest
 
     # --- lookups --------------------------------------------------------------------------------------------------
@@ -155,7 +157,7 @@ class Reader:
         if stored is not None:
             admitted = replace(admitted, charges=())  # its quotas count it already
         # The manifest's resourceVersion did not come from this view, so ignore it.
-        return replace(item, version=0, admitted=admitted)
+        return self.amend(replace(item, version=0, admitted=admitted), field)
 
     def translate(self, ref: HypotheticalItem, field: str) -> Item:
         """Build the item of a manifest as it is, without admission. Raises PlacementError INVALID_FIELD."""

@@ -34,14 +34,14 @@ def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int 
 def group_miss_text(
     kind: Kind, members: int, totals: Sequence[tuple[Lack, int]], others: Sequence[ReasonCount], *, exact: bool
 ) -> str:
-    """Describe what a group lacks, for example `lacks 2 members: gpu 14 of 16 free`.
+    """Describe what a group lacks, for example `lacks 2 members: needs 16 gpu, has 14 free`.
 
     `totals` pairs the group's shortage of each resource with one member's request. `others` are the rejections that are
     not about resources.
     """
     words = [_free(kind, *each) for each in totals] + [f"{each.count} {each.reason}" for each in others]
     count = "1 member" if members == 1 else f"{'' if exact else 'up to '}{members} members"
-    return f"lacks {count}: {', '.join(words) or kind.messages.none}"
+    return f"lacks {count}: {'; '.join(words) or kind.messages.none}"
 
 
 def _needs(kind: Kind, lack: Lack) -> str:
@@ -58,8 +58,8 @@ def _held(kind: Kind, view: View, row: int, lack: Lack) -> str:
 def _free(kind: Kind, total: Lack, request: int) -> str:
     free, needs, one = (of_item(kind.name, total.resource, units) for units in (total.free, total.needs, request))
     if total.free < total.needs:
-        return f"{total.resource} {free} of {needs} free"
-    return f"{total.resource} {free} free but not in pieces of {one}"
+        return f"needs {needs} {total.resource}, has {free} free"
+    return f"has {free} {total.resource} free, but not in pieces of {one}"
 
 
 def _ties(cycle: Cycle, rows: Rows, lacks: Sequence[Lack]) -> int:

@@ -1,4 +1,4 @@
-"""Computes how close a group came to fitting in a topology domain: `rack r7 lacks 2 members: gpu 14 of 16 free`.
+"""Computes how close a group came to fitting in a domain: `rack r7 lacks 2 members: needs 16 gpu, has 14 free`.
 
 It uses only what the evaluation recorded, because a second evaluation could reach a different verdict.
 """

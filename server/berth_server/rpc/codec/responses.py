@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from berth_server.api.preemption import MAX_LISTED
 from berth_server.api.results import Failure
+from berth_server.objects.admission import MissingObject
 from berth_server.rpc.codec import encode
 from berth_server.rpc.codec.by_name import MessageEncoder, Source
 
@@ -19,6 +20,10 @@ def _within(attribute: str, *fields: str) -> dict[str, Source]:
 
 def _itself(value: Any) -> Any:
     return value
+
+
+def _missing_kinds(result: Any) -> list[str]:
+    return sorted({caveat.kind for caveat in result.caveats if isinstance(caveat, MissingObject)})
 
 
 _LISTS: Final[dict[str, dict[str, Source]]] = {
@@ -73,12 +78,14 @@ _ANSWERS: Final[dict[str, dict[str, Source]]] = {
         "victims": lambda preview: preview.evictions.victims[:MAX_LISTED],
         "awaited": lambda preview: preview.evictions.awaited[:MAX_LISTED],
         "broken_budgets": lambda preview: preview.evictions.budgets[:MAX_LISTED],
+        "missing_kinds": _missing_kinds,
         "broken_budget_count": "evictions.budget_count",
         "budget_violations": "evictions.violations",
         **_within("evictions", "victim_count", "awaited_count"),
     },
     "SimulationResult": {
         "requested": "step.requested",
+        "missing_kinds": _missing_kinds,
         "per_node": "step.per_candidate",
         "items_requested": "items",
         "placements": lambda step: sorted(step.placements.items()),

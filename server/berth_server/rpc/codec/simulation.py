@@ -60,7 +60,9 @@ def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) ->
     objects = [as_object({key: each[key] for key in each if key != "status"}, str(each.get("kind"))) for each in wholes]
     valid = [each for each in changes if each is not None]
     return check.passed(
-        SimulateRequest(steps, valid, read, objects, request.copies, request.fill_copies, request.preempt)
+        SimulateRequest(
+            steps, valid, read, objects, request.copies, request.fill_copies, request.preempt, request.remedies
+        )
     )
 
 

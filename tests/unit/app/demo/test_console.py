@@ -92,7 +92,7 @@ async def test_the_gang_waits_and_then_starts_whole(monkeypatch: pytest.MonkeyPa
             tasks.create_task(each)
             for each in (console.run(driven=True), service.timers.keep(), Driver(parts.service, NullLog()).run())
         ]
-        assert (await line_with("lab/solver ")).endswith("  rack-a1 lacks 1 member: gpu 6 of 8 free")
+        assert (await line_with("lab/solver ")).endswith("  rack-a1 lacks 1 member: needs 8 gpu, has 6 free")
         await service.api.store.delete(ObjectRef("Run", "lab", "calibrate"))
         assert (await line_with("group lab/solver")).endswith("starts with 4 of 4 members")
         for task in running:
@@ -216,29 +216,29 @@ def run(name: str, phase: str, pod: str = "") -> ItemSummary:
         pytest.param(
             [run("a", "Pending"), run("b", "Pending")],
             [run("a", "Scheduled", "p"), run("b", "Pending")],
-            ["12:00:00    1 waiting    1 starting    0 running    0 over", "          placed: n/a on p"],
+            ["12:00:00    1 waiting    1 starting    0 running    0 finished", "          placed: n/a on p"],
             id="placed",
         ),
         pytest.param(
             [run("a", "Scheduled", "p")],
             [run("a", "Running", "p")],
-            ["12:00:00    0 waiting    0 starting    1 running    0 over"],
+            ["12:00:00    0 waiting    0 starting    1 running    0 finished"],
             id="starting-is-no-second-placement",
         ),
         pytest.param(
             [run("a", "Running", "p"), run("b", "Pending")],
             [run("a", "Succeeded"), run("b", "Scheduled", "p")],
             [
-                "12:00:00    0 waiting    1 starting    0 running    1 over",
+                "12:00:00    0 waiting    1 starting    0 running    1 finished",
                 "          placed: n/b on p",
-                "          over: n/a",
+                "          finished: n/a",
             ],
             id="one-leaves-room-for-the-other",
         ),
         pytest.param(
             [run("a", "Pending")],
             [],
-            ["12:00:00    0 waiting    0 starting    0 running    0 over"],
+            ["12:00:00    0 waiting    0 starting    0 running    0 finished"],
             id="deleted",
         ),
     ],

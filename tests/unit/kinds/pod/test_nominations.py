@@ -86,7 +86,7 @@ async def test_a_nominated_pod_counts_until_its_nomination_ends(theirs: Json, ou
     await settle(harness)
     assert (node_of(harness, "a"), nomination_of(harness, "theirs")) == ("", "n1")
     answer = await harness.inspector.explain(ExplainRequest(named("a")))
-    assert answer.would_fit_if[0] == "the capacity on n1 that is held for nominated pods"
+    assert answer.cause.message == "it would fit on n1, but the place is held for a nominated Pod"
 
     await harness.set_status("Pod", "theirs", nominatedNodeName=None)
     await settle(harness)

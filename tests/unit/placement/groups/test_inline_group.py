@@ -148,7 +148,9 @@ async def test_mangled_manifests_get_an_answer_or_a_violation() -> None:
     assert seen >= {Reason.INVALID_FIELD, "Unschedulable", "PodGroupError"}
 
 
-@pytest.mark.parametrize(("priority", "own", "want_miss"), [(10, 0, None), (5, 10, "lacks 1 member: cpu 1 of 2 free")])
+@pytest.mark.parametrize(
+    ("priority", "own", "want_miss"), [(10, 0, None), (5, 10, "lacks 1 member: needs 2 cpu, has 1 free")]
+)
 async def test_room_that_is_kept_for_a_nominated_pod(priority: int, own: int, want_miss: str | None) -> None:
     """The group's priority decides whether the nominated capacity is free, in the outcome and in the nearest miss."""
     harness = await stage(node_json(cpu="2"), pod_json("rival", priority=7, status={"nominatedNodeName": "n1"}))

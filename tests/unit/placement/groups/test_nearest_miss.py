@@ -26,21 +26,21 @@ def rack(name: str, *cpus: int) -> list[Json]:
     ("things", "want"),
     [
         pytest.param(
-            [pod_group("g", 3), *pods(2, 2, 2), *rack("a", 5)], "lacks 1 member: cpu 5 of 6 free", id="no key"
+            [pod_group("g", 3), *pods(2, 2, 2), *rack("a", 5)], "lacks 1 member: needs 6 cpu, has 5 free", id="no key"
         ),
         pytest.param(
             [pod_group("g", 3), *pods(2, 2, 2, 2, 2), *rack("a", 3)],
-            "lacks 2 members: cpu 3 of 6 free",
+            "lacks 2 members: needs 6 cpu, has 3 free",
             id="members beyond the minimum are not needed",
         ),
         pytest.param(
             [pod_group("g", 3), *pods(2, 2), member_pod("on", cpu="2", on="a-0"), *rack("a", 5)],
-            "lacks 1 member: cpu 3 of 4 free",
+            "lacks 1 member: needs 4 cpu, has 3 free",
             id="a member runs",
         ),
         pytest.param(
             [pod_group("g", 3), *pods(2, 2, 2), *rack("a", 3, 3)],
-            "lacks 1 member: cpu 6 free but not in pieces of 2",
+            "lacks 1 member: has 6 cpu free, but not in pieces of 2",
             id="fragmented",
         ),
         pytest.param(
@@ -50,12 +50,12 @@ def rack(name: str, *cpus: int) -> list[Json]:
                 *rack("a", 2),
                 node_json("z", cpu="8") | {"spec": {"unschedulable": True}},
             ],
-            "lacks 1 member: cpu 2 of 4 free, 1 NodeUnschedulable",
+            "lacks 1 member: needs 4 cpu, has 2 free; 1 NodeUnschedulable",
             id="cordoned room is not free",
         ),
         pytest.param(
             [pod_group("g", 3), *pods(1, 8, 1), *rack("a", 4)],
-            "lacks up to 2 members: cpu 4 of 10 free",
+            "lacks up to 2 members: needs 10 cpu, has 4 free",
             id="members differ",
         ),
         pytest.param(
@@ -64,7 +64,7 @@ def rack(name: str, *cpus: int) -> list[Json]:
                 *(pod_group("g", 4, parent="c", key=RACK), *pods(2, 2, 2, 2)),
                 *(*rack("a1", 5), *rack("b1", 0), *rack("b2", 8)),
             ],
-            "zone b, g: rack b2 lacks 1 member: cpu 7 of 8 free",
+            "zone b, g: rack b2 lacks 1 member: needs 8 cpu, has 7 free",
             id="the nearest rack of the nearest zone, beside a sibling",
         ),
         pytest.param([pod_group("g", 1, key=RACK), *pods(2), *rack("a", 1), *rack("b", 2)], None, id="it fits"),
@@ -85,7 +85,7 @@ async def test_adding_what_is_lacking_makes_it_fit(kind: Members, resource: str,
     root = (await asked(harness)).root
     assert root is not None
     assert [each.nearest_miss and each.nearest_miss.members for each in root.domains] == [4, 2]
-    message = f"rack r2 lacks 2 members: {resource} 3 of 5 free"
+    message = f"rack r2 lacks 2 members: needs 5 {resource}, has 3 free"
     assert root.nearest_miss == NearestMiss("g", 2, message, "r2", [Lack(resource, 5 * unit, 3 * unit)])
     for name, want in (("x", GroupOutcome.UNSCHEDULABLE), ("y", GroupOutcome.FITS)):
         for each in kind.place(name, 1, rack="r2"):

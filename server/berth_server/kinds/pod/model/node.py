@@ -8,18 +8,18 @@ from sys import intern
 from typing import Final
 
 from berth_server.kinds.pod.model.objects import NODE, POD, Node, NodeSpec, NodeStatus
+from berth_server.kinds.pod.model.reports import unhealthy_conditions
 from berth_server.kinds.pod.model.requests import TALLIED, amounts, is_counted
 from berth_server.kinds.pod.model.taints import Taint, parse_taints
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.faults import Fault, Faults
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.objects.sensitive import PSEUDONYM
+from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 _MAX_IMAGE: Final = 2**40
 """The cap on an image's size, in bytes. The ImageLocality score saturates far below it."""
 NODES: Final = PoolKey(POD, "", "")
 """The key of the single pool (set of candidates) that holds all Nodes."""
-_CONDITION_TAINT: Final = "node.kubernetes.io/"
 
 
 class Unavailable(IntEnum):
@@ -43,14 +43,15 @@ class NodeFacts:
     """`status.declaredFeatures`."""
     resize_preemption: bool = True
     """False if a controller, such as an autoscaler that can grow the Node, has disabled preemption for resizes."""
+    conditions: tuple[str, ...] = field(default=(), metadata=OMITTED)
+    """The conditions that are not healthy, for explanations. Only their taints affect placement."""
 
     @property
     def restriction(self) -> str:
         """`Cordoned`, the condition for which Kubernetes has tainted the Node (such as `NotReady`), or ""."""
         if self.unschedulable:
             return "Cordoned"
-        keys = (each.key for each in self.taints if each.repels and each.key.startswith(_CONDITION_TAINT))
-        return next(keys, "").removeprefix(_CONDITION_TAINT).title().replace("-", "")
+        return next((taint.condition for taint in self.taints if taint.repels and taint.condition), "")
 
 
 def facts_of(candidate: Candidate) -> NodeFacts:
@@ -90,5 +91,6 @@ def candidate_of(node: Node) -> Candidate:
             fault,
             frozenset(map(intern, status.declared_features or ())),
             resize_preemption=not (spec.pod_preemption_policy or {}).get("disableResizePreemption"),
+            conditions=unhealthy_conditions(status.conditions or ()),
         ),
     )

@@ -10,6 +10,7 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from berth_server.kinds.pod.model.pod_selectors import WORKLOADS, PodMeta
+from berth_server.kinds.pod.model.reports import ContainerState, NodeCondition
 from berth_server.objects import resources
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.resources import Resource
@@ -128,16 +129,6 @@ class PodSpec(resources.BasePodSpec, frozen=True, rename="camel"):
     volumes: list[Volume] | None = None
 
 
-class Running(msgspec.Struct, frozen=True):
-    """The state of a running container. Its start time differs from Pod to Pod, so is skipped."""
-
-
-class ContainerState(msgspec.Struct, frozen=True):
-    """The state of a container, as far as it says whether the container runs."""
-
-    running: Running | None = None
-
-
 class ContainerStatus(msgspec.Struct, frozen=True, rename="camel"):
     """The resources that the kubelet reports for a container. They differ from the spec during a resize."""
 
@@ -245,6 +236,7 @@ class NodeStatus(msgspec.Struct, frozen=True, rename="camel"):
     allocatable: Any = None
     images: list[ContainerImage] | None = None
     declared_features: list[str] | None = None
+    conditions: list[NodeCondition] | None = None
 
 
 class Node(resources.BaseNode, frozen=True, rename="camel"):

@@ -27,6 +27,11 @@ def owners_of(metadata: PodMeta) -> tuple[str, ...]:
     return ()
 
 
+def owners_above(kind: str, metadata: PodMeta) -> tuple[str, ...]:
+    """Return what `owners_of` returns for the Pods of a controller."""
+    return _owners(kind, metadata.name, *map((metadata.labels or {}).get, _READ))
+
+
 @lru_cache(maxsize=8192)
 def _owners(kind: str | None, name: str | None, template_hash: str | None, *named: str | None) -> tuple[str, ...]:
     """The result is cached, so that the Pods of one controller share it. `named` has the values of _LABELS."""

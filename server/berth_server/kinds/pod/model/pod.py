@@ -20,6 +20,7 @@ from berth_server.kinds.pod.model.objects import (
 )
 from berth_server.kinds.pod.model.owners import owners_of
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
+from berth_server.kinds.pod.model.reports import Stall, shortened
 from berth_server.kinds.pod.model.requests import INFEASIBLE
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of, parse_pod
 from berth_server.objects.conditions import TRUE
@@ -30,6 +31,9 @@ from berth_server.objects.timestamps import micros
 GROUP_EVICTION: Final = "berth.dev/GroupEviction"
 """Carries the mark of an `all` unit. DisruptionTarget cannot, because Kubernetes resets it after two minutes."""
 _MARK: Final = re.compile(r".*\(([0-9]{1,12}-[0-9a-f]{16})\)")
+
+INIT_RUNNING: Final = "InitContainerRunning"
+_INITIALIZING: Final = "PodInitializing"
 
 RUNTIME_LABEL: Final = "runtime"
 """The label of kruntimes' Runtime Pods, which are the candidates for Runs."""
@@ -62,6 +66,7 @@ class Routing:
     """Whether the Pod names this server. If not, its nomination counts as in kube-scheduler: on its Node alone."""
     failed_by_node: bool = False
     """Whether the kubelet has failed the Pod itself, as opposed to a container that failed or a deadline."""
+    stall: Stall | None = None
 
 
 def routing_of(item: Item) -> Routing:
@@ -164,6 +169,8 @@ def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, scheduler
     routing = _shared_routing(needs.scheduler_name, needs.gates, is_runtime, needs.scheduler_name in schedulers)
     if status.phase == "Failed" and status.reason and status.reason != "DeadlineExceeded":
         routing = replace(routing, failed_by_node=True)
+    if (stall := _stall(status)) is not None:
+        routing = replace(routing, stall=stall)
     made, extended = status.resource_claim_statuses, status.extended_resource_claim_status
     if not made and extended is None:
         return routing
@@ -172,6 +179,26 @@ def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, scheduler
         made_claims=tuple((each.name, each.resource_claim_name or "") for each in made or ()),
         extended_claim="" if extended is None else extended.resource_claim_name or "",
     )
+
+
+def _stall(status: PodStatus) -> Stall | None:
+    """Return what the kubelet reports about a Pod that has not started, or that waits for a resize."""
+    if status.phase == "Running":
+        for condition in status.conditions or ():
+            if condition.type == RESIZE_PENDING and condition.status == TRUE:
+                return Stall(condition.reason or RESIZE_PENDING, message=shortened(condition.message))
+        return None
+    if status.phase != "Pending":
+        return None
+    inits = status.init_container_statuses or ()
+    for container in (*inits, *(status.container_statuses or ())):
+        waiting = container.state and container.state.waiting
+        # PodInitializing says only that an earlier container is at fault.
+        if waiting and waiting.reason and waiting.reason != _INITIALIZING:
+            return Stall(shortened(waiting.reason), shortened(container.name), shortened(waiting.message))
+    # Init containers start in order, so any earlier one that still runs is a sidecar.
+    running = [container for container in inits if container.state and container.state.running]
+    return Stall(INIT_RUNNING, shortened(running[-1].name)) if running else None
 
 
 def _group(spec: PodSpec) -> str | None:

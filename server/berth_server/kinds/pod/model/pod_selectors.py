@@ -14,6 +14,31 @@ from berth_server.objects.resources import ObjectMeta, Resource
 from berth_server.objects.selectors import Selector, compile_selector
 
 
+class OwnerReference(msgspec.Struct, frozen=True, rename="camel"):
+    """One entry of `metadata.ownerReferences`."""
+
+    api_version: str | None = None
+    kind: str | None = None
+    name: str | None = None
+    controller: bool | None = None
+    selector: Any = None
+    """The owner's LabelSelector, in a Pod that Berth builds from a manifest. Kubernetes has no such field."""
+
+
+class PodMeta(ObjectMeta, frozen=True, rename="camel"):
+    """The fields of a Pod's `metadata` that Berth reads."""
+
+    owner_references: list[OwnerReference] | None = None
+    deletion_grace_period_seconds: int | None = None
+
+    def controller(self) -> OwnerReference | None:
+        """Return the reference to the Pod's controller, if default spreading applies to that kind of controller."""
+        for owner in self.owner_references or ():
+            if owner.controller:
+                return owner if (owner.api_version, owner.kind) in _CONTROLLERS else None
+        return None
+
+
 class SelectingSpec(msgspec.Struct, frozen=True):
     """The one field that Berth reads from the `spec` of a Service or controller."""
 
@@ -40,48 +65,54 @@ class ServiceResource(Selecting, frozen=True):
     has_label_map: ClassVar[bool] = True
 
 
-class ReplicationController(Selecting, frozen=True):
+class ReplicatingSpec(SelectingSpec, frozen=True, rename="camel"):
+    """The fields of a controller's `spec` that say how many Pods it wants."""
+
+    replicas: int | None = None
+    pod_management_policy: str | None = None
+
+
+class ControllerCondition(msgspec.Struct, frozen=True):
+    """One entry of `status.conditions` of a controller."""
+
+    type: str = ""
+    status: Any = None
+    message: str | None = None
+
+
+class ReplicatingStatus(msgspec.Struct, frozen=True, rename="camel"):
+    """The fields of a controller's `status` that say how many Pods it has."""
+
+    replicas: int | None = None
+    ready_replicas: int | None = None
+    conditions: list[ControllerCondition] | None = None
+
+
+class Replicating(Selecting, frozen=True):
+    """A controller that keeps a number of Pods."""
+
+    metadata: PodMeta
+    spec: ReplicatingSpec | None = None
+    status: ReplicatingStatus | None = None
+
+
+class ReplicationController(Replicating, frozen=True):
     """A ReplicationController. It applies to the Pods that name it as their controller."""
 
     kind: ClassVar[str] = "ReplicationController"
     has_label_map: ClassVar[bool] = True
 
 
-class ReplicaSet(Selecting, frozen=True):
+class ReplicaSet(Replicating, frozen=True):
     """A ReplicaSet. It applies to the Pods that name it as their controller."""
 
     kind: ClassVar[str] = "ReplicaSet"
 
 
-class StatefulSet(Selecting, frozen=True):
+class StatefulSet(Replicating, frozen=True):
     """A StatefulSet. It applies to the Pods that name it as their controller."""
 
     kind: ClassVar[str] = "StatefulSet"
-
-
-class OwnerReference(msgspec.Struct, frozen=True, rename="camel"):
-    """One entry of `metadata.ownerReferences`."""
-
-    api_version: str | None = None
-    kind: str | None = None
-    name: str | None = None
-    controller: bool | None = None
-    selector: Any = None
-    """The owner's LabelSelector, in a Pod that Berth builds from a manifest. Kubernetes has no such field."""
-
-
-class PodMeta(ObjectMeta, frozen=True, rename="camel"):
-    """The fields of a Pod's `metadata` that Berth reads."""
-
-    owner_references: list[OwnerReference] | None = None
-    deletion_grace_period_seconds: int | None = None
-
-    def controller(self) -> OwnerReference | None:
-        """Return the reference to the Pod's controller, if default spreading applies to that kind of controller."""
-        for owner in self.owner_references or ():
-            if owner.controller:
-                return owner if (owner.api_version, owner.kind) in _CONTROLLERS else None
-        return None
 
 
 @dataclass(frozen=True, slots=True)

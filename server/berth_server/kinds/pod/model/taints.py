@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import Any, Final
 
 from berth_server.kinds.pod.model.node_selectors import integer
@@ -19,6 +20,41 @@ _OPERATORS: Final = ("", "Equal", "Exists", "Lt", "Gt")
 _DECIMAL: Final = re.compile(r"0|-?[1-9][0-9]*")
 _MAX_TOLERATIONS: Final = 256
 
+PREEMPTING: Final = "status-taint.cluster-autoscaler.kubernetes.io/berth-preempting"
+"""The key of a preemption's taint. With this prefix, Cluster Autoscaler leaves it out of its model of a new Node."""
+CONTROL_PLANE_KEYS: Final = frozenset(
+    f"node-role.kubernetes.io/{role}" for role in ("control-plane", "controlplane", "master", "etcd")
+)
+"""The keys of the labels and taints of control-plane Nodes."""
+_OF_CONDITION: Final = "node.kubernetes.io/"
+_OF_TRANSITION: Final = (
+    "node.cloudprovider.kubernetes.io/",
+    PREEMPTING,
+    "ToBeDeletedByClusterAutoscaler",
+    "DeletionCandidateOfClusterAutoscaler",
+    "karpenter.sh/disrupt",
+    "karpenter.sh/unregistered",
+    "cloud.google.com/impending-node-termination",
+    "aws-node-termination-handler/",
+)
+
+
+class TaintRole(Enum):
+    """What a taint says about its Node."""
+
+    DEDICATED = auto()
+    """The Node is for the Pods that tolerate the taint."""
+    CONTROL_PLANE = auto()
+    CONDITION = auto()
+    """The Node is unhealthy."""
+    CORDON = auto()
+    TRANSITION = auto()
+    """The Node is starting, being removed, or being cleared for a preemptor."""
+
+
+LASTING: Final = (TaintRole.DEDICATED, TaintRole.CONTROL_PLANE)
+"""The roles of the taints that a whole node group has. The others describe one Node at one time."""
+
 
 @dataclass(frozen=True, slots=True)
 class Taint:
@@ -34,6 +70,23 @@ class Taint:
     def repels(self) -> bool:
         """Whether the taint rejects Pods that do not tolerate it."""
         return self.effect in (NO_SCHEDULE, NO_EXECUTE)
+
+    @property
+    def role(self) -> TaintRole:
+        """What the taint says about its Node."""
+        if self.key in CONTROL_PLANE_KEYS or self.key == "CriticalAddonsOnly":
+            return TaintRole.CONTROL_PLANE
+        if self.key.startswith(_OF_CONDITION):
+            return TaintRole.CORDON if self.key == UNSCHEDULABLE.key else TaintRole.CONDITION
+        # Network and storage agents, such as Cilium's, remove their `agent-not-ready` taint once they run.
+        is_passing = self.key.startswith(_OF_TRANSITION) or self.key.endswith("not-ready")
+        return TaintRole.TRANSITION if is_passing else TaintRole.DEDICATED
+
+    @property
+    def condition(self) -> str:
+        """The state for which Kubernetes has set the taint, such as `NotReady`, or ""."""
+        is_of_condition = self.key.startswith(_OF_CONDITION)
+        return self.key.removeprefix(_OF_CONDITION).title().replace("-", "") if is_of_condition else ""
 
     def __str__(self) -> str:
         return f"{self.key}={self.value}:{self.effect}" if self.value else f"{self.key}:{self.effect}"
@@ -66,8 +119,6 @@ class Toleration:
 
 UNSCHEDULABLE: Final = Taint("node.kubernetes.io/unschedulable", "", NO_SCHEDULE)
 """The taint that a cordoned Node is assumed to have, even before the node controller adds it."""
-PREEMPTING: Final = "status-taint.cluster-autoscaler.kubernetes.io/berth-preempting"
-"""The key of a preemption's taint. With this prefix, Cluster Autoscaler leaves it out of its model of a new Node."""
 IGNORES_PREEMPTING: Final = Toleration(PREEMPTING, "Exists", "", NO_SCHEDULE)
 
 

@@ -29,18 +29,18 @@ def culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | N
         case "NodeAffinity":
             row, text = _missing_labels(needs, view, rows)
         case "PortsTaken":
-            text = _listed(_ports_in_use(needs.host_ports, view, row))
+            text = listed(_ports_in_use(needs.host_ports, view, row))
             text = text and f"host port {text} is in use"
         case "MissingTopologyLabel" if needs.spreads:  # otherwise a default constraint of the profile rejects it
             keys = (each.topology_key for each in needs.spreads if not view.domains(each.topology_key).present[row])
-            text = f"lacks the topology label {_listed(keys)}"
+            text = f"lacks the topology label {listed(keys)}"
         case "TopologySpread" if needs.spreads:
             limits = (f"maxSkew {each.max_skew} over {each.topology_key}" for each in needs.spreads)
-            text = f"would exceed {_listed(limits, ' or ')}"
+            text = f"would exceed {listed(limits, ' or ')}"
         case "PodAffinity":
-            text = f"needs {_listed(map(_neighbour, needs.affinities.required), ' and ')}"
+            text = f"needs {listed(map(_neighbour, needs.affinities.required), ' and ')}"
         case "PodAntiAffinity":
-            text = f"must avoid {_listed(map(_neighbour, needs.affinities.repelled), ' and ')}"
+            text = f"must avoid {listed(map(_neighbour, needs.affinities.repelled), ' and ')}"
     return Nearest(row, text if len(text) <= _LONGEST else f"{text[:_LONGEST]}...") if text else None
 
 
@@ -59,8 +59,13 @@ def _missing_labels(needs: PodNeeds, view: View, rows: Rows) -> tuple[int, str]:
     row, unmet = best
     if nowhere := [each for each, mask in unmet if not mask.any()]:
         others = _other_values(nowhere[0], view) if len(nowhere) == 1 else ""
-        return -1, f"no Node has {_listed(map(_text, nowhere), ' or ')}{others}"
-    return row, f"lacks {_listed(_text(each) for each, _ in unmet)}"
+        return -1, f"no Node has {listed(map(_text, nowhere), ' or ')}{others}"
+    return row, f"lacks {listed(_text(each) for each, _ in unmet)}"
+
+
+def term_text(term: NodeTerm) -> str:
+    """Describe the Nodes that a term selects: `zone=a and disk=ssd`."""
+    return listed(map(_text, _conditions(term)), " and ")
 
 
 def _conditions(term: NodeTerm) -> list[NodeTerm]:
@@ -77,13 +82,13 @@ def _text(condition: NodeTerm) -> str:
         return f"the label {rule.key}" if rule.operator is NodeOperator.EXISTS else f"!{rule.key}"
     if len(rule.values) == 1:
         return f"{rule.key}{_SIGNS[rule.operator]}{rule.values[0]}"
-    return f"{rule.key} {rule.operator.lower()} ({_listed(rule.values)})"
+    return f"{rule.key} {rule.operator.lower()} ({listed(rule.values)})"
 
 
 def _other_values(condition: NodeTerm, view: View) -> str:
     """List the values that Nodes do have, which shows a typing error at a glance."""
     values = sorted(view.domains(condition.requirements[0].key).values) if condition.requirements else []
-    return f" (Nodes have {_listed(values)})" if values else ""
+    return f" (Nodes have {listed(values)})" if values else ""
 
 
 def _ports_in_use(wanted: Sequence[HostPort], view: View, row: int) -> Iterator[str]:
@@ -96,6 +101,7 @@ def _neighbour(term: Term) -> str:
     return f"a Pod with {term.selector} {where}"
 
 
-def _listed(texts: Iterable[str], separator: str = ", ") -> str:
-    shown = list(islice(dict.fromkeys(texts), _MOST + 1))
-    return separator.join([*shown[:_MOST], "..."] if len(shown) > _MOST else shown)
+def listed(texts: Iterable[str], separator: str = ", ", most: int = _MOST) -> str:
+    """Join the first distinct texts."""
+    shown = list(islice(dict.fromkeys(texts), most + 1))
+    return separator.join([*shown[:most], "..."] if len(shown) > most else shown)

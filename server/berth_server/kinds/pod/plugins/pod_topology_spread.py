@@ -174,6 +174,13 @@ class PodTopologySpread(Flat, Configurable):
         )
 
 
+def domain_counts(spread: Spread, item: Item, view: View) -> dict[str, int]:
+    """Return the number of matching Pods in each domain that a DoNotSchedule constraint counts."""
+    domains, scope = view.domains(spread.topology_key), _scope(spread, needs_of(item), view)
+    sums, counted = domains.sums(_count(spread, item, view), scope.included).tolist(), set(scope.domains.tolist())
+    return {value: int(sums[code]) for value, code in domains.values.items() if code in counted}
+
+
 def _filter_codes(needs: PodNeeds, item: Item, view: View) -> Codes:
     codes = np.zeros(len(view.columns), np.uint8)
     # Iterate in reverse, so that the Pod's first failing constraint sets the reason.

@@ -16,7 +16,11 @@ from berth_server.kinds.pod.model.node import NodeFacts, facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import amounts, is_counted
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.model.taints import NO_SCHEDULE, PREEMPTING, Taint
+from berth_server.kinds.pod.model.taints import (
+    CONTROL_PLANE_KEYS,
+    LASTING,
+    UNSCHEDULABLE,
+)
 from berth_server.kinds.pod.plugins.nodes import selected, tolerated
 from berth_server.kinds.pod.related import NAMESPACE
 from berth_server.kinds.pod.simulation.admission.chain import admit, admit_group
@@ -34,26 +38,11 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.view import View
 
-_CONDITION: Final = "node.kubernetes.io/"
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
-_TRANSIENT: Final = (
-    _CONDITION,
-    "node.cloudprovider.kubernetes.io/",
-    PREEMPTING,
-    "ToBeDeletedByClusterAutoscaler",
-    "DeletionCandidateOfClusterAutoscaler",
-    "karpenter.sh/disrupt",
-    "karpenter.sh/unregistered",
-    "cloud.google.com/impending-node-termination",
-    "aws-node-termination-handler/",
-)
-"""Taints with these prefixes say that one particular Node is unhealthy, starting or being removed."""
 _NAME_LABELS: Final = ("/hostname", "/node", "/nodename", "/nodeid")
 """The endings of labels that can hold a Node's name. Drivers of local storage select a Node by such a label."""
-_CONTROL_PLANE: Final = frozenset({"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"})
 _BOUND_ONCE: Final = ("PersistentVolumeClaim", "PersistentVolume", "ResourceClaim")
 """Applying a manifest over an object of these kinds changes neither its binding nor its allocation."""
-_CORDON: Final = Taint(f"{_CONDITION}unschedulable", "", NO_SCHEDULE)
 
 
 class PodSimulation(KindSimulation):
@@ -117,17 +106,16 @@ class PodSimulation(KindSimulation):
         """Healthy workers come first, then other workers, then the control plane."""
         facts = facts_of(candidate)
         keys = [each.key for each in facts.taints]
-        is_unwell = (
-            bool(candidate.unavailable) or facts.unschedulable or any(key.startswith(_TRANSIENT) for key in keys)
-        )
-        return is_unwell + 2 * (not _CONTROL_PLANE.isdisjoint([*(candidate.labels or ()), *keys]))
+        has_passing_taint = any(taint.role not in LASTING for taint in facts.taints)
+        is_unwell = bool(candidate.unavailable) or facts.unschedulable or has_passing_taint
+        return is_unwell + 2 * (not CONTROL_PLANE_KEYS.isdisjoint([*(candidate.labels or ()), *keys]))
 
     @override
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
     ) -> tuple[Candidate, list[Related]]:
         """It copies the labels, features, devices, volume limits, storage capacity and lasting taints."""
-        taints = tuple(each for each in facts_of(candidate).taints if not each.key.startswith(_TRANSIENT))
+        taints = tuple(taint for taint in facts_of(candidate).taints if taint.role in LASTING)
         facts = NodeFacts(taints, features=facts_of(candidate).features)
         labels = {HOSTNAME: candidate.name, **(candidate.labels or {})}
         own = {
@@ -150,7 +138,7 @@ class PodSimulation(KindSimulation):
         The taint affects topology spread constraints that set nodeTaintsPolicy to Honor.
         """
         facts = facts_of(candidate)
-        return replace(candidate, status=replace(facts, unschedulable=True, taints=(*facts.taints, _CORDON)))
+        return replace(candidate, status=replace(facts, unschedulable=True, taints=(*facts.taints, UNSCHEDULABLE)))
 
     @override
     def units(self, resource: str, quantity: str) -> int | None:

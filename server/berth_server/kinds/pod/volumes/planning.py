@@ -169,7 +169,8 @@ class VolumePlan:
             self._reject(reaching(view, None), NO_MATCH, f"{claim.title} replaces a claim that is still being written")
         elif node is not None:
             elsewhere = np.arange(len(view.columns)) != view.columns.row_of_name.get(node, -1)
-            self._reject(elsewhere, NO_MATCH, f"{claim.title} is being provisioned for Node {node}")
+            gone = ", which does not exist" if elsewhere.all() else ""
+            self._reject(elsewhere, NO_MATCH, f"{claim.title} is being provisioned for Node {node}{gone}")
         elif assumed is not None:
             reached = self._only(claim, assumed.volume, view.related(VOLUME, "", assumed.volume))
             self._reject(~reached, NO_MATCH, f"{claim.title} is being bound to the volume {assumed.volume}")

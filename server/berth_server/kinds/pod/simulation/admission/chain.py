@@ -16,7 +16,7 @@ from berth_server.kinds.pod.simulation.admission.policies import (
     RuntimeClass,
 )
 from berth_server.kinds.pod.simulation.admission.values import at, entries, fill
-from berth_server.objects.admission import Admitted
+from berth_server.objects.admission import Admitted, MissingObject
 from berth_server.objects.priority_classes import SYSTEM_CLASSES, PriorityClasses
 from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
 
@@ -102,4 +102,5 @@ class _Chain:
         if is_certain:
             self.refusals.append(f"{struct.kind} {name} does not exist")
         else:
-            self.caveats.append(f"{struct.kind} {name} was not found; the API server refuses the Pod without it")
+            text = f"{struct.kind} {name} was not found; the API server refuses the Pod without it"
+            self.caveats.append(MissingObject.of(struct.kind, text))

@@ -1,4 +1,4 @@
-"""Suggests changes that would let an unschedulable item fit. Each remedy is sufficient by itself.
+"""Suggests, without simulating them, changes that would let one more Run, or the next copy in a simulation, fit.
 
 Remedies come from the candidates that are rejected for exactly one reason, if there are any. They are worded to follow
 "It would fit with". They never name other items, which may belong to another tenant.
@@ -22,21 +22,22 @@ from berth_server.state.view import Rows
 MOST: Final = 3
 
 
-def remedies(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
+def hints(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
     """Return up to `MOST` distinct remedies for an item that fits nowhere, for the most frequent reason first."""
     if not len(cycle.view.columns):
         return [kind.messages.describe(cycle.item.pool)]
-    return [*_for_nominations(state, kind, cycle), *_for_rejections(state, kind, cycle)][:MOST]
+    held = held_for_nominees(state, cycle)
+    for_nominations = [f"the capacity on {held} that is held for nominated {kind.messages.items}"] if held else []
+    return [*for_nominations, *_for_rejections(state, kind, cycle)][:MOST]
 
 
-def _for_nominations(state: ClusterState, kind: Kind, cycle: Cycle) -> Iterator[str]:
-    """Yield a remedy if only a nomination keeps the item from a candidate."""
+def held_for_nominees(state: ClusterState, cycle: Cycle) -> str:
+    """Return the name of a candidate from which only nominations keep the item, or ""."""
     if not cycle.view.nominees:
-        return
+        return ""
     view = state.view(cycle.item, {other.uid for _, other in cycle.view.nominees})
     rows = np.flatnonzero(Cycle(cycle.profile, cycle.item, view).filter() == 0)
-    if len(rows):
-        yield f"the capacity on {view.columns.names[rows[0]]} that is held for nominated {kind.messages.items}"
+    return view.columns.names[rows[0]] if len(rows) else ""
 
 
 def _for_rejections(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:

@@ -1,0 +1,42 @@
+"""Formats a cause and its remedies, for every answer that has them. It must not call a server or print."""
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, Final
+
+from berth.cli.lines import Line, indented
+from berth.cli.table import some
+
+if TYPE_CHECKING:
+    from berth.v1 import resources_pb2 as pb
+
+_NAMES_WIDTH: Final = 72
+
+
+def cause(lead: str, why: "pb.Cause") -> Iterator[str]:
+    """Yield the cause after `lead`, such as `pod/web is Pending`, and its facts below it."""
+    yield f"{lead}: {why.message.removesuffix('.')}."
+    yield from indented(why.facts)
+
+
+def remedies(proven: Sequence["pb.Remedy"], namespace: str = "", subject: str = "") -> Iterator[str]:
+    """Yield a sentence for each remedy. Pods of `namespace` are named without it. `subject` replaces the count."""
+    for number, remedy in enumerate(proven):
+        pods = subject or ("It" if remedy.items == 1 else f"All {remedy.items} Pods")
+        place = f" on {remedy.candidate}" if remedy.candidate not in ("", *remedy.nodes) else ""
+        lead = f"Or{place}" if number else f"{pods} would fit{place}"
+        if remedy.awaited:  # the caller may see none of them, and then the message only counts them
+            yield Line(f"{lead} once {_awaited(remedy, namespace)} gone.", "remedy")
+        elif remedy.snippet:
+            yield Line(f"{lead} with {remedy.message}:", "remedy")
+            yield from indented([Line(remedy.snippet, "snippet")])
+        else:
+            yield Line(f"{lead} with {remedy.message}.", "remedy")
+
+
+def _awaited(remedy: "pb.Remedy", namespace: str) -> str:
+    names = [
+        f"pod/{key.name}" + ("" if key.namespace == namespace else f" (in {key.namespace})") for key in remedy.awaited
+    ]
+    hidden = remedy.count - len(names)
+    others = f", and {hidden} in other namespaces," if hidden else ""
+    return f"{some(names, _NAMES_WIDTH)}{others} {'is' if remedy.count == 1 else 'are'}"

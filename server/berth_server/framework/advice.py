@@ -1,0 +1,78 @@
+"""The part of a Kind that says why an item waits, and proposes changes. It proves nothing: `inspection` does."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+from berth_server.framework.contracts import Codes
+from berth_server.framework.cycle import Cycle
+from berth_server.objects.advice import Cause, Remedy
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related, RelatedKey
+from berth_server.state.view import View
+
+
+@dataclass(frozen=True, slots=True)
+class Proposal:
+    """A remedy that may or may not help, with what to change in order to simulate it."""
+
+    remedy: Remedy
+    edit: Callable[[Item], Item] | None = None
+    """Changes each item of the request."""
+    candidates: Sequence[Candidate] = ()
+    related: Sequence[Related] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Ladder:
+    """Proposals of growing harm: `propose(parts[:1])`, `propose(parts[:2])` and so on. The first that helps is best."""
+
+    parts: Sequence[Any]
+    propose: Callable[[Sequence[Any]], Proposal]
+    is_set: bool = False
+    """Whether any subset of the parts is a proposal too, so that those which do not help can be left out."""
+
+
+@dataclass(frozen=True, slots=True)
+class Shortage:
+    """A request that does not fit, as the cycle of one of its items shows it. Valid until the next await."""
+
+    cycle: Cycle
+    verdicts: Codes
+    """The result of `Cycle.verdicts`."""
+    related: Mapping[RelatedKey, Related]
+    missing: int
+    """The number of items that are not placed."""
+    placed: Mapping[str, int] = field(default_factory=dict)
+    """The copies of the item that the cycle's view has already, by the name of their candidate."""
+    domain: tuple[str, str] | None = None
+    """The label of the topology domain in which the item's group comes nearest to fitting."""
+
+
+class KindAdvice(Protocol):
+    """Explains waits. Like the rest of a kind, it does no I/O."""
+
+    def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
+        """Return why an item fits on no row of a pool that has some, and the row that shows it best."""
+        ...
+
+    def stalled(self, item: Item, view: View) -> Cause | None:
+        """Return what an item waits for although it is assigned, or fits."""
+        ...
+
+    def unserved(self, item: Item) -> Cause | None:
+        """Return a cause if nothing shows that the scheduler of a pending item exists."""
+        ...
+
+    def is_stalled(self, item: Item) -> bool:
+        """Whether an item that has started waits for something, such as a resize."""
+        ...
+
+    def uncreated(self, controllers: Sequence[Related], related: Mapping[RelatedKey, Related]) -> list[Cause]:
+        """Return why each controller has missing replicas."""
+        ...
+
+    def ladders(self, shortage: Shortage) -> Iterable[Ladder]:
+        """Return the changes that may help, the more promising of each kind first. They outlive the cycle."""
+        ...

@@ -1,0 +1,66 @@
+"""Finds what waits although it is not Pending: workloads that lack items, and running items with a pending resize."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from berth_server.api.explanation import ExplainPendingRequest, Stalled
+from berth_server.api.verdict import Verdict, VerdictCode
+from berth_server.objects.advice import REFUSED, MissingReplicas
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.steps import ShortSteps
+
+
+class AllStalled(NamedTuple):
+    """The first `max_names` entries, the number of all, and a negative verdict for each workload that is shown."""
+
+    shown: Sequence[Stalled]
+    total: int
+    verdicts: Sequence[Verdict]
+
+
+async def stalled(reader: Reader, request: ExplainPendingRequest, selected: Sequence[Item]) -> AllStalled:
+    """Return what the request selects. `selected` has its items."""
+    pause, state = ShortSteps(reader.clock), reader.state
+    lacking = [related for related in state.related.values() if related.missing_replicas is not None]
+    controllers = [controller async for controller in pause.each(lacking) if _is_selected(controller, request)]
+    # A refusal does not pass by itself, while a queue of suspended Jobs may be long and in order.
+    controllers.sort(key=lambda related: (_missing(related).reason != REFUSED, related.namespace, related.name))
+    shown: list[Stalled] = []
+    resizing: list[Item] = []
+    for kind in reader.kinds:
+        if kind.advice is None:
+            continue
+        own = [controller for controller in controllers[: request.max_names] if controller.near.kind == kind.name]
+        for controller, cause in zip(own, kind.advice.uncreated(own, state.related), strict=True):
+            missing = _missing(controller)
+            top_kind, _, name = missing.owners[0].partition("/")
+            counts = missing.wanted - missing.created, missing.wanted
+            shown.append(Stalled(controller.namespace, top_kind, name, cause, *counts))
+        resizing += [item for item in selected if item.kind == kind.name and kind.advice.is_stalled(item)]
+    verdicts = [_verdict(workload) for workload in shown]
+    for item in sorted(resizing, key=lambda item: item.title)[: request.max_names - len(shown)]:
+        advice = reader.kind(item).advice
+        if advice and (resize := advice.stalled(item, state.view(item))):
+            shown.append(Stalled(item.namespace, item.kind, item.name, resize))
+    return AllStalled(shown, len(controllers) + len(resizing), verdicts)
+
+
+def _missing(controller: Related) -> MissingReplicas:
+    assert controller.missing_replicas is not None
+    return controller.missing_replicas
+
+
+def _is_selected(controller: Related, request: ExplainPendingRequest) -> bool:
+    missing = _missing(controller)
+    is_of_workload = not request.workload or request.workload.lower() in map(str.lower, missing.owners)
+    return (
+        is_of_workload and request.namespace in ("", controller.namespace) and request.selector.matches(missing.labels)
+    )
+
+
+def _verdict(workload: Stalled) -> Verdict:
+    code = VerdictCode.REFUSED if workload.cause.reason == REFUSED else VerdictCode.INELIGIBLE
+    subject = f"{workload.kind} {workload.namespace}/{workload.name}"
+    return Verdict(code, workload.cause.reason, f"{subject} lacks Pods: {workload.cause.message}")

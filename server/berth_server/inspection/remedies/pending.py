@@ -1,0 +1,207 @@
+"""Proves remedies for a pending item, together with the other pending items of its controller or with its group.
+
+A change to the items is tried on a trial. A change to the cluster needs a fork, which costs much more.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from berth_server.api.errors import PlacementError
+from berth_server.api.requests import ExistingItem, ItemRef, ReadOptions
+from berth_server.api.simulation import SimulateRequest, Step
+from berth_server.framework.advice import Ladder, Proposal, Shortage
+from berth_server.framework.contracts import CustomPluginError
+from berth_server.framework.cycle import Cycle
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.inspection.remedies import search
+from berth_server.inspection.remedies.simulated import additions, apply
+from berth_server.inspection.simulate.simulator import Simulator
+from berth_server.objects.item import Item, Stage
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.groups.trees import Trees
+from berth_server.placement.groups.verdict import if_unjudged
+from berth_server.state.trial import Trial
+
+_SCANNED_AT_ONCE: Final = 4096
+_MAX_TEMPLATES: Final = 8
+"""The most kinds of members of one group among which the one that fits nowhere is looked for."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Request:
+    """What is to fit: all pending items of `tree`. `ref` names `item`, which is one of them."""
+
+    item: Item
+    ref: ItemRef
+    tree: Tree
+
+    @property
+    def members(self) -> list[Item]:
+        return [member for leaf in leaves(self.tree) for member in leaf.pending]
+
+
+class RemedyFinder:
+    """Finds the remedies of one call, which share its effort."""
+
+    def __init__(self, reader: Reader, simulator: Simulator, read: ReadOptions, work: int) -> None:
+        self._reader = reader
+        self._simulator = simulator
+        self._read = read
+        # Waiting decides the cause, so it is looked for first, and must not use up the effort for other remedies.
+        self._effort_for_waiting = search.Effort(work, reader.clock, read)
+        self._effort = search.Effort(work, reader.clock, read)
+        self._pause = ShortSteps(reader.clock)
+        self._terminating: list[Item] = []
+        self._without_terminating: Trial | None = None
+        self._replicas: defaultdict[Hashable, list[Item]] = defaultdict(list)
+        self._waits: dict[Hashable, search.Remedies] = {}
+
+    async def waiting(self, item: Item, ref: ItemRef) -> search.Remedies:
+        """Return the terminating items to wait for, if that is enough."""
+        trial = await self._scanned()
+        if not self._terminating:
+            return search.Remedies()
+        key = item.namespace, item.group or self._controller(item) or item.template
+        if key not in self._waits:
+            self._waits[key] = await self._searched(item, ref, self._effort_for_waiting, partial(self._awaiting, trial))
+        return self._waits[key]
+
+    async def of(self, item: Item, ref: ItemRef, domain: tuple[str, str] | None) -> search.Remedies:
+        """Return the remedies of an item that does not fit. See `Shortage` for `domain`."""
+        waiting = await self.waiting(item, ref)
+        if waiting.proven:
+            return waiting
+        changes = await self._searched(item, ref, self._effort, partial(self._changes, domain))
+        return replace(changes, incomplete=changes.incomplete or waiting.incomplete)
+
+    async def _searched(
+        self, item: Item, ref: ItemRef, effort: search.Effort, propose: Callable[[_Request], tuple[Cycle, list[Ladder]]]
+    ) -> search.Remedies:
+        try:
+            effort.spend(len(self._reader.state.candidates))
+            request = await self._request(item, ref)
+            if request is None:
+                return search.Remedies()
+            cycle, ladders = propose(request)
+        except search.OutOfEffortError:
+            return search.Remedies(incomplete=True)
+        except (PlacementError, CustomPluginError):  # it was deleted meanwhile, or no change would place it
+            return search.Remedies()
+        # A row-local item that fits nowhere can only go where the cluster changes, so a fork needs no other candidate.
+        is_local = cycle.cycle_state.row_local and not (item.group or cycle.view.holds)
+        is_local = is_local and all(member.template == item.template for member in request.members)
+        return await search.search(ladders, partial(self._prove, request, effort, is_local=is_local))
+
+    async def _scanned(self) -> Trial:
+        """Find the terminating and the pending items once. Return a trial without the terminating ones."""
+        if self._without_terminating is None:
+            items = list(self._reader.state.items.values())
+            for start in range(0, len(items), _SCANNED_AT_ONCE):
+                await self._pause()
+                some = items[start : start + _SCANNED_AT_ONCE]
+                self._terminating += search.terminating_items(some)
+                for item in some:
+                    if item.stage is Stage.PENDING and item.owners and not item.group:
+                        self._replicas[item.namespace, item.owners].append(item)
+            self._without_terminating = Trial(self._reader.state, [item.uid for item in self._terminating])
+        return self._without_terminating
+
+    def _controller(self, item: Item) -> tuple[str, ...]:
+        """Return the owners whose items are to fit together. Those of a DaemonSet are each about their own Node."""
+        is_alone = item.admitted is not None or self._reader.kind(item).simulation.is_daemon(item)
+        return () if is_alone else item.owners
+
+    async def _request(self, item: Item, ref: ItemRef) -> _Request | None:
+        reader = self._reader
+        if item.group:
+            if not isinstance(ref, ExistingItem):
+                return None
+            ready, _ = await Trees(reader).resolved(ref, self._read, self._pause)
+            request = _Request(item, ref, ready.tree) if isinstance(ready, ReadyTree) else None
+            return request if request and request.members else None
+        eligibility, items = reader.kind(item).eligibility, [item]
+        for other in self._replicas.get((item.namespace, self._controller(item)), ()):
+            is_held_back = eligibility.settled(other) or eligibility.is_gated(other) or other.uid in reader.state.holds
+            if other.uid != item.uid and not is_held_back:
+                items.append(other)
+        # They are evaluated as a gang, which is fast for equal items.
+        return _Request(item, ref, Leaf("", len(items), tuple(items)))
+
+    def _awaiting(self, trial: Trial, request: _Request) -> tuple[Cycle, list[Ladder]]:
+        afterwards = self._reader.new_cycle(request.item, self._read.profile, trial)
+        return afterwards, list(search.waiting(self._terminating, afterwards))
+
+    def _changes(self, domain: tuple[str, str] | None, request: _Request) -> tuple[Cycle, list[Ladder]]:
+        reader, members = self._reader, request.members
+        cycle = self._hardest(members) if request.item.group else reader.new_cycle(request.item, self._read.profile)
+        advice = reader.kind(cycle.item).advice
+        if advice is None or not len(cycle.view.columns):
+            return cycle, []
+        shortage = Shortage(cycle, cycle.verdicts(), reader.state.related, len(members), domain=domain)
+        return cycle, list(advice.ladders(shortage))
+
+    def _hardest(self, members: list[Item]) -> Cycle:
+        """Return the cycle of a member that fits nowhere, or else of the most frequent kind of member."""
+        examples = {member.template: member for member in members}
+        frequent = Counter(member.template for member in members).most_common(_MAX_TEMPLATES)
+        cycles = [self._reader.new_cycle(examples[template], self._read.profile) for template, _ in frequent]
+        return next((cycle for cycle in cycles if cycle.filter().all()), cycles[0])
+
+    async def _prove(
+        self, request: _Request, effort: search.Effort, proposal: Proposal, *, is_local: bool
+    ) -> list[str] | None:
+        state, remedy, size = self._reader.state, proposal.remedy, len(request.members)
+        if not (proposal.candidates or proposal.related or remedy.added):
+            effort.spend(len(state.candidates) * (1 if is_local else size))
+            return await self._placed(self._reader, request, proposal)
+        only = None
+        copied = len(state.items) + len(state.candidates)
+        if is_local and not proposal.related:
+            model = state.candidate_named(request.item.pool, remedy.like)
+            only = [candidate.uid for candidate in (*proposal.candidates, model) if candidate is not None]
+            copied = sum(1 + len(list(state.occupancy.ledger.items_on(uid))) for uid in only)
+        effort.spend(search.PER_COPIED_OBJECT * (copied + len(state.related) + remedy.added + size))
+        changed = SimulateRequest([Step("item", request.ref)], additions(request.item.pool, remedy), self._read)
+        try:
+            async with self._simulator.prepared(changed, only=only) as simulation:
+                apply(proposal, simulation.fork)
+                await simulation.run(())  # starts the DaemonSets of the added candidates
+                return await self._placed(simulation.reader, request, proposal)
+        except PlacementError:  # the item or the candidate to copy was deleted meanwhile
+            return None
+
+    async def _placed(self, reader: Reader, request: _Request, proposal: Proposal) -> list[str] | None:
+        item, tree = request.item, request.tree
+        if proposal.related and not item.group:
+            # A claim concerns only the replicas that use it. Each replica of a StatefulSet has its own.
+            users = tuple(member for member in request.members if member.spec == item.spec)
+            tree = Leaf("", len(users), users)
+        if proposal.edit is not None:
+            tree = _edited(tree, proposal.edit)
+        trial = Trial(reader.state, [awaited.uid for awaited in proposal.remedy.awaited])
+        engines = reader.engines_of(self._read.profile)
+        context = PlacementContext(reader.state, engines, reader.kinds, trial, self._pause)
+        # Items without a group are placed one by one, so an arrangement that only a search finds would not happen.
+        outcome = await evaluate(context, tree, search=bool(item.group), skip=True)
+        if not outcome.fits or len(outcome.placed) < sum(len(leaf.pending) for leaf in leaves(tree)):
+            return None
+        if await if_unjudged(reader, outcome.placed, self._pause):
+            return None
+        candidates = [reader.state.candidates.get(placed.candidate) for placed in outcome.placed]
+        return None if None in candidates else [candidate.name for candidate in candidates if candidate]
+
+
+def _edited(tree: Tree, edit: Callable[[Item], Item]) -> Tree:
+    if isinstance(tree, Leaf):
+        # Equal items are placed by counting if they share their spec, so each template is edited once.
+        edited = {template: edit(item) for template, item in {item.template: item for item in tree.pending}.items()}
+        pairs = ((item, edited[item.template]) for item in tree.pending)
+        return replace(tree, pending=tuple(replace(item, spec=new.spec, requests=new.requests) for item, new in pairs))
+    return replace(tree, children=tuple(_edited(child, edit) for child in tree.children))

@@ -1,0 +1,137 @@
+"""Adds causes and remedies to a simulation that does not fit. A remedy is proven by running all of it again."""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+
+from berth_server.api.errors import PlacementError
+from berth_server.api.requests import InlineGroup
+from berth_server.api.simulation import Add, CandidateKey, SimulateRequest, SimulateResult, StepResult
+from berth_server.api.verdict import VerdictCode
+from berth_server.framework.advice import Ladder, Proposal, Shortage
+from berth_server.groups.model.assembly import members_below
+from berth_server.inspection.remedies import search
+from berth_server.inspection.simulate.runner import Subject
+from berth_server.inspection.simulate.simulator import Simulator
+from berth_server.objects.advice import Remedy
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+from berth_server.state.fork import Fork
+from berth_server.state.trial import Trial
+
+
+async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest) -> SimulateResult:
+    """Run a simulation that neither preempts nor repeats its steps."""
+    async with simulator.prepared(request) as simulation:
+        result, reader = await simulation.run(simulation.steps), simulation.reader
+        results, ladders = list(result.results), list[Ladder]()
+        pool = None
+        missing = sum(step.items - step.items_placed for step in results if not step.fits)
+        for index, (step, (_, subject)) in enumerate(zip(result.results, simulation.steps, strict=True)):
+            if step.verdict.code is not VerdictCode.UNSCHEDULABLE or step.step.per_candidate:
+                continue
+            shortage = _shortage(reader, request, step, subject, missing)
+            if shortage is not None:
+                results[index] = _with_cause(reader, step, shortage)
+                # A remedy must help every step, so the proposals for the first are as good as any.
+                if pool is None:
+                    pool, ladders = shortage.cycle.item.pool, _ladders(reader, request, shortage)
+        size = len(simulation.fork.items) + len(simulation.fork.candidates) + sum(step.items for step in results)
+    if pool is None or any(step.fill for step in request.steps):
+        return replace(result, results=results)
+    effort = search.Effort(search.FOR_ONE_REQUEST, reader.clock, request.read)
+    failed = tuple(step.step.field for step in results if not step.fits)
+    remedies = await search.search(ladders, partial(_prove, simulator, request, pool, failed, effort, size))
+    return replace(result, results=results, remedies=remedies.proven, remedies_incomplete=remedies.incomplete)
+
+
+def additions(pool: PoolKey, remedy: Remedy) -> list[Add]:
+    """Return the change that adds the candidates of a remedy, if it has any."""
+    like = CandidateKey(pool.kind, pool.namespace, remedy.like)
+    return [Add("remedy", like, remedy.added, {})] if remedy.added else []
+
+
+def apply(proposal: Proposal, fork: Fork) -> None:
+    """Replace the candidates and related objects that a proposal changes."""
+    for candidate in proposal.candidates:
+        fork.set_candidate(candidate)
+    for related in proposal.related:
+        fork.put_related(related)
+
+
+def _shortage(
+    reader: Reader, request: SimulateRequest, step: StepResult, subject: Subject, missing: int
+) -> Shortage | None:
+    """Evaluate the item of a step after all steps. Of a tree, take a member that does not fit even alone, if any."""
+    shortage = None
+    for item in {item.spec: item for item in _items(reader, subject)}.values():
+        if reader.kind(item).advice is None or reader.kind(item).eligibility.settled(item):
+            return None
+        cycle = reader.new_cycle(item, request.read.profile)
+        domain = search.nearest_domain(step.group)
+        shortage = Shortage(cycle, cycle.verdicts(), reader.state.related, missing, step.placements, domain)
+        if _fits_nowhere(shortage):
+            break
+    return shortage
+
+
+def _items(reader: Reader, subject: Subject) -> Sequence[Item]:
+    if isinstance(subject, InlineGroup):
+        members = [given for given in subject.objects if given.what.kind in reader.kinds]
+        return [reader.hypothetical(given.what, given.field, is_copy=True) for given in members]
+    if isinstance(subject, Group):
+        every = (reader.state.items[uid] for uid in members_below(reader.state, subject))
+        return [item for item in every if not item.assigned]
+    return [subject] if isinstance(subject, Item) else []
+
+
+def _fits_nowhere(shortage: Shortage) -> bool:
+    return bool(len(shortage.cycle.view.columns)) and bool(shortage.verdicts.any(axis=0).all())
+
+
+def _with_cause(reader: Reader, step: StepResult, shortage: Shortage) -> StepResult:
+    advice = reader.kind(shortage.cycle.item).advice
+    assert advice is not None
+    step = replace(step, would_fit_if=())  # these would help only the next copy
+    if not _fits_nowhere(shortage):
+        return step
+    cause, _ = advice.obstacle(shortage.cycle, shortage.verdicts)
+    return replace(step, cause=cause)
+
+
+def _ladders(reader: Reader, request: SimulateRequest, shortage: Shortage) -> list[Ladder]:
+    item, terminating = shortage.cycle.item, search.terminating_items(reader.state.items.values())
+    advice = reader.kind(item).advice
+    assert advice is not None
+    afterwards = reader.new_cycle(item, request.read.profile, Trial(reader.state, [old.uid for old in terminating]))
+    return [*(search.waiting(terminating, afterwards) if terminating else ()), *advice.ladders(shortage)]
+
+
+async def _prove(
+    simulator: Simulator,
+    request: SimulateRequest,
+    pool: PoolKey,
+    failed: tuple[str, ...],
+    effort: search.Effort,
+    size: int,
+    proposal: Proposal,
+) -> list[str] | None:
+    """Edit only the steps whose fields are in `failed`."""
+    effort.spend(search.PER_COPIED_OBJECT * (size + proposal.remedy.added))
+    changed = replace(request, changes=[*request.changes, *additions(pool, proposal.remedy)])
+    try:
+        async with simulator.prepared(changed) as simulation:
+            apply(proposal, simulation.fork)
+            for item in proposal.remedy.awaited:
+                simulation.fork.delete(item.uid)
+            if edit := proposal.edit:
+                simulation.reader.amend = lambda item, field: edit(item) if field.startswith(failed) else item
+            result = await simulation.run(simulation.steps)
+    except PlacementError:  # something that the request names was deleted meanwhile
+        return None
+    if not result.fits or result.verdict.code is VerdictCode.NOT_JUDGED:
+        return None
+    return list(sum((Counter(step.placements) for step in result.results), Counter[str]()).elements())

@@ -1,0 +1,205 @@
+"""Proposes changes to Pods with which they may fit: a toleration, a corrected label, or lower requests."""
+
+import json
+import re
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from difflib import SequenceMatcher
+from functools import partial
+from itertools import islice
+from math import ceil
+from typing import Final
+
+import numpy as np
+
+from berth.amounts import of_item
+from berth_server.framework.advice import Ladder, Proposal, Shortage
+from berth_server.kinds.pod.advice.rejections import CAPACITY, TAINT, NodeRejections
+from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.requests import EPHEMERAL_STORAGE, MEMORY, PODS
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.model.taints import Taint, TaintRole, Toleration
+from berth_server.kinds.pod.plugins.nodes import taint_sets
+from berth_server.kinds.pod.simulation.admission.policies import LimitRange, Policies
+from berth_server.kinds.pod.simulation.admission.values import at, entries, parsed
+from berth_server.objects.advice import NewToleration, Remedy, RemedyKind, SelectorFix
+from berth_server.objects.item import Item
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows
+
+_ALTERNATIVES: Final = 4
+_MAX_COMPARED: Final = 200
+"""The most labels whose spelling is compared. A key such as the host name has thousands of values."""
+_SIMILAR_KEY: Final = 0.6
+_UNITS: Final = {MEMORY: 2**20, EPHEMERAL_STORAGE: 2**20}
+"""Nobody writes a request in single bytes."""
+_PLAIN: Final = re.compile(r"(?!(true|false|yes|no|on|off|null|y|n)$)[a-z][\w./-]*", re.IGNORECASE)
+_SOON: Final = "TopologySpread"
+"""This may reject a Node only until other Pods of the request are placed."""
+
+
+def tolerations(rejections: NodeRejections) -> Iterator[Ladder]:
+    """Propose to tolerate the taints that dedicate Nodes. Any other taint says that a Node must be left alone."""
+    forbidden = rejections.tainted(*(role for role in TaintRole if role is not TaintRole.DEDICATED))
+    rows = np.flatnonzero(rejections.of([TAINT]) & ~forbidden & ~rejections.besides([TAINT, _SOON]))
+    _, firsts = np.unique(taint_sets(rejections.view).codes[rows], return_index=True)
+    if taints := sorted(dict.fromkeys(rejections.taints(row) for row in rows[firsts].tolist()), key=len):
+        yield Ladder(taints, _tolerating, is_set=True)
+
+
+def _tolerating(of_nodes: Sequence[tuple[Taint, ...]]) -> Proposal:
+    taints = dict.fromkeys(taint for of_node in of_nodes for taint in of_node)
+    new = [
+        NewToleration(taint.key, "Equal" if taint.value else "Exists", taint.value, taint.effect) for taint in taints
+    ]
+    added = tuple(Toleration(*toleration) for toleration in new)
+
+    def edit(item: Item) -> Item:
+        return replace(item, spec=replace(needs_of(item), tolerations=(*needs_of(item).tolerations, *added)))
+
+    message = "this toleration" if len(new) == 1 else "these tolerations"
+    snippet = ", ".join(_yaml(toleration._asdict()) for toleration in new)
+    return Proposal(Remedy(RemedyKind.TOLERATION, message, snippet, tolerations=new), edit)
+
+
+def selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
+    """Propose, for a label that no Node has, the most similar labels of the Nodes that would take the Pod."""
+    needs, view = rejections.needs, rejections.view
+    rows = np.flatnonzero(rejections.of(["NodeAffinity"]) & ~rejections.besides(["NodeAffinity", _SOON]))
+    rules = [rule for term in needs.nodes or () for rule in term.requirements if rule.operator is NodeOperator.IN]
+    wanted = [*((key, (value,)) for key, value in needs.selector), *((rule.key, rule.values) for rule in rules)]
+    for key, values in wanted[:_ALTERNATIVES] if len(rows) else ():
+        if view.domains(key).values.keys().isdisjoint(values):
+            for label in _similar_labels(rejections, rows, key, values[0])[:_ALTERNATIVES]:
+                yield Ladder([SelectorFix(key, values[0], *label)], _selecting)
+
+
+def _similar_labels(rejections: NodeRejections, rows: Rows, key: str, value: str) -> list[tuple[str, str]]:
+    view = rejections.view
+    domains = view.domains(key)
+    if domains.values:
+        usable = set(np.unique(domains.codes[rows]).tolist())
+        labels = [(key, other) for other, code in domains.values.items() if code in usable]
+    else:
+        nodes = view.pool.candidates()
+        every = (label for row in rows[:_MAX_COMPARED].tolist() for label in (nodes[row].labels or {}).items())
+        same_value = dict.fromkeys(label for label in every if label[1] == value)
+        labels = [label for label in islice(same_value, _MAX_COMPARED) if _is_similar_key(key, label[0])]
+    return sorted(labels[:_MAX_COMPARED], key=lambda label: (-_similarity(f"{key}={value}", "=".join(label)), label))
+
+
+def _is_similar_key(key: str, other: str) -> bool:
+    """A forgotten prefix is as common as a typing error: `zone` for `topology.kubernetes.io/zone`."""
+    return _similarity(key.rpartition("/")[2], other.rpartition("/")[2]) >= _SIMILAR_KEY
+
+
+def _similarity(text: str, other: str) -> float:
+    return SequenceMatcher(None, text.lower(), other.lower()).ratio()
+
+
+def _selecting(fixes: Sequence[SelectorFix]) -> Proposal:
+    (fix,) = fixes
+
+    def corrected(rule: NodeRequirement) -> NodeRequirement:
+        is_meant = (rule.key, rule.operator) == (fix.key, NodeOperator.IN) and fix.value in rule.values
+        values = tuple(fix.new_value if value == fix.value else value for value in rule.values)
+        return NodeRequirement(fix.new_key, NodeOperator.IN, values) if is_meant else rule
+
+    def edit(item: Item) -> Item:
+        needs = needs_of(item)
+        selector = tuple(sorted(fix[2:] if label == fix[:2] else label for label in needs.selector))
+        terms = needs.nodes and tuple(NodeTerm(tuple(map(corrected, t.requirements)), t.names) for t in needs.nodes)
+        return replace(item, spec=replace(needs, selector=selector, nodes=terms))
+
+    message = f"{fix.new_key}={fix.new_value} in place of {fix.key}={fix.value}"
+    return Proposal(Remedy(RemedyKind.SELECTOR, message, selector=fix), edit)
+
+
+def lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
+    """Propose to lower one request, or else all that one Node has too little of."""
+    view, item = rejections.view, rejections.item
+    placed = np.zeros(len(view.columns), np.int64)
+    for name, count in shortage.placed.items():
+        placed[view.columns.row_of_name[name]] = count
+    usable = ~rejections.besides([*CAPACITY, _SOON]) | (placed > 0)
+    if not (usable & rejections.of(CAPACITY)).any() and shortage.missing == 1:
+        return
+    requests, wanted = dict(rejections.counted), shortage.missing + int(placed.sum())
+    if not requests.keys() <= view.columns.resources.keys():
+        return
+    # The copies that are placed already would get the lower request too.
+    now = view.free()
+    free = {name: (now[view.columns.resources[name]] + placed * amount)[usable] for name, amount in requests.items()}
+    copies = {name: np.clip(free[name] // amount, 0, wanted) for name, amount in requests.items()}
+    options = []
+    for name in sorted(requests.keys() - {PODS}):
+        room = np.minimum.reduce([count for other, count in copies.items() if other != name])
+        largest = _largest(free[name], room, wanted, requests[name])
+        # Counting ignores the topology of a group and the rules between its Pods, so it is only an upper bound.
+        options.append({name: min(largest, requests[name] - 1) if wanted > 1 else largest})
+    options.append(_of_nearest_node(requests, free))
+    for option in options:
+        most = {name: amount - amount % _UNITS.get(name, 1) for name, amount in option.items()}
+        if most and all(0 < option[name] < requests[name] for name in most):
+            yield from _lowering(most, _minimums(item, shortage))
+
+
+def _largest(free: Int64s, room: Int64s, wanted: int, request: int) -> int:
+    """Return the largest amount up to `request` of which `wanted` pieces are free, with at most `room` on each Node."""
+    free, room = free[room > 0], room[room > 0]
+    if wanted == 1 or not len(free):
+        return min(int(free.max(initial=0)), request)
+    amounts = range(1, min(int(free.max()), request) + 1)
+    return bisect_left(amounts, True, key=lambda amount: np.clip(free // amount, 0, room).sum() < wanted)
+
+
+def _of_nearest_node(requests: Mapping[str, int], free: Mapping[str, Int64s]) -> dict[str, int]:
+    """Return what is free of the short resources on the Node that comes nearest, if several are short there."""
+    shares = np.minimum.reduce([free[name] / amount for name, amount in requests.items()])
+    if not len(shares):
+        return {}
+    row = int(shares.argmax())
+    short = {name: free[name].item(row) for name, amount in requests.items() if free[name].item(row) < amount}
+    return short if len(short) > 1 and PODS not in short else {}
+
+
+def _minimums(item: Item, shortage: Shortage) -> dict[str, int]:
+    """Return the smallest requests that the LimitRanges of the Pod's namespace admit."""
+    least: dict[str, int] = {}
+    for limit_range in Policies(shortage.related.values()).of(LimitRange, item.namespace).values():
+        for rule in entries(at(limit_range, "spec").get("limits")):
+            times = {"Pod": 1, "Container": len(needs_of(item).images)}.get(str(rule.get("type")), 0)
+            for name, amount in parsed(at(rule, "min")).items():
+                least[name] = max(least.get(name, 0), ceil(amount) * times)
+    return least
+
+
+def _lowering(most: Mapping[str, int], least: Mapping[str, int]) -> Iterator[Ladder]:
+    """Lower the first resource unit by unit. Any others stay at their largest amount."""
+    name = next(iter(most))
+    if all(amount >= max(least.get(other, 0), 1) for other, amount in most.items()):
+        yield Ladder(
+            range(most[name], max(least.get(name, 0), 1) - 1, -_UNITS.get(name, 1)), partial(_requesting, most)
+        )
+
+
+def _requesting(most: Mapping[str, int], amounts: Sequence[int]) -> Proposal:
+    limits = {**most, next(iter(most)): amounts[-1]}
+
+    def edit(item: Item) -> Item:
+        needs = needs_of(item)
+        requests = tuple((name, min(amount, limits.get(name, amount))) for name, amount in item.requests)
+        return replace(item, requests=requests, spec=replace(needs, asked=replace(needs.asked, requests=requests)))
+
+    shown = " and ".join(f"{of_item(POD, name, amount)} {name}" for name, amount in limits.items())
+    return Proposal(Remedy(RemedyKind.REQUESTS, f"requests of at most {shown} per Pod", requests=limits), edit)
+
+
+def _yaml(fields: Mapping[str, str]) -> str:
+    """Write a flow mapping without its empty fields. A value that YAML would not read as a string gets quotes."""
+    pairs = (
+        f"{key}: {value if _PLAIN.fullmatch(value) else json.dumps(value)}" for key, value in fields.items() if value
+    )
+    return f"{{{', '.join(pairs)}}}"

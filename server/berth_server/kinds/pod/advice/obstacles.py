@@ -1,0 +1,92 @@
+"""Chooses the one cause for which a Pod fits on no Node.
+
+The Nodes pass a series of sieves: first those that say which Nodes the Pod is meant for, then those that say which of
+them can take it now. The cause is the sieve that holds back the last Nodes. So a control-plane taint is the cause only
+if the Pod selects nothing else.
+"""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import numpy as np
+
+from berth_server.framework.contracts import Codes
+from berth_server.framework.cycle import Cycle
+from berth_server.kinds.pod.advice import wording
+from berth_server.kinds.pod.advice.rejections import (
+    CAPACITY,
+    CORDON,
+    OF_CLAIMS,
+    SELECTION,
+    TAINT,
+    VOLUME_REACH,
+    NodeRejections,
+)
+from berth_server.kinds.pod.model.taints import TaintRole
+from berth_server.kinds.pod.plugins.nodes import Mask
+from berth_server.objects.advice import Cause
+from berth_server.state.view import Rows
+
+
+class _Sieve(NamedTuple):
+    reason: str
+    holds: Mask
+    resource: str = ""
+
+
+def obstacle(cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
+    """Return the cause, and the row of the Node that its facts describe."""
+    rejections = NodeRejections(cycle, verdicts)
+    left = ~rejections.nothing
+    earlier: list[wording.RuledOut] = []
+    for sieve in _sieves(rejections):
+        held = int(np.count_nonzero(left & sieve.holds))
+        if held == np.count_nonzero(left):
+            row = _example(rejections, np.flatnonzero(left), sieve)
+            return wording.cause(rejections, wording.RuledOut(sieve.reason, held, sieve.resource), row, earlier), row
+        if held:
+            earlier.append(wording.RuledOut(sieve.reason, held, sieve.resource))
+            left &= ~sieve.holds
+    raise AssertionError("the Pod fits on a Node")
+
+
+def _sieves(rejections: NodeRejections) -> Iterator[_Sieve]:
+    for reason in (*OF_CLAIMS, *SELECTION):
+        yield _Sieve(reason, rejections.of([reason]))
+    for resource, _ in rejections.counted:
+        yield _Sieve(wording.NO_RESOURCE, rejections.below(resource, 1), resource)
+    yield _Sieve(wording.CONTROL_PLANE, rejections.tainted(TaintRole.CONTROL_PLANE))
+    for reason in (*VOLUME_REACH, "NoVolumeToBind", "MissingTopologyLabel", "InvalidNode"):
+        yield _Sieve(reason, rejections.of([reason]))
+    for resource, amount in rejections.counted:
+        yield _Sieve(wording.TOO_SMALL, rejections.below(resource, amount), resource)
+    yield _Sieve(TAINT, rejections.tainted(TaintRole.DEDICATED))
+    yield _Sieve(wording.UNHEALTHY, rejections.tainted(TaintRole.CONDITION))
+    yield _Sieve(CORDON, rejections.of([CORDON]) | rejections.tainted(TaintRole.CORDON))
+    yield _Sieve(wording.IN_TRANSITION, rejections.tainted(TaintRole.TRANSITION))
+    # Capacity comes last. It changes all the time, and more of it helps only where every other rule holds.
+    for code, mask in rejections.by_code.items():
+        if rejections.reason(code) not in CAPACITY:
+            yield _Sieve(rejections.reason(code), mask)
+    yield _Sieve(wording.INSUFFICIENT, rejections.of(CAPACITY))
+
+
+def _example(rejections: NodeRejections, rows: Rows, sieve: _Sieve) -> int:
+    """Return the row that the fewest filters reject, and among those the nearest miss."""
+    cycle, columns = rejections.cycle, rejections.view.columns
+    if sieve.reason == wording.TOO_SMALL:
+        sizes = columns.capacity[columns.resources[sieve.resource], rows]
+        rows = rows[sizes == sizes.max()]
+    # A control-plane Node is an example only if no other Node is.
+    against = np.count_nonzero(rejections.verdicts[:, rows], axis=0)
+    against += len(rejections.verdicts) * rejections.tainted(TaintRole.CONTROL_PLANE)[rows]
+    rows = rows[against == against.min()]
+    for code, mask in rejections.by_code.items():
+        reason = rejections.reason(code)
+        if (reason == sieve.reason or reason in CAPACITY) and mask[rows].any():
+            # The filter for capacity compares all resources, so it can rank the rows of its other codes too.
+            ranked = rejections.of(CAPACITY) if reason in CAPACITY else mask
+            nearest = wording.miss(cycle, rows[ranked[rows]], code)
+            if nearest is not None and nearest.row >= 0:
+                return nearest.row
+    return int(rows[0])

@@ -1,0 +1,134 @@
+"""Proposes changes to the cluster with which Pods may fit. `edits` proposes those to the Pods themselves."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+import numpy as np
+
+from berth_server.framework.advice import Ladder, Proposal, Shortage
+from berth_server.kinds.pod.advice import edits
+from berth_server.kinds.pod.advice.rejections import (
+    CAPACITY,
+    CORDON,
+    OF_CLAIMS,
+    SELECTION,
+    TAINT,
+    VOLUME_REACH,
+    NodeRejections,
+)
+from berth_server.kinds.pod.model.node import NODES, facts_of
+from berth_server.kinds.pod.model.spec import ClaimUse
+from berth_server.kinds.pod.model.taints import LASTING, TaintRole
+from berth_server.kinds.pod.plugins.culprits import listed
+from berth_server.kinds.pod.volumes.facts import CLAIM, SELECTED_NODE, ClaimFacts, claim_of, class_of
+from berth_server.kinds.pod.volumes.objects import StorageClass
+from berth_server.objects.advice import ClaimFix, Remedy, RemedyKind
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.related import Related
+
+_MAX_ADDED: Final = 5000
+_ALTERNATIVES: Final = 4
+"""How many Nodes to copy, or StorageClasses to use, are proposed."""
+
+
+def ladders(shortage: Shortage) -> Iterator[Ladder]:
+    """Yield the changes that may help."""
+    rejections = NodeRejections(shortage.cycle, shortage.verdicts)
+    yield from _claim_fixes(rejections, shortage)
+    yield from edits.selector_fixes(rejections)
+    yield from _recoveries(rejections)
+    yield from _additions(rejections, shortage)
+    yield from edits.tolerations(rejections)
+    yield from edits.lower_requests(rejections, shortage)
+
+
+def _recoveries(rejections: NodeRejections) -> Iterator[Ladder]:
+    """Propose to uncordon, and to repair, the Nodes that nothing else keeps the Pod from."""
+    # Spreading may reject a Node only for now, until other Pods of the request are placed.
+    is_otherwise_fine = ~rejections.besides([CORDON, TAINT, "TopologySpread"])
+    is_otherwise_fine &= ~rejections.tainted(*LASTING, TaintRole.TRANSITION)
+    unhealthy = rejections.tainted(TaintRole.CONDITION)
+    cordoned = rejections.of([CORDON]) | rejections.tainted(TaintRole.CORDON)
+    nodes = rejections.view.pool.candidates()
+    for kind, mask in ((RemedyKind.UNCORDON, cordoned & ~unhealthy), (RemedyKind.REPAIR, unhealthy)):
+        if chosen := [nodes[row] for row in np.flatnonzero(mask & is_otherwise_fine).tolist()]:
+            yield Ladder(chosen, partial(_recovered, kind), is_set=True)
+
+
+def _recovered(kind: RemedyKind, nodes: Sequence[Candidate]) -> Proposal:
+    is_repair = kind is RemedyKind.REPAIR
+    lifted = (TaintRole.CORDON, TaintRole.CONDITION) if is_repair else (TaintRole.CORDON,)
+    changed = []
+    for node in nodes:
+        taints = tuple(taint for taint in facts_of(node).taints if taint.role not in lifted)
+        changed.append(replace(node, status=replace(facts_of(node), taints=taints, unschedulable=False)))
+    verb = "uncordoned"
+    if is_repair:
+        verb = "repaired and uncordoned" if any(facts_of(node).unschedulable for node in nodes) else "repaired"
+    names = [node.name for node in nodes]
+    which = f"Node {names[0]}" if len(names) == 1 else f"{len(names)} Nodes ({listed(names)})"
+    return Proposal(Remedy(kind, f"{which} {verb}", nodes=names), candidates=changed)
+
+
+def _additions(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
+    """Propose copies of Nodes that differ in size or in what rejects them, those with the fewest rejections first."""
+    columns = rejections.view.columns
+    unsuitable = rejections.of([*SELECTION, *VOLUME_REACH, "InvalidNode", "MissingTopologyLabel", "MissingFeature"])
+    unsuitable |= rejections.of([*OF_CLAIMS, "ClaimInUse"])
+    rows = np.flatnonzero(~(unsuitable | rejections.tainted(*LASTING) | rejections.too_small()))
+    against = rejections.besides(CAPACITY)[rows].astype(np.int64) + rejections.of(["TopologySpread"])[rows]
+    if shortage.domain is not None:
+        key, value = shortage.domain
+        of_group = rejections.view.domains(key)
+        against += 3 * (of_group.codes[rows] != of_group.values.get(value, -2))  # the group's domain comes first
+    rows = rows[np.argsort(against, kind="stable")]
+    keys = {rule.topology_key for rule in rejections.needs.spreads}
+    affinities = rejections.needs.affinities
+    keys |= {term.topology_key for term in (*affinities.required, *affinities.repelled)}
+    domains = [rejections.view.domains(key) for key in sorted(keys)]
+    traits = np.vstack([columns.capacity, *(zones.codes for zones in domains if not zones.are_rows)])
+    traits = np.vstack([traits, rejections.besides([*CAPACITY, CORDON, TAINT])])
+    for _ in range(_ALTERNATIVES):
+        if not len(rows):
+            return
+        yield Ladder(range(1, min(shortage.missing, _MAX_ADDED) + 1), partial(_added, columns.names[rows[0]]))
+        rows = rows[(traits != traits[:, rows[:1]]).any(axis=0)[rows]]
+
+
+def _added(like: str, counts: Sequence[int]) -> Proposal:
+    count = counts[-1]
+    return Proposal(Remedy(RemedyKind.ADD, f"{count} more Node{'s' * (count > 1)} like {like}", like=like, count=count))
+
+
+def _claim_fixes(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
+    view = rejections.view
+    for use in rejections.needs.claims:
+        claim = claim_of(view, use)
+        if use in rejections.needs.ephemeral or view.is_forbidden(CLAIM) or (claim is not None and claim.volume):
+            continue
+        if claim is not None and claim.selected_node:
+            message = f"the annotation {SELECTED_NODE} removed from claim {use.name}"
+            yield _with_claim(use, replace(claim, selected_node=None), message, "")
+        elif claim is None or class_of(view, claim) is None:
+            # The class of a claim cannot be changed.
+            verb = "created" if claim is None else "created again"
+            for name in _waiting_classes(shortage):
+                fixed = replace(claim or ClaimFacts(""), storage_class=name)
+                yield _with_claim(use, fixed, f"claim {use.name} {verb} with the StorageClass {name}", name)
+
+
+def _waiting_classes(shortage: Shortage) -> list[str]:
+    """Return the classes whose volumes a scheduler chooses, the default first. Others cannot be simulated."""
+    classes = [
+        stored for stored in shortage.related.values() if stored.kind == StorageClass.kind and stored.value.waits
+    ]
+    classes.sort(key=lambda stored: (not stored.value.is_default, stored.name))
+    return [stored.name for stored in classes[:_ALTERNATIVES]]
+
+
+def _with_claim(use: ClaimUse, claim: ClaimFacts, message: str, storage_class: str) -> Ladder:
+    stored = Related(NODES, CLAIM, use.namespace, use.name, f"fixed:{use.namespace}/{use.name}", 0, claim)
+    proposal = Proposal(Remedy(RemedyKind.CLAIM, message, claim=ClaimFix(use.name, storage_class)), related=[stored])
+    return Ladder([proposal], lambda _: proposal)

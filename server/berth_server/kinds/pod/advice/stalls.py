@@ -1,0 +1,99 @@
+"""The causes that are not about fitting: the kubelet, a provisioner, a scheduler or a controller has yet to act."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from berth_server.kinds.pod.advice.wording import conditions_of
+from berth_server.kinds.pod.model.controllers import SUSPENDED
+from berth_server.kinds.pod.model.pod import INIT_RUNNING, routing_of
+from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
+from berth_server.kinds.pod.plugins.culprits import listed
+from berth_server.kinds.pod.simulation.admission.policies import JSON, Policies, ResourceQuota
+from berth_server.kinds.pod.simulation.admission.values import at
+from berth_server.kinds.pod.volumes.claims import waiting_class
+from berth_server.kinds.pod.volumes.facts import claim_of
+from berth_server.objects.advice import REFUSED, Cause
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related, RelatedKey
+from berth_server.state.view import View
+
+
+def stalled(item: Item, view: View) -> Cause | None:
+    """Return what a Pod waits for although it is bound, or fits."""
+    return _on_its_node(item, view) if item.assigned else _provisioning(item, view)
+
+
+def is_stalled(item: Item) -> bool:
+    """Whether a running Pod waits for a resize."""
+    return item.phase == "Running" and not item.terminating and routing_of(item).stall is not None
+
+
+def unserved(item: Item) -> Cause | None:
+    """A scheduler that runs either binds a Pod, or gives it the condition PodScheduled within moments."""
+    scheduler = routing_of(item).scheduler
+    if scheduler == DEFAULT_SCHEDULER or item.conditions or item.message:
+        return None
+    fact = f"Check spec.schedulerName, and that a scheduler named {scheduler} runs."
+    summary = f"no scheduler named {scheduler} has answered"
+    return Cause("SchedulerSilent", summary, [fact], summary=summary)
+
+
+def uncreated(controllers: Sequence[Related], related: Mapping[RelatedKey, Related]) -> list[Cause]:
+    """Return why each controller has fewer Pods than it wants."""
+    policies = Policies(related.values() if controllers else ())
+    return [_uncreated(controller, policies) for controller in controllers]
+
+
+def _uncreated(controller: Related, policies: Policies) -> Cause:
+    missing = controller.missing_replicas
+    assert missing is not None
+    if missing.reason == SUSPENDED:
+        return Cause(SUSPENDED, "it is suspended", ["A Job creates no Pods while its spec.suspend is true."])
+    if missing.reason == REFUSED:
+        return Cause(REFUSED, "the API server refuses them" + (missing.message and f": {missing.message}"))
+    # Jobs and StatefulSets report a refusal only as an Event. A quota is the usual reason.
+    quotas = policies.of(ResourceQuota, controller.namespace)
+    clause = f"ResourceQuota {listed(quotas, ' or ')} may refuse them" if quotas else "they have not been created"
+    command = f"kubectl describe {controller.kind.lower()}/{controller.name} -n {controller.namespace}"
+    return Cause(missing.reason, clause, [*_usage(quotas), f"`{command}` shows the refusals of the API server."])
+
+
+def _usage(quotas: Mapping[str, JSON]) -> Iterator[str]:
+    for name, quota in quotas.items():
+        used = at(quota, "status", "used")
+        limits = [f"{used.get(key, 0)} of {hard} {key}" for key, hard in at(quota, "spec", "hard").items()]
+        if limits:
+            yield f"ResourceQuota {name} has used {listed(limits, most=8)}."
+
+
+def _on_its_node(item: Item, view: View) -> Cause | None:
+    stall, name = routing_of(item).stall, item.assigned_name
+    if item.terminating or (stall is None and item.phase not in ("", "Pending")):
+        return None
+    facts = [stall.message] if stall and stall.message else []
+    if stall is not None and item.phase == "Running":
+        return Cause(stall.reason, f"its resize on {name} is {stall.reason.lower()}", facts)
+    node = view.candidate_named(name)
+    if node is None and len(view.columns):
+        return Cause("NodeGone", f"it is bound to {name}, which does not exist", summary="bound to a Node that is gone")
+    if stall is None:
+        clause = f"it is bound to {name}, whose kubelet has not started it"
+        facts = [] if node is None else list(conditions_of(node))
+        return Cause("NotStarted", clause, facts, summary="bound, but not started by the kubelet", public=clause)
+    state = "has not finished" if stall.reason == INIT_RUNNING else f"is in {stall.reason}"
+    container = f"{'init ' * (stall.reason == INIT_RUNNING)}container {stall.container}".rstrip()
+    clause = f"it is on {name}, and its {container} {state}"
+    return Cause(stall.reason, clause, facts, summary=f"bound, but a container {state}")
+
+
+def _provisioning(item: Item, view: View) -> Cause | None:
+    for use in needs_of(item).claims:
+        claim = claim_of(view, use)
+        storage_class = None if claim is None else waiting_class(view, claim)
+        if claim is not None and storage_class is not None and claim.selected_node:
+            summary = f"provisioner {storage_class.provisioner} has not created the volume"
+            facts = [
+                f"The claim has the StorageClass {claim.storage_class}, and is to be used on {claim.selected_node}.",
+                f"Check that the provisioner runs, and see `kubectl describe pvc/{use.name} -n {use.namespace}`.",
+            ]
+            return Cause("ClaimProvisioning", f"{summary} of claim {use.name}", facts, summary=summary)
+    return None

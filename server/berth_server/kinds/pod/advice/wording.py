@@ -1,0 +1,320 @@
+"""Words the cause for which a Pod fits on no Node, with its facts."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from berth.amounts import of_item
+from berth_server.framework import standing
+from berth_server.framework.contracts import Lack, Nearest
+from berth_server.framework.cycle import Cycle
+from berth_server.kinds.pod.advice.rejections import (
+    CAPACITY,
+    CORDON,
+    OF_CLAIMS,
+    SELECTION,
+    TAINT,
+    VOLUME_REACH,
+    NodeRejections,
+)
+from berth_server.kinds.pod.messages import PHRASES
+from berth_server.kinds.pod.model.node import facts_of
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.model.taints import TaintRole
+from berth_server.kinds.pod.plugins.culprits import culprit, listed, term_text
+from berth_server.kinds.pod.plugins.pod_topology_spread import domain_counts
+from berth_server.kinds.pod.volumes.facts import claim_of, volume_of
+from berth_server.kinds.pod.volumes.templates import existing_claims
+from berth_server.objects.advice import Cause
+from berth_server.objects.candidate import Candidate
+from berth_server.state.view import Rows
+
+NO_RESOURCE: Final = "ResourceNotOffered"
+CONTROL_PLANE: Final = "ControlPlaneOnly"
+TOO_SMALL: Final = "NodeTooSmall"
+UNHEALTHY: Final = "NodeUnhealthy"
+IN_TRANSITION: Final = "NodeInTransition"
+INSUFFICIENT: Final = "InsufficientCapacity"
+
+
+class RuledOut(NamedTuple):
+    """A number of Nodes that cannot take the Pod for one reason."""
+
+    reason: str
+    nodes: int
+    resource: str = ""
+
+
+class _Words(NamedTuple):
+    """Templates. `nodes` is a phrase such as `the 3 Nodes with GPUs`, and `what` is the label, taint or amount."""
+
+    clause: str
+    summary: str
+    ruled_out: str = "{fail} another check"
+    """Follows `2 other Nodes`."""
+    passed: str = ""
+    """Describes the Nodes that are left."""
+
+
+_VOLUME: Final = _Words(
+    "its volume cannot be used on {nodes}: {what}",
+    "no usable Node reaches the volume: {what}",
+    "cannot reach its volume",
+    "within reach of its volume",
+)
+_DEFAULT: Final = _Words("{what}", "{what}")
+_WORDS: Final = {
+    "OtherNode": _Words("the Node that it names does not exist", "the named Node does not exist", "{are} not named"),
+    "NodeAffinity": _Words("{what}", "{what}", "{do} not match its node selector or affinity", "that it selects"),
+    NO_RESOURCE: _Words(
+        "it requests {resource}, which {nodes} {do} not have",
+        "no suitable Node has {resource}",
+        "{have} no {goods}",
+        "with {goods}",
+    ),
+    CONTROL_PLANE: _Words(
+        "{nodes} {are} kept for the control plane",
+        "only control-plane Nodes match",
+        "{are} kept for the control plane",
+        "outside the control plane",
+    ),
+    **dict.fromkeys(VOLUME_REACH, _VOLUME),
+    "MissingTopologyLabel": _Words(
+        "its spread constraint needs a label that {nodes} {do} not have: {what}",
+        "no suitable Node has the topology label {what}",
+        "{do} not have the label of its spread constraint",
+    ),
+    "InvalidNode": _Words("Berth cannot read {nodes}: {what}", "Berth cannot read the Nodes", "cannot be read"),
+    TOO_SMALL: _Words(
+        "it requests {what}, more than {nodes} could hold even when empty",
+        "insufficient {resource}, even on an empty Node",
+        "{have} too little {resource} even when empty",
+        "with enough {resource}",
+    ),
+    TAINT: _Words(
+        "it does not tolerate the taint of {nodes}",
+        "untolerated taint {what}",
+        "{have} a taint that it does not tolerate",
+    ),
+    UNHEALTHY: _Words("{nodes} {are} unhealthy: {what}", "the suitable Nodes are unhealthy: {what}", "{are} unhealthy"),
+    CORDON: _Words("{nodes} {are} cordoned", "the suitable Nodes are cordoned", "{are} cordoned"),
+    IN_TRANSITION: _Words(
+        "{nodes} {are} temporarily tainted",
+        "the suitable Nodes are temporarily tainted",
+        "{are} temporarily tainted",
+    ),
+    "PortsTaken": _Words("{what} on {nodes}", "{what}", "{have} its host port in use"),
+    "TooManyVolumes": _Words(
+        "{nodes} cannot attach more volumes", "no suitable Node can attach more volumes", "cannot attach more volumes"
+    ),
+    "DiskConflict": _Words(
+        "another Pod uses its disk on {nodes}", "another Pod uses the disk", "{have} its disk in use"
+    ),
+    "ClaimInUse": _Words("another Pod uses its ReadWriteOncePod claim", "another Pod uses the ReadWriteOncePod claim"),
+    "ClaimNotFound": _Words("its claim {what} does not exist", "claim {what} does not exist"),
+    "NoVolumeToBind": _DEFAULT._replace(ruled_out="cannot get a volume for its claim"),
+    "InsufficientStorage": _DEFAULT._replace(ruled_out="{have} too little storage"),
+    "InsufficientDevices": _DEFAULT._replace(ruled_out="{do} not have its devices free"),
+    "TopologySpread": _Words(
+        "on {nodes}, its topology spread {what}",
+        "topology spread {what}",
+        "would break its topology spread",
+        "that its topology spread allows",
+    ),
+    "PodAffinity": _Words("its Pod affinity {what}", "Pod affinity: {what}", "{do} not meet its Pod affinity"),
+    "PodAntiAffinity": _Words(
+        "its anti-affinity rules out {nodes}: it {what}", "anti-affinity: {what}", "would break its anti-affinity"
+    ),
+    "ExistingPodAntiAffinity": _Words(
+        "the anti-affinity of other Pods keeps it from {nodes}",
+        "the anti-affinity of other Pods",
+        "{have} Pods whose anti-affinity excludes it",
+    ),
+    "MissingFeature": _Words(
+        "it needs a kubelet feature that {nodes} {do} not declare: {what}",
+        "no suitable Node declares the features {what}",
+        "{do} not declare its features",
+    ),
+    standing.REASON: _Words(
+        "the free capacity of {nodes} is kept for an item that has waited longer",
+        "capacity is kept for an item that has waited longer",
+        "{are} kept for an item that has waited longer",
+    ),
+    INSUFFICIENT: _Words("it needs {what}, more than is free on {nodes}", "insufficient {resource}"),
+}
+_OF_SPREADS: Final = ("MissingTopologyLabel", "TopologySpread")
+_ONE: Final = {"are": "is", "have": "has", "do": "does", "fail": "fails"}
+_MANY: Final = {verb: verb for verb in _ONE}
+
+
+def cause(rejections: NodeRejections, last: RuledOut, row: int, earlier: Sequence[RuledOut]) -> Cause:
+    """Word the cause that rules out the `last` Nodes, of which `row` is one."""
+    reason, resource = last.reason, last.resource
+    if reason == INSUFFICIENT:
+        resource = " and ".join(lack.resource for lack in _lacks(rejections, row))
+    words, what = _WORDS.get(reason, _DEFAULT), _what(rejections, last, row)
+    if reason in _OF_SPREADS and not rejections.needs.spreads:
+        words, what = _DEFAULT, f"a default spread constraint of its profile rules out {_nodes(last.nodes, earlier)}"
+    values = _values(last) | {"nodes": _nodes(last.nodes, earlier), "what": what, "resource": resource}
+    clause, summary = words.clause.format_map(values), words.summary.format_map(values)
+    if resource == "pods" and reason == INSUFFICIENT:
+        clause = f"{values['nodes']} {values['have']} no room for more Pods"
+    for plugin, its_reason in rejections.cycle.profile.reasons:
+        if its_reason == reason and plugin in rejections.cycle.profile.custom:
+            summary = f"{reason} (plugin {plugin})"
+            clause = f"plugin {plugin} rejects {values['nodes']} ({reason}): {what}"
+    facts = list(_facts(rejections, last, row))
+    nearest = _miss_at(rejections, row, reason)
+    missing_kind = "" if nearest is None else nearest.missing_kind
+    return Cause(reason, clause, facts, _others(earlier), summary, f"no Node can take it ({reason})", missing_kind)
+
+
+def _others(earlier: Sequence[RuledOut]) -> list[str]:
+    """Return a sentence for each kind of Node that was ruled out before the cause."""
+    return [
+        f"{some.nodes} other Node{'s' * (some.nodes > 1)} "
+        f"{_WORDS.get(some.reason, _DEFAULT).ruled_out.format_map(_values(some))}."
+        for some in earlier
+    ]
+
+
+def conditions_of(node: Candidate) -> list[str]:
+    """Return a sentence for each unhealthy condition of a Node."""
+    return [f"{node.name} has {condition.removesuffix('.')}." for condition in facts_of(node).conditions]
+
+
+def miss(cycle: Cycle, rows: Rows, code: int) -> Nearest | None:
+    """Return the nearest miss among rows with this code."""
+    reason = cycle.profile.reasons[code - 1][1]
+    return culprit(needs_of(cycle.item), cycle.view, rows, reason) or cycle.nearest(rows, code)
+
+
+def _miss_at(rejections: NodeRejections, row: int, reason: str) -> Nearest | None:
+    code = next((code for code in rejections.codes_at(row) if rejections.reason(code) == reason), 0)
+    return miss(rejections.cycle, np.array([row]), code) if code else None
+
+
+def _values(some: RuledOut) -> dict[str, str]:
+    goods = "GPUs" if some.resource.endswith("/gpu") else some.resource
+    return {**(_ONE if some.nodes == 1 else _MANY), "resource": some.resource, "goods": goods}
+
+
+def _nodes(count: int, earlier: Sequence[RuledOut]) -> str:
+    """Describe the Nodes that are left. What they have in common is named only if no other Node has it."""
+    noun = "the only Node" if count == 1 else f"the {count} Nodes"
+    if not earlier:
+        return noun
+    # Nobody expects a Pod on the control plane, so that goes without saying.
+    telling = [some for some in earlier if some.reason != CONTROL_PLANE] or earlier
+    passed = _WORDS.get(telling[0].reason, _DEFAULT).passed if len(telling) == 1 else ""
+    return f"{noun} {passed.format_map(_values(telling[0])) or 'left for it'}"
+
+
+def _what(rejections: NodeRejections, ruled: RuledOut, row: int) -> str:
+    """Name the label, taint, amount or claim for which a Node is ruled out."""
+    needs, view, reason = rejections.needs, rejections.view, ruled.reason
+    if reason == TOO_SMALL:
+        return _amount(ruled.resource, dict(needs.requests)[ruled.resource])
+    if reason == INSUFFICIENT:
+        return " and ".join(_amount(lack.resource, lack.needs) for lack in _lacks(rejections, row))
+    if reason == TAINT:
+        return listed(str(taint) for taint in rejections.taints(row) if taint.role is TaintRole.DEDICATED)
+    if reason == UNHEALTHY:
+        return listed(taint.condition for taint in rejections.taints(row) if taint.role is TaintRole.CONDITION)
+    if reason == "ClaimNotFound":
+        return listed(use.name for use in existing_claims(rejections.item) if claim_of(view, use) is None)
+    if reason in VOLUME_REACH:
+        return listed(_volume_sites(rejections), "; ")
+    if reason == "MissingTopologyLabel":
+        return listed(rule.topology_key for rule in needs.spreads if not view.domains(rule.topology_key).present[row])
+    if reason == "MissingFeature":
+        return listed(sorted(needs.features - facts_of(view.pool.candidates()[row]).features))
+    nearest = _miss_at(rejections, row, reason)
+    if reason == "NodeAffinity" and (nearest is None or nearest.row >= 0):
+        return "no Node meets all conditions of the node selector and affinity"
+    return (nearest and nearest.note) or PHRASES.get(reason, reason)
+
+
+def _facts(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str]:
+    view, reason = rejections.view, last.reason
+    node = view.pool.candidates()[row]
+    if reason in (TAINT, CONTROL_PLANE, IN_TRANSITION):
+        free = " and ".join(_free_extended(rejections, row))
+        yield f"{node.name} has {free and f'{free} free, and '}the taint {listed(map(str, rejections.taints(row)))}."
+    elif reason == UNHEALTHY:
+        yield from conditions_of(node) or [f"{node.name} has the taint {listed(map(str, rejections.taints(row)))}."]
+    elif reason == TOO_SMALL:
+        yield f"{node.name} is the largest, with {_amount(last.resource, (node.capacity or {})[last.resource])}."
+    elif reason == INSUFFICIENT:
+        yield f"{node.name} comes nearest, with {' and '.join(_free(rejections, row))}."
+    elif reason == "NodeAffinity":
+        nearest = culprit(rejections.needs, view, np.array([row]), reason)
+        if nearest is not None and nearest.row >= 0:
+            yield f"{node.name} comes nearest, and {nearest.note}."
+    if reason == "TopologySpread" or (reason == INSUFFICIENT and rejections.of(["TopologySpread"]).any()):
+        yield from _spread_counts(rejections)
+    if further := listed(_further(rejections, last, row), "; "):
+        yield f"Also in the way on {node.name}: {further}."
+
+
+def _further(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str]:
+    """Yield what would still keep the Pod from the Node if the cause were gone."""
+    if last.reason in (NO_RESOURCE, CONTROL_PLANE, *SELECTION, *OF_CLAIMS):
+        return  # nothing says that the Pod is meant for this Node
+    for reason in map(rejections.reason, rejections.codes_at(row)):
+        if reason in CAPACITY:
+            if last.reason not in (INSUFFICIENT, TOO_SMALL):
+                yield f"only {' and '.join(_free(rejections, row))}"
+        elif reason == TAINT:
+            taints = [str(taint) for taint in rejections.taints(row) if taint.role is not TaintRole.CORDON]
+            if taints and last.reason not in (TAINT, UNHEALTHY, IN_TRANSITION):
+                yield f"the taint {listed(taints)}"
+        elif reason != last.reason:
+            what = _what(rejections, RuledOut(reason, 1), row)
+            yield "a cordon" if reason == CORDON else _WORDS.get(reason, _DEFAULT).summary.format(what=what)
+
+
+def _lacks(rejections: NodeRejections, row: int) -> list[Lack]:
+    return [lack for code in rejections.codes_at(row) for lack in rejections.cycle.lacks(row, code)]
+
+
+def _free(rejections: NodeRejections, row: int) -> Iterator[str]:
+    view = rejections.view
+    for lack in _lacks(rejections, row):
+        index = view.columns.resources.get(lack.resource)
+        held = 0 if view.nominated is None or index is None else view.nominated.item(index, row)
+        note = f" ({of_item(POD, lack.resource, held)} held for nominated Pods)" if held else ""
+        yield f"{_amount(lack.resource, lack.free)} free{note}"
+
+
+def _free_extended(rejections: NodeRejections, row: int) -> Iterator[str]:
+    """Yield the free amounts of the extended resources that the Pod requests, which show that the Node is for it."""
+    view = rejections.view
+    for resource, amount in rejections.item.requests:
+        index = view.columns.resources.get(resource)
+        if "/" in resource and index is not None and (free := view.free().item(index, row)) >= amount:
+            yield _amount(resource, free)
+
+
+def _volume_sites(rejections: NodeRejections) -> Iterator[str]:
+    view = rejections.view
+    for use in rejections.needs.claims:
+        if (volume := volume_of(view, claim_of(view, use))) is None:
+            continue
+        zones = [f"{key}={listed(sorted(values), ' or ')}" for key, values in volume.zones]
+        if site := listed(map(term_text, volume.nodes or ()), " or ") or listed(zones, " and "):
+            yield f"claim {use.name} is bound to {site}"
+
+
+def _spread_counts(rejections: NodeRejections) -> Iterator[str]:
+    for rule in rejections.needs.spreads:
+        counts = sorted(domain_counts(rule, rejections.item, rejections.view).items(), key=lambda pair: pair[::-1])
+        shown = listed((f"{domain} has {count}" for domain, count in counts), most=8)
+        too_few = f" minDomains is {rule.min_domains}." if len(counts) < rule.min_domains else ""
+        yield f"Matching Pods by {rule.topology_key}: {shown}.{too_few}"
+
+
+def _amount(resource: str, units: int) -> str:
+    return f"{of_item(POD, resource, units)} {resource}"

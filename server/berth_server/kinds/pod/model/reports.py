@@ -1,0 +1,68 @@
+"""What a kubelet reports about a container or a Node. Only explanations read the reasons and messages.
+
+These fields stay untyped, so that a mistake in one does not hide its Pod or Node from the scheduler.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+
+from berth_server.objects.sensitive import OMITTED
+
+_LONGEST: Final = 500
+_HEALTHY: Final = {
+    "Ready": "True",
+    **dict.fromkeys(("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"), "False"),
+}
+
+
+class Running(msgspec.Struct, frozen=True):
+    """The state of a running container. Its start time differs from Pod to Pod, so is skipped."""
+
+
+class Waiting(msgspec.Struct, frozen=True):
+    """The state of a container that has not started."""
+
+    reason: Any = None
+    message: Any = None
+
+
+class ContainerState(msgspec.Struct, frozen=True):
+    """The state of a container that has not ended."""
+
+    running: Running | None = None
+    waiting: Waiting | None = None
+
+
+class NodeCondition(msgspec.Struct, frozen=True, gc=False):
+    """One entry of `status.conditions` of a Node."""
+
+    type: Any = None
+    status: Any = None
+    message: Any = None
+
+
+@dataclass(frozen=True, slots=True)
+class Stall:
+    """Why the kubelet has not started a container of a bound Pod or, without `container`, has not resized the Pod."""
+
+    reason: str
+    container: str = field(default="", metadata=OMITTED)
+    message: str = field(default="", metadata=OMITTED)
+
+
+def unhealthy_conditions(conditions: Iterable[NodeCondition]) -> tuple[str, ...]:
+    """Describe the conditions for which Kubernetes taints a Node, such as `Ready=False: PLEG is not healthy`."""
+    return tuple(
+        f"{condition.type}={condition.status}" + (f": {shortened(condition.message)}" if condition.message else "")
+        for condition in conditions
+        if _HEALTHY.get(str(condition.type)) not in (None, str(condition.status))
+    )
+
+
+def shortened(message: object) -> str:
+    """Return the message of another component on one line of bounded length."""
+    text = " ".join(str(message or "")[: 2 * _LONGEST].split())
+    return text if len(text) <= _LONGEST else f"{text[:_LONGEST]}..."

@@ -1,0 +1,126 @@
+"""What an explanation says, as plain values: why something waits, and which changes would end the wait."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final, NamedTuple
+
+from berth_server.objects.sensitive import OMITTED, PSEUDONYM
+
+REFUSED: Final = "FailedCreate"
+"""The reason of a controller whose items the API server refuses."""
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """Why an item or a workload waits."""
+
+    reason: str
+    """A word from a closed list."""
+    message: str
+    """A clause about the item, such as `it needs 3 cpu, more than is free`."""
+    facts: Sequence[str] = ()
+    others: Sequence[str] = ()
+    """Sentences about the candidates that were ruled out before."""
+    summary: str = ""
+    """A phrase without amounts, which is equal for the items that one change is likely to help."""
+    public: str | None = None
+    """`message` for a caller who may not list candidates, who then gets no facts. None if nothing needs hiding."""
+    missing_kind: str = ""
+    """See `Nearest.missing_kind`."""
+
+
+class RemedyKind(Enum):
+    """The kinds of remedies, from the least to the most harmful. `resources.proto` describes each."""
+
+    WAIT = "Wait"
+    CLAIM = "Claim"
+    SELECTOR = "Selector"
+    UNCORDON = "Uncordon"
+    REPAIR = "Repair"
+    ADD = "Add"
+    # If adding candidates helps too, the tainted ones are not meant for the item. So a toleration comes after.
+    TOLERATION = "Toleration"
+    REQUESTS = "Requests"
+
+
+class NewToleration(NamedTuple):
+    """A toleration to add to a Pod."""
+
+    key: str
+    operator: str
+    value: str
+    effect: str
+
+
+class SelectorFix(NamedTuple):
+    """A label that a Pod asks for and no Node has, and the label to ask for instead."""
+
+    key: str
+    value: str
+    new_key: str
+    new_value: str
+
+
+class ClaimFix(NamedTuple):
+    """A claim to create with a StorageClass or, without one, a claim whose selected Node is to be removed."""
+
+    name: str
+    storage_class: str = ""
+
+
+class Awaited(NamedTuple):
+    """A terminating item."""
+
+    namespace: str
+    name: str
+    uid: str
+
+
+@dataclass(frozen=True, slots=True)
+class Remedy:
+    """A change with which a whole request fits. Only the fields of its kind are set."""
+
+    kind: RemedyKind
+    message: str
+    """Worded to follow "It would fit with". It names no other item."""
+    snippet: str = ""
+    """YAML for the manifest."""
+    candidate: str = ""
+    """Where a request for one item would go, unless that is a new candidate."""
+    items: int = 0
+    """The number of items that would be placed."""
+    tolerations: Sequence[NewToleration] = ()
+    selector: SelectorFix | None = None
+    requests: Mapping[str, int] = field(default_factory=dict)
+    nodes: Sequence[str] = ()
+    like: str = ""
+    count: int = 0
+    """The number of candidates to add, or of items to wait for."""
+    claim: ClaimFix | None = None
+    awaited: Sequence[Awaited] = ()
+
+    @property
+    def added(self) -> int:
+        """The number of new candidates."""
+        return self.count if self.kind is RemedyKind.ADD else 0
+
+    @property
+    def phrase(self) -> str:
+        """The message with its snippet."""
+        return f"{self.message}: {self.snippet}" if self.snippet else self.message
+
+
+@dataclass(frozen=True, slots=True)
+class MissingReplicas:
+    """What the status of a controller says about the items that it has not created."""
+
+    owners: tuple[str, ...]
+    """As in `Item.owners`."""
+    reason: str
+    created: int
+    wanted: int
+    labels: Mapping[str, str] = field(default_factory=dict, metadata=PSEUDONYM)
+    """The controller's own labels, which are usually those of its Pods."""
+    message: str = field(default="", metadata=OMITTED)
+    """The API server's refusal, if the controller reports it."""

@@ -1,0 +1,160 @@
+"""Causes that a cluster in a file shows: which Nodes count, whole requests, and what waits without being Pending."""
+
+import json
+
+import pytest
+
+from testkit.builders import metadata
+from testkit.pods import node_json, pod_json
+from testkit.remedies import CONTROL_PLANE
+from tests.unit.cli.asking import Cluster
+
+CONTROL = node_json("control", cpu="64", taints=[CONTROL_PLANE])
+FULL = [node_json("n1"), pod_json("old", cpu="2", on="n1")]
+REFUSAL = {"type": "ReplicaFailure", "status": "True", "message": "exceeded quota: compute"}
+
+
+def tainted(key, effect="NoSchedule", **more):
+    return node_json("n1", taints=[{"key": key, "effect": effect, **more}])
+
+
+def controller(kind, spec, status, name="web", **labels):
+    version = "batch/v1" if kind == "Job" else "apps/v1"
+    meta = metadata(name, "ns", f"{kind}/{name}", 1, labels=labels)
+    spec = {"selector": {"matchLabels": {"app": "web"}}} | spec
+    return {"apiVersion": version, "kind": kind, "metadata": meta, "spec": spec, "status": status}
+
+
+def replica(name, **spec):
+    pod = pod_json(name, **spec)
+    pod["metadata"]["ownerReferences"] = [{"kind": "Job", "name": "web", "controller": True}]
+    return pod
+
+
+def starting(field, *states):
+    statuses = [{"name": f"c{number}", "state": state} for number, state in enumerate(states)]
+    return pod_json("p", on="n1", phase="Pending", status={field: statuses})
+
+
+@pytest.mark.parametrize(
+    ("objects", "want_reason", "want_kinds"),
+    [
+        pytest.param([tainted("team", value="1")], "UntoleratedTaint", ["TOLERATION"], id="dedicated"),
+        pytest.param(
+            [tainted("node.kubernetes.io/unreachable", "NoExecute")],
+            "NodeUnhealthy",
+            ["REPAIR", "ADD"],
+            id="unreachable",
+        ),
+        pytest.param(
+            [tainted("node.kubernetes.io/memory-pressure")], "NodeUnhealthy", ["REPAIR", "ADD"], id="pressure"
+        ),
+        pytest.param(
+            [tainted("node.kubernetes.io/unschedulable")], "NodeUnschedulable", ["UNCORDON", "ADD"], id="cordon"
+        ),
+        pytest.param([tainted("ToBeDeletedByClusterAutoscaler")], "NodeInTransition", ["ADD"], id="scale-down"),
+        pytest.param([tainted("node.cilium.io/agent-not-ready")], "NodeInTransition", ["ADD"], id="starting"),
+        pytest.param([tainted("CriticalAddonsOnly")], "ControlPlaneOnly", [], id="system-pool"),
+        pytest.param(FULL, "InsufficientCapacity", ["ADD"], id="full"),
+    ],
+)
+def test_only_a_dedicated_taint_is_to_be_tolerated(tmp_path, objects, want_reason, want_kinds):
+    answer = json.loads(Cluster(tmp_path, CONTROL, *objects, pod_json("p")).ask("why", "pod/p", "-o", "json").stdout)
+    kinds = [remedy["kind"].removeprefix("REMEDY_KIND_") for remedy in answer.get("remedies", ())]
+    assert (answer["cause"]["reason"], kinds) == (want_reason, want_kinds)
+    assert len(answer.get("wouldFitIf", ())) == len(kinds)
+
+
+def test_a_toleration_is_valid_yaml_on_the_page_too(tmp_path):
+    cluster = Cluster(tmp_path, tainted("team", value="true"), pod_json("p"))
+    assert '\n  {key: team, operator: Equal, value: "true", effect: NoSchedule}\n' in cluster.ask("why", "pod/p").stdout
+    page = cluster.ask("explain", "pod/p", "--html").stdout
+    assert "pod/p is Pending: it does not tolerate the taint of the only Node." in page
+    assert "<code>{key: team, operator: Equal" in page
+
+
+@pytest.mark.parametrize("subject", ["pod/a", "job/web", "-A"])
+def test_a_remedy_is_for_all_replicas(tmp_path, subject):
+    """The terminating Pod makes room for only two of the five."""
+    cluster = Cluster(
+        tmp_path, node_json(), pod_json("old", cpu="2", on="n1", terminating=True), *map(replica, "abcde")
+    )
+    text = cluster.ask("why", subject).stdout
+    assert "All 5 Pods would fit with 3 more Nodes like n1." in text
+    assert "terminating" not in text
+
+
+def test_a_manifest_gets_a_remedy_for_all_replicas(tmp_path):
+    template = {"metadata": {"labels": {"app": "web"}}, "spec": pod_json()["spec"]}
+    manifest = controller("Deployment", {"replicas": 9, "template": template}, {})
+    lines = Cluster(tmp_path, CONTROL, node_json()).ask("why", "-f", "-", text=json.dumps(manifest)).stdout.splitlines()
+    assert "2 of 9 fit; the next does not: it needs 1 cpu" in lines[0]
+    assert lines[-3:-1] == [
+        "All 9 Pods would fit with 4 more Nodes like n1.",
+        "Or with requests of at most 222m cpu per Pod.",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("pod", "want"),
+    [
+        pytest.param(
+            starting(
+                "initContainerStatuses", {"running": {}}, {"running": {}}, {"waiting": {"reason": "PodInitializing"}}
+            ),
+            "its init container c1 has not finished",
+            id="init-after-a-sidecar",
+        ),
+        pytest.param(
+            starting("containerStatuses", {"running": {}}, {"waiting": {"reason": "ErrImagePull", "message": 7}}),
+            "its container c1 is in ErrImagePull",
+            id="second-container",
+        ),
+        pytest.param(pod_json("p", on="n9", phase="Pending"), "n9, which does not exist", id="node-gone"),
+    ],
+)
+def test_a_bound_pod_shows_what_it_waits_for(tmp_path, pod, want):
+    assert want in Cluster(tmp_path, node_json(), pod).ask("why", "pod/p").stdout.splitlines()[0]
+
+
+@pytest.mark.parametrize(
+    ("workload", "want"),
+    [
+        pytest.param(
+            controller(
+                "ReplicaSet",
+                {"replicas": 4},
+                {"replicas": 1, "conditions": [REFUSAL]},
+                "web-5d",
+                **{"pod-template-hash": "5d"},
+            ),
+            "deployment/web lacks 3 of 4 Pods: the API server refuses them: exceeded quota: compute.",
+            id="refused",
+        ),
+        pytest.param(
+            controller("Job", {"suspend": True}, {}), "job/web lacks 1 of 1 Pod: it is suspended.", id="suspended"
+        ),
+        pytest.param(
+            controller("StatefulSet", {"replicas": 3}, {"replicas": 1, "readyReplicas": 1}),
+            "statefulset/web lacks 2 of 3 Pods: they have not been created.",
+            id="not-created",
+        ),
+        pytest.param(controller("StatefulSet", {"replicas": 3}, {"replicas": 1}), "", id="one-after-another"),
+        pytest.param(controller("ReplicaSet", {"replicas": 2}, {"replicas": 2}), "", id="complete"),
+        pytest.param(controller("Job", {}, {"startTime": "t", "succeeded": 1}), "", id="succeeded"),
+        pytest.param(controller("Job", {}, {"startTime": "t", "failed": 1}), "", id="backing-off"),
+    ],
+)
+def test_missing_replicas_are_no_all_clear(tmp_path, workload, want):
+    cluster = Cluster(tmp_path, *FULL, workload)
+    result = cluster.ask("why", "--exit-code")
+    assert result.stdout.startswith(want or "Nothing is Pending")
+    assert result.exit_code == (3 if want else 0)
+    assert cluster.ask("why", "-l", "app=other", "--exit-code").exit_code == 0
+
+
+def test_a_deferred_resize_is_listed_but_is_not_pending(tmp_path):
+    condition = {"type": "PodResizePending", "status": "True", "reason": "Deferred"}
+    cluster = Cluster(tmp_path, node_json(), pod_json("p", on="n1", status={"conditions": [condition]}))
+    result = cluster.ask("why", "--exit-code")
+    assert (result.stdout, result.exit_code) == ("pod/p is Running: its resize on n1 is deferred.\n", 0)
