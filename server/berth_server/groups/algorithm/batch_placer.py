@@ -64,6 +64,7 @@ class BatchPlacer:
         keys = self._current(shape)
         best = keys[0].reshape(-1, self._width)
         cells = best.argmin(axis=1) + self._starts
+        # Each later part of the key breaks the ties that the earlier ones left.
         for part in keys[1:]:
             best = np.where(best == best.take(cells)[:, np.newaxis], part.reshape(best.shape), INFEASIBLE)
             cells = best.argmin(axis=1) + self._starts
@@ -78,6 +79,7 @@ class BatchPlacer:
         cells = cells[np.lexsort((cells, *keys[::-1], cells // self._width))]
         lines = cells // self._width
         offers = np.bincount(lines, minlength=len(self._starts))
+        # The offers are sorted by domain, so an offer's turn is its distance from the first offer of its domain.
         turns = np.arange(len(cells)) - (offers.cumsum() - offers)[lines]
         taken = turns < count
         chosen = np.full((len(self._starts), count), NO_ROW, np.intp)
@@ -97,6 +99,7 @@ class BatchPlacer:
         """
         saved = [(array, array.copy()) for array in shape.scratch]
         cells, keys = np.arange(len(self._rows)), self._current(shape)
+        # Each line keeps its `count` best keys so far on the left, and receives the new offers on the right.
         best = np.full((len(self._starts), count + self._width), INFEASIBLE - 1, np.int64)
         all_cells, all_keys = [], []
         for _ in range(count):
@@ -112,6 +115,7 @@ class BatchPlacer:
             await self._context.pause()
             shape.add(self._rows[cells])
             keys = _worse(keys, shape.keys(self._rows[cells]))
+        # Offers are only bids. `_many` adds the usage of those that win.
         for array, before in saved:
             array[:] = before
         cells, keys = np.concatenate(all_cells), np.concatenate(all_keys, axis=1)
@@ -131,6 +135,7 @@ class BatchPlacer:
         cells = np.flatnonzero(self._rows != NO_ROW)
         found = shape.keys(self._rows[cells])
         feasible = cells[found[0] != INFEASIBLE]
+        # A scaled score depends on the other rows, so it can be left out only if it is equal within each domain.
         for raw in shape.scaled(self._rows[feasible]):
             if np.diff(raw)[np.diff(feasible // self._width) == 0].any():
                 raise IncomparableError

@@ -33,6 +33,7 @@ def classify(members: Sequence[Item], *, by_labels: bool) -> list[list[Item]]:
     found: dict[Hashable, list[list[Item]]] = {}
     for item in members:
         labels = frozenset(item.labels.items()) if by_labels else None
+        # Specs are slow to compare, so a cheap key sorts the members first. Missing an equal class only costs time.
         known = found.setdefault((item.pool, item.requests, item.nominated, labels), [])
         alike = next((each for each in known[-_COMPARED:] if each[0].spec == item.spec), None)
         if alike is None:
@@ -73,6 +74,7 @@ def passing(cycle: Cycle, *, is_monotone: bool) -> Mask:
 async def possible(context: PlacementContext, group: Tree, places: Sequence[Region]) -> list[Region]:
     """Return the places in which counting does not rule out the group's minimum. Raises PluginError."""
     members = [item for leaf in leaves(group) for item in leaf.pending]
+    # Capacity that is held for a member is free for that member alone, so a count for its class would be too low.
     if any(map(context.has_own_place, members)):
         return list(places)
     is_monotone = all(context.is_independent(item) for item in members)
@@ -102,6 +104,7 @@ class _Counter:
         """Return whether the group may reach its minimum, for each place."""
         if isinstance(group, Leaf):
             return await self._most(group) >= group.needed
+        # Each child is counted as if it were alone. Siblings can only lower the true number, so this stays a bound.
         children = [await self.possible(child) for child in group.children]
         enough: Mask = sum(children, np.zeros(len(self._places), np.int64)) >= group.minimum
         return enough
@@ -123,6 +126,8 @@ class _Counter:
                 known = exclusions.setdefault((layout, rule, key), _Exclusion(cycle.item, room > 0))
                 known.rows |= room > 0
                 known.fitting.append(fitting)
+        # Each exclusion gives a bound of its own: its members count once for each domain, and all others in full.
+        # Exclusions may share members, so their reductions do not add up. The smallest bound holds.
         most = total
         for (layout, _, key), exclusion in exclusions.items():
             view = self._context.trial.view(exclusion.item)
@@ -137,6 +142,7 @@ class _Counter:
             return self._sums(lines, exclusion.rows.astype(np.int64))
         domains = view.domains(key)
         labelled = np.flatnonzero(exclusion.rows & domains.present)
+        # Only the first row of each pair of place and domain gets a seat, so the sum over a place counts its domains.
         _, first = np.unique(lines[labelled] * len(domains.values) + domains.codes[labelled], return_index=True)
         seats = (exclusion.rows & ~domains.present) * unlimited
         seats[labelled[first]] = 1

@@ -36,6 +36,7 @@ class CountingEvaluator:
         """See DomainEvaluator."""
         subject, leaf, cycle = self._subject, self._subject.leaf, self._shape.cycle
         size, everywhere = len(cycle.view.columns), np.concatenate(list(subject.places.values()))
+        # A gang that is tied to one rack needs only a few rows of a large pool.
         where = np.sort(everywhere) if len(everywhere) * _FEW < size else ALL
         takes, codes = np.zeros(size, np.int64), np.zeros(size, np.uint8)
         takes[where] = room(subject.shapes, where)
@@ -83,6 +84,8 @@ def room(shapes: Shapes, rows: Rows | slice) -> Int64s:
     shapes.reset()
     likely = copies(shapes.distinct[0].cycle, len(shapes.of_member))[rows]
     low, high = np.zeros(len(likely), np.int64), np.full(len(likely), len(shapes.of_member), np.int64)
+    # `low` members are known to fit on each row, and more than `high` do not. Usually capacity alone decides, and the
+    # first two probes settle the row. The third settles rows that take one member, as with a host port.
     probes = iter((likely, likely + 1, 2))
     while (unsettled := low < high).any():
         middle = np.minimum(np.maximum(next(probes, (low + high + 1) // 2), low + 1), high)

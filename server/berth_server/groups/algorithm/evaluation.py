@@ -57,6 +57,7 @@ async def evaluate(
         if search and outcome.verdict is OutcomeCode.UNSCHEDULABLE:
             found = await search_for(context, root, evaluation.possible.get(id(root)))
             if isinstance(found, Outcome):
+                # The search stops at the minimum and leaves it in the trial, so a greedy pass can add the surplus.
                 outcome = merged(found, await evaluation.group(remainder(found), (), keep=False))
             else:
                 outcome = replace(outcome, search=found)
@@ -111,6 +112,7 @@ class _Evaluation:
             return failed(group, NOWHERE)
         taken = await self._in_all_places(group, places) if isinstance(group, Leaf) else None
         if taken is None:
+            # A composite, or members that affect each other's filters, must be tried in the trial, place by place.
             if not group.key:
                 return await self._within(group, region)
             taken = await self._taken(group, await self._one_by_one(group, places), len(places))
@@ -150,10 +152,12 @@ class _Evaluation:
         members = [item for leaf in leaves(group) for item in leaf.pending]
         left = self.possible[id(group)] = await possible(self._context, group, places)
         ranked = await best_first(self._context, members, left, is_whole=is_all_or_nothing(group))
+        # Explanations are costly, and only those of the first place are reported.
         self.has_skipped, quiet = True, _Evaluation(self._context, unexplained, skip=True)
         found: dict[Region, tuple[Outcome, Load]] = {}
         for place in ranked or left:
             outcome, _ = found[place] = await quiet._tentative(group, place)
+            # The ranking assumes that all members fit. Once that is true of a place, no later one can score higher.
             is_complete = outcome.fits and outcome.found == len(members)
             if ranked and is_complete and not self._context.count_refused(outcome.placed):
                 break
@@ -172,6 +176,7 @@ class _Evaluation:
 
     async def _undo(self, mark: int) -> None:
         trial = self._context.trial
+        # Undoing a gang of thousands at once would stall the event loop.
         while trial.mark() > mark:
             trial.undo(max(trial.mark() - CHUNK, mark))
             await self._context.pause()
@@ -218,6 +223,7 @@ class _Evaluation:
         for child in group.children:
             if so_far is Prospect.HOPELESS:
                 break
+            # No sibling follows the last child, and a composite with a key is undone after each place anyway.
             outcome = await self.group(child, region, keep=left > 1 or not group.key)
             children.append(outcome)
             left -= 1

@@ -63,6 +63,7 @@ async def search(context: PlacementContext, root: Tree, places: Sequence[Region]
     searcher = _Searcher(context, root)
     if searcher.is_trivial:
         return SearchEnd.NOT_NEEDED
+    # `_places` treats these two kinds of root specially, so the caller's places would be wrong for them.
     if places is None or is_unresolvable(root) or is_finished(root):
         places = await possible(context, root, _places(context, root, ()))
     try:
@@ -71,6 +72,7 @@ async def search(context: PlacementContext, root: Tree, places: Sequence[Region]
                 return _outcome(layout, placed)
     except _OutOfStepsError:
         return SearchEnd.OUT_OF_STEPS
+    # Every layout was tried. That is no proof if another choice of volumes or devices could have helped.
     return SearchEnd.NOT_PROVEN if searcher.has_assumed else SearchEnd.PROVEN
 
 
@@ -83,12 +85,16 @@ class _Searcher:
         self._steps = STEPS + 2 * len(members)
         self._is_monotone = all(context.is_independent(item) for item in members)
         """Whether placing a member can only take candidates away from the others, so that order does not matter."""
+        # Labels often differ in each Pod, as an index does. Comparing them would give every member its own class, and
+        # the search would try all their orders. So they count only if a term can select them.
         labels_matter = (
             not self._is_monotone
             or any(item.terms for item in members)
             or any(context.trial.view(item).bears_anywhere for item in {each.pool: each for each in members}.values())
         )
         self._alike = {leaf.name: classify(leaf.pending, by_labels=labels_matter) for leaf in leaves(root)}
+        # With two anti-affinity keys, one choice can block more candidates than another, so even equal members need
+        # the search.
         one_class = isinstance(root, Leaf) and len(self._alike[root.name]) == 1
         self.is_trivial = not members or (one_class and self._is_monotone and len(members[0].terms) <= 1)
         """Whether the first attempt was exact: no order or choice of candidates fits more of such members."""
@@ -105,11 +111,17 @@ class _Searcher:
                 self._step()
                 yield _Layout(group, place)
                 continue
+            # More children than the minimum can only make it harder. The surplus is added after the search.
             for chosen in combinations(group.children, group.minimum):
                 self._step()
                 yield from (_Layout(group, place, children) for children in self._product(chosen, place))
 
     def _product(self, groups: Sequence[Tree], region: Region) -> Iterator[tuple[_Layout, ...]]:
+        """Yield each combination of one layout for each group.
+
+        `itertools.product` would first list all layouts, and use up the budget before one is tried. Halving keeps the
+        recursion shallow for a composite with hundreds of children.
+        """
         if len(groups) == 1:
             yield from ((layout,) for layout in self.layouts(groups[0], _places(self._context, groups[0], region)))
             return
@@ -122,11 +134,14 @@ class _Searcher:
         classes = [_Class(leaf, at, each) for leaf, at in layout.leaves() for each in self._alike[leaf.name]]
         needed = {leaf.name: max(leaf.needed, 0) for leaf, _ in layout.leaves()}
         trial, seen = self._context.trial, set[Hashable]()
+        # The depth is the number of members, so the search keeps its own stack instead of recursing. `stack` has the
+        # untried moves at each depth, and `path` the moves taken, each with the trial's mark from before it.
         path: list[tuple[_Class, Placed, int]] = []
         stack = [await self._moves(classes, needed)]
         while stack and any(needed.values()):
             move = next(stack[-1], None)
             if move is None:
+                # This depth has no move left, so take back the move that led to it.
                 stack.pop()
                 if path:
                     last, _, mark = path.pop()
@@ -137,6 +152,7 @@ class _Searcher:
             chosen, candidate = move
             item = chosen.members[len(chosen.on)]
             chosen.on.append(candidate)
+            # Members of a class are interchangeable, so many orders lead to one state. A known state has failed.
             state = tuple(tuple(sorted(each.on)) for each in classes)
             if state in seen:
                 chosen.on.pop()
@@ -160,6 +176,7 @@ class _Searcher:
     async def _moves(self, classes: Sequence[_Class], needed: dict[str, int]) -> Iterator[_Move]:
         """Return the next moves, best first. Return none if counting shows that a leaf cannot reach its minimum."""
         options: list[tuple[tuple[int, int], _Class, list[str]]] = []
+        # For each leaf: how many members could still fit at most, beyond those that it needs.
         slack = {name: -count for name, count in needed.items()}
         for each in classes:
             left = len(each.members) - len(each.on)
@@ -170,6 +187,7 @@ class _Searcher:
             cycle = self._context.cycle(each.members[len(each.on)])
             rows = self._context.rows(cycle.view, each.region)
             feasible = rows[cycle.filter(rows) == 0]
+            # With affinity or spread, a later member can make a rejected row feasible, so the bound must include it.
             usable = feasible if self._is_monotone else rows[passing(cycle, is_monotone=False)[rows]]
             slack[each.leaf.name] += min(left, int(copies(cycle, left)[usable].sum()))
             if len(feasible):
@@ -178,6 +196,7 @@ class _Searcher:
                 options.append(((len(feasible), -size), each, best_first))
         if min(slack.values(), default=0) < 0:
             return iter(())
+        # The class with the fewest candidates fails soonest, which cuts off the most. Small members fill gaps later.
         options.sort(key=lambda option: option[0])
         # If order does not matter, it suffices to branch on one class whose leaf has no member to spare.
         required = [option for option in options if self._is_monotone and not slack[option[1].leaf.name]]
@@ -195,6 +214,7 @@ def _places(context: PlacementContext, group: Tree, region: Region) -> list[Regi
 
 
 def _outcome(layout: _Layout, placed: Sequence[Placed]) -> Outcome:
+    """Describe a solved layout as the first attempt would have, so that callers need not tell the two apart."""
     ours = {id(item) for leaf, _ in layout.leaves() for item in leaf.pending}
     placed = tuple(each for each in placed if id(each.item) in ours)
     chosen = {id(child.group): _outcome(child, placed) for child in layout.children}

@@ -27,12 +27,14 @@ async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, ex
     if first.prospect is Prospect.ENOUGH or not first.refused or not any(each.assumed for each in first.placed):
         return first
     context.trial.undo(mark)
+    # A claim is shared if a member that was refused would use it too. Evaluating that member alone reveals its claims.
     refused = first.refused[0].item
     somewhere = _best_first(context, refused, region)[:1]
     shared = {each.claim for uid in somewhere for each in _assumed(context, refused, uid)}
     chooser = next((each for each in first.placed if _choice(each.assumed, shared)), None)
     if chooser is None:
         return first
+    # The chooser goes first, so that its candidate decides the claim. Candidates that give the same choice are skipped.
     reordered = replace(leaf, pending=(chooser.item, *(each for each in leaf.pending if each is not chooser.item)))
     tried, steps = {(), _choice(chooser.assumed, shared)}, STEPS + 2 * len(leaf.pending)
     for uid in _best_first(context, chooser.item, region):
