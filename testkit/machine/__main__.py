@@ -11,6 +11,7 @@ from typing import Final
 from testkit.machine import histories
 from testkit.machine.claims.machine import ClaimsMachine
 from testkit.machine.declared import DeclaredMachine
+from testkit.machine.holds.machine import HoldsMachine
 from testkit.machine.machine import PlacementMachine
 from testkit.machine.preemption.machine import PreemptionMachine
 from testkit.machine.process import HASH_SEED
@@ -20,6 +21,7 @@ MACHINES: Final = {
     "preemption": PreemptionMachine,
     "claims": ClaimsMachine,
     "declared": DeclaredMachine,
+    "holds": HoldsMachine,
 }
 BATCH: Final = 250
 """Histories per Hypothesis run. Limited because Hypothesis keeps every example in memory."""

@@ -19,7 +19,7 @@ _VIOLATION: Final = re.compile(r"history (\d+): ([A-Z]+: .*)")
 def machine_of(patch: Path) -> str:
     """Return the flag that selects the state machine for a mutant."""
     prefix = patch.stem.partition("-")[0]
-    return f"--machine={prefix if prefix in ('preemption', 'claims') else 'placement'}"
+    return f"--machine={prefix if prefix in ('preemption', 'claims', 'holds') else 'placement'}"
 
 
 def attack(patch: Path) -> tuple[str, str]:
