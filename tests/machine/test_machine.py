@@ -55,6 +55,16 @@ def test_no_history_of_preemptions_violates_an_invariant(histories: range) -> No
     assert [event for event in events if not re.search(rf"{event} \| [1-9]", ran.stdout)] == []
 
 
+@pytest.mark.parametrize("histories", [range(2), pytest.param(range(2, 60), marks=pytest.mark.slow)], ids=span)
+def test_no_history_of_holds_breaks_a_promise(histories: range) -> None:
+    """With all features at once, the owner of every sort of hold runs in the end, and no preemptor evicts twice."""
+    ran = run_machine("--machine=holds", span(histories))
+    assert ran.returncode == 0, ran.stderr
+    events = ["kept after a preemption", "kept after a failed write", "kept after a standing reservation"]
+    events += ["preemptions by Pods", "preemptions by PodGroups"]
+    assert len(histories) < 10 or [event for event in events if event not in ran.stdout] == []
+
+
 @pytest.mark.parametrize("histories", [range(10), pytest.param(range(10, 210), marks=pytest.mark.slow)], ids=span)
 def test_no_history_of_claims_violates_an_invariant(histories: range) -> None:
     """Pods and gangs wait for their claims, and PreBind succeeds, fails and is interrupted."""

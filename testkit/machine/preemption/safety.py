@@ -4,7 +4,7 @@ VICTIM   Only a chosen Pod of lower priority is deleted, after its preemptor's n
 VAIN     With the victims gone, the preemptor fits in the server's view. It still waits when the first is deleted.
 WHOLE    A unit of mode `all` is chosen whole. `liveness` checks that it is evicted whole.
 HELD     No Pod of equal or lower priority gets the capacity that is being freed.
-AGAIN    A preemptor does not evict again while its victims terminate.
+AGAIN    A preemptor does not plan again while its victims terminate.
 BOUNDED  The evictions stay within the limits on repeats and on the rate.
 """
 
@@ -123,9 +123,12 @@ class PreemptionSafety:
                 self._fits(new, {*new.victims, *self._replica.service.preemption._departures.evicting}),
                 "VAIN: it does not fit",
             )
+        # A second plan mostly finds the first one's victims terminating, and so names none. It is wrong all the same.
+        earlier = (each for each in self._own if each.subject == new.subject)
+        self._assert(not any(map(self._awaits, earlier)), f"AGAIN: {new.subject} preempts while its victims terminate")
         if new.victims:
             self._coverage["preemptions by gangs" if new.subject not in new.seats else "preemptions by Pods"] += 1
-            self._check_again(new)
+            self._check_bounds(new)
         for each in self._audit.decided:
             each.is_excused |= each.priority < new.priority or each.subject == new.subject
         new.is_excused = self._is_behind()
@@ -163,9 +166,8 @@ class PreemptionSafety:
             if self._now() < decided.at + self._config.termination_timeout and uid in self._begun
         )
 
-    def _check_again(self, new: Decided) -> None:
+    def _check_bounds(self, new: Decided) -> None:
         earlier = [each for each in self._own if each.subject == new.subject]
-        self._assert(not any(map(self._awaits, earlier)), f"AGAIN: {new.subject} preempts while its victims terminate")
         view = self._view()
         if earlier and not any(node_of(view[uid]) for each in earlier for uid in each.seats if uid in view):
             doublings = log2(1 + (self._now() - earlier[0].at) / self._config.repeat_pause)

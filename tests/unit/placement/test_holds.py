@@ -8,8 +8,10 @@ from berth_server.config.queue import QueueConfig
 from berth_server.state.holds import RetryHold
 from testkit.builders import Json
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
+from testkit.group_objects import member_pod, pod_group
 from testkit.harness import Harness
 from testkit.pods import claim_json, class_json, node_json, node_of, pod_json, stage, storage_json
+from testkit.preempting import Preempting
 from testkit.volumes import HOSTNAME, STATIC, capacity_report, free_volume, mounts, reporting_driver, waiting_claim
 
 WEB = {"app": "web"}
@@ -141,3 +143,27 @@ async def test_an_owner_that_waits_for_devices_has_no_expected_start_and_takes_t
         await harness.advance(5)
         await harness.drive()
     assert (node_of(harness, "owner"), node_of(harness, "rival")) == ("n1", "")
+
+
+@pytest.mark.parametrize("nodes", [["n1", "n1"], ["n1", "n2"]], ids=["one Node", "two Nodes"])
+@pytest.mark.parametrize("late", ["v0", "v1"])
+async def test_a_gang_waits_for_the_devices_of_its_last_victim(nodes, late):
+    """The claim of one victim outlasts it, so one member fits already and the other does not."""
+    things = [device_class(), pod_group("g", 2, priority=5)]
+    for name in sorted(set(nodes)):
+        things += [node_json(name), device_slice(name, nodes.count(name))]
+    for number, node in enumerate(nodes):
+        victim = pod_json(f"v{number}", on=node, resourceClaims=uses(f"v{number}"))
+        claim = allocated(device_claim(f"v{number}"), node, [f"d{nodes[:number].count(node)}"], [victim])
+        member = member_pod(f"m{number}", priority=5, resourceClaims=uses(f"m{number}"))
+        things += [victim, claim, member, device_claim(f"m{number}")]
+    harness = await Preempting(*things).start()
+    await harness.run_for(1)
+    await harness.delete("ResourceClaim", "v0" if late == "v1" else "v1")
+    await harness.terminate("v0", "v1")
+    await harness.run_for(3)
+    assert sorted(map(harness.nominated, ("m0", "m1"))) == nodes
+    await harness.delete("ResourceClaim", late)
+    await harness.run_for(12, 2)
+    assert sorted(node_of(harness, name) for name in ("m0", "m1")) == nodes
+    await harness.service.stop()

@@ -13,7 +13,7 @@ from berth_server.api.decisions import Basis, Placement, Preempted, RecordedVict
 from berth_server.api.ports import ObjectRef
 from berth_server.api.results import Diagnosis
 from berth_server.config.preemption import PreemptionConfig
-from berth_server.framework.contracts import Lifted, PluginError
+from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import Rejected, refilter
 from berth_server.groups.model.assembly import MAX_DEPTH, ReadyTree, members_below
 from berth_server.groups.model.outcome import Placed
@@ -142,7 +142,7 @@ class DefaultPreemption:
         """See PostFilter."""
         async with self._lock:
             self.resume()
-            verdict = self._waits(request) or await self._preempt(request)
+            verdict = await self._waits(request) or await self._preempt(request)
         if verdict is None:
             return PostFilterResult()
         ongoing = self.actuator.ongoing.get(subject_of(request.preemptor).uid)
@@ -150,7 +150,7 @@ class DefaultPreemption:
 
     # --- eligibility ----------------------------------------------------------------------------------------------
 
-    def _waits(self, request: PostFilterRequest) -> _Ending | None:
+    async def _waits(self, request: PostFilterRequest) -> _Ending | None:
         """Return a verdict if the preemptor must wait for earlier victims. Otherwise end its earlier preemption."""
         preemptor = request.preemptor
         ongoing = self.actuator.ongoing.get(subject_of(preemptor).uid)
@@ -159,10 +159,12 @@ class DefaultPreemption:
         if ongoing is None:
             return None
         waiting = [each for each in ongoing.plan.placed if each.item.uid in ongoing.waiting]
-        lifted = self._lifted(waiting[0], request.profile)
-        if isinstance(preemptor, Item) and lifted is None:
+        is_draining = ongoing.is_writing or bool(ongoing.awaited)
+        if isinstance(preemptor, Item) and self._is_unresolvable(waiting[0], request.profile):
             self.actuator.end(ongoing, "its nominated place no longer accepts it", "cancelled")
-        elif not (ongoing.is_writing or ongoing.awaited or lifted is Lifted.LATER):
+        elif not (
+            is_draining or await self._validator.lingers(preemptor, ongoing.plan, request.profile, request.pause)
+        ):
             self.actuator.end(ongoing, "the freed capacity did not make it fit")
         elif isinstance(preemptor, Item):
             return _Ending("not eligible due to a terminating pod on the nominated node.", own=True)
@@ -183,14 +185,14 @@ class DefaultPreemption:
         awaited = tuple(state.items[uid] for uid in sorted(self._departures.on(member.candidate for member in placed)))
         return Preemption(priority, placed, (), awaited, Cost(0, NO_PRIORITY, 0), ()) if awaited else None
 
-    def _lifted(self, placed: Placed, profile: str) -> Lifted | None:
-        """Return when evictions lift the rejection of a member on its nominated candidate, or None if they do not."""
+    def _is_unresolvable(self, placed: Placed, profile: str) -> bool:
+        """Whether a member's nominated candidate rejects it for a reason that no eviction lifts."""
         cycle = self._reader.new_cycle(self._reader.state.items.get(placed.item.uid, placed.item), profile)
         try:
             why = refilter(cycle, placed.candidate)
         except PluginError:
-            return Lifted.AT_ONCE
-        return cycle.profile.resolvable.get(why.code) if isinstance(why, Rejected) else Lifted.AT_ONCE
+            return False
+        return isinstance(why, Rejected) and why.code not in cycle.profile.resolvable
 
     def _has_lower_priority(self, request: PostFilterRequest) -> bool:
         """Whether a victim may exist at all. Most failed attempts end here, without a search and without a message."""

@@ -117,17 +117,31 @@ class Validator:
     async def lost_place(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause) -> str:
         """Return why the members that wait for their victims will not fit after all, or "" if they will."""
         state = self.reader.state
-        items = (state.items.get(member.item.uid) for member in plan.placed)
-        waiting = [
-            Placed(item, member.candidate)
-            for item, member in zip(items, plan.placed, strict=True)
-            if item is not None and is_waiting(item) and item.uid not in state.holds
-        ]
+        waiting = self._still_waiting(plan)
         # The volumes and devices of a victim that has gone are released later, and no trial can show that.
         expected = (state.items.get(item.uid) for item in (*plan.items, *plan.awaited))
         has_departures = not all(item is not None and item.holds_capacity for item in expected)
         gone = self.gone(preemptor, plan) - self.departures.stuck
         return await misfit(self.reader, profile, waiting, gone, pause, is_patient=has_departures)
+
+    async def lingers(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause) -> bool:
+        """Whether the members are kept out only by what victims release after they have gone, such as devices.
+
+        The members are checked together, because the first ones may fit while the last one still waits.
+        """
+        waiting, gone = self._still_waiting(plan), self.gone(preemptor, plan) - self.departures.stuck
+        if not await misfit(self.reader, profile, waiting, gone, pause):
+            return False
+        return not await misfit(self.reader, profile, waiting, gone, pause, is_patient=True)
+
+    def _still_waiting(self, plan: Preemption) -> list[Placed]:
+        state = self.reader.state
+        items = (state.items.get(member.item.uid) for member in plan.placed)
+        return [
+            Placed(item, member.candidate)
+            for item, member in zip(items, plan.placed, strict=True)
+            if item is not None and is_waiting(item) and item.uid not in state.holds
+        ]
 
     async def _has_same_needs(self, then: ReadyTree, plan: Preemption, pause: Pause) -> bool:
         """Whether the plan's members still bring each group as close to its minimum as they did."""
