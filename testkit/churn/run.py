@@ -12,7 +12,9 @@ from typing import Final
 from testkit.churn import site, workloads
 from testkit.churn.checker.checking import Checker
 from testkit.churn.checker.feed import changes
+from testkit.churn.checker.gangs import PartlyBoundGangs
 from testkit.churn.checker.liveness import waiting_in_vain
+from testkit.churn.checker.outcomes import BOUND, LOST, Outcomes
 from testkit.churn.client import Client
 from testkit.churn.faults import OF_BERTH, PATIENCE, REVIEWED, Faults
 from testkit.churn.replicas import Replicas
@@ -32,6 +34,8 @@ from testkit.oracle.pods.world import labels
 CONTROLLERS: Final = ("deployment", "replicaset", "statefulset", "job", "disruption", "garbage-collector")
 GATES: Final = ("--feature-gates=GenericWorkload=true",)
 """Without this gate, the controller manager makes no device claims for the members of a gang."""
+_LEAST_BOUND: Final = 0.95
+"""The share of the preemptors that must be bound, among those that no higher priority displaces."""
 _QUIET_SECONDS: Final = 3
 """Nothing may fit for this long, so that the controllers have made the Pods and claims that were still to come."""
 
@@ -51,24 +55,36 @@ class Report:
         return "\n".join([f"Churn with seed {self.seed} {verdict} after {self.seconds:.0f} s", *counts, *self.problems])
 
 
-async def churn(binaries: Binaries, folder: Path, seconds: float, seed: int) -> Report:
+async def churn(binaries: Binaries, folder: Path, seconds: float, seed: int, *, has_faults: bool = True) -> Report:
     """Churn for at least `seconds`, and until every fault and milestone has happened. `folder` gets the logs.
 
-    The first violation ends the run. Call on the main thread.
+    The first violation ends the run. Without faults, preemptions and gangs must also succeed. Call on the main thread.
     """
     report, began = Report(seed), time.monotonic()
     flags = (*scheduling_flags("PodGroupProtection"), *JSON_STORAGE)
     with running(binaries, folder, folder / "none", flags=flags) as cluster:
-        run = _Run(cluster, seed)
+        run = _Run(cluster, seed, has_faults=has_faults)
         try:
             with controlling(cluster, *CONTROLLERS, *VOLUMES, *DEVICES, flags=GATES), closing(run.replicas):
                 await run.play(seconds)
         except* AssertionError as failures:
             report.problems += _sentences(failures)
     report.seconds = time.monotonic() - began
-    report.counts = {**run.checker.counts, **run.faults.counts, "replicas started": run.replicas.started}
+    report.counts = {**run.checker.counts, "replicas started": run.replicas.started}
     report.problems += run.replicas.problems
+    if has_faults:
+        report.counts |= run.faults.counts
+    else:
+        _evaluate_outcomes(report, run)
     return report
+
+
+def _evaluate_outcomes(report: Report, run: "_Run") -> None:
+    preemptions, _ = run.outcomes.results()
+    report.counts |= {f"preemptors {result}": count for result, count in sorted(preemptions.items())}
+    if preemptions[BOUND] < _LEAST_BOUND * (preemptions[BOUND] + preemptions[LOST]):
+        report.problems.append(f"fewer than {_LEAST_BOUND:.0%} of the preemptors were bound")
+    report.problems += [f"gang {gang} stayed partly bound" for gang in run.partly_bound.late()]
 
 
 def _sentences(error: BaseException) -> list[str]:
@@ -80,10 +96,13 @@ def _sentences(error: BaseException) -> list[str]:
 class _Run:
     """Raises AssertionError for a violation, and for a wait in vain."""
 
-    def __init__(self, cluster: Cluster, seed: int) -> None:
+    def __init__(self, cluster: Cluster, seed: int, *, has_faults: bool) -> None:
         self._cluster = cluster
         self._seed = seed
+        self._has_faults = has_faults
         self.checker = Checker()
+        self.outcomes = Outcomes()
+        self.partly_bound = PartlyBoundGangs()
         self.replicas = Replicas(cluster)
         self.faults = Faults(cluster, self.replicas, self.checker, Random(f"faults {seed}"))
 
@@ -114,7 +133,10 @@ class _Run:
             tenants = workloads.Tenants(client, Random(f"workloads {self._seed}"))
             churning = start(tenants.churn())
             end = time.monotonic() + seconds
-            await self.faults.play(is_over=lambda: time.monotonic() > end)
+            if self._has_faults:
+                await self.faults.play(is_over=lambda: time.monotonic() > end)
+            else:
+                await asyncio.sleep(seconds)
             await self._reach_milestones()
             churning.cancel()
 
@@ -127,6 +149,9 @@ class _Run:
     async def _check(self) -> None:
         async with aclosing(changes(self._cluster.etcd_url)) as feed:
             async for revision, change in feed:
+                if not self._has_faults:
+                    self.outcomes.follow(revision, self.checker.state, change)
+                    self.partly_bound.follow(self.checker.state, change)
                 self.checker.check(revision, change)
                 lines = [f"{name}, at revision {at}: {sentence}" for at, name, sentence in self.checker.violations]
                 assert not lines, "\n".join(lines)

@@ -3,9 +3,10 @@
 import pytest
 
 from testkit.churn.checker.checking import Checker, invariants
+from testkit.churn.checker.gangs import START_SECONDS, PartlyBoundGangs
 from testkit.churn.checker.liveness import NO_PROVISIONER, SELECTED_NODE, waiting_in_vain
 from testkit.churn.checker.preemption import LEASE_NAME
-from testkit.churn.checker.state import Change, key_of
+from testkit.churn.checker.state import Change, State, key_of
 from testkit.cluster.realistic.plan import manifest
 from testkit.cluster.realistic.storage import csi, pinned
 from testkit.oracle.pods.world import HOST
@@ -278,3 +279,24 @@ def test_milestones_count_only_what_happened():
     victim = with_status(LOW, **VICTIM)
     history = [LOW, NOMINATED, victim, terminating(victim), gone(victim), *ALLOWED["whole gang"]]
     assert +replay(history).counts == {"Pods bound": 2, "gangs that reached their minimum": 1, "victims evicted": 1}
+
+
+@pytest.mark.parametrize(
+    ("in_time", "later", "want_late"),
+    [
+        pytest.param([on("a2", M2)], [], [], id="complete"),
+        pytest.param([], [on("a2", M2)], ["ns/g"], id="completed late"),
+        pytest.param([], [], ["ns/g"], id="never completed"),
+        pytest.param([terminating(gang(2))], [], [], id="deleted at once"),
+    ],
+)
+def test_a_gang_must_complete_its_start(in_time, later, want_late):
+    state, now = State(), [0.0]
+    gangs = PartlyBoundGangs(lambda: now[0])
+    for history in ([gang(2), M2, *bound("a1", M1), *in_time], later):
+        for raw in history:
+            change = Change(raw["kind"], state.get(raw["kind"], *key_of(raw)), raw)
+            gangs.follow(state, change)
+            state.apply(change)
+        now[0] += START_SECONDS + 1
+    assert gangs.late() == want_late

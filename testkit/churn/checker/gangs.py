@@ -1,11 +1,28 @@
 """Invariants of gangs. Each has a topology key, and its members request the same cpu."""
 
+import time
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from math import inf
+from typing import Final
 
-from testkit.churn.checker.state import Change, Key, State, domain_of, group_key, key_of, minimum_of, node_name, title
+from testkit.churn.checker.state import (
+    Change,
+    Key,
+    State,
+    domain_of,
+    group_key,
+    is_deleted,
+    key_of,
+    minimum_of,
+    node_name,
+    title,
+)
 from testkit.oracle.pods.requests import allocatable, asked
 from testkit.oracle.pods.world import Json, World
+
+START_SECONDS: Final = 10.0
+"""Without faults, a gang must reach its minimum within this time after its first bind."""
 
 
 def gang_in_one_domain(state: State, change: Change) -> Iterator[str]:
@@ -60,6 +77,32 @@ class GangStartsWithMinimum:
             for domain, nodes in state.domains(group).items():
                 if sum(_free_cpu(world, node) // asked(member, "cpu") for node in nodes) >= minimum:
                     self._had_capacity[gang].add(domain)
+
+
+class PartlyBoundGangs:
+    """Finds the gangs whose start was not completed. Members that are evicted or end later do not matter."""
+
+    def __init__(self, now: Callable[[], float] = time.monotonic) -> None:
+        self._now = now
+        self._binds: Counter[Key] = Counter()
+        self._began: dict[Key, float] = {}
+        self._ended: dict[Key, float] = {}
+        """When each gang reached its minimum, or was deleted."""
+
+    def follow(self, state: State, change: Change) -> None:
+        if change.is_bind and (group := state.group_of(change.after)):
+            gang = key_of(group)
+            self._binds[gang] += 1
+            self._began.setdefault(gang, self._now())
+            if self._binds[gang] >= minimum_of(group):
+                self._ended.setdefault(gang, self._now())
+        elif change.kind == "PodGroup" and is_deleted(change.after):
+            self._ended.setdefault(key_of(change.before), self._now())
+
+    def late(self) -> list[str]:
+        """Return the titles of the gangs that took, or have so far taken, longer than START_SECONDS."""
+        seconds = {gang: min(self._ended.get(gang, inf), self._now()) - began for gang, began in self._began.items()}
+        return ["/".join(gang) for gang in sorted(seconds) if seconds[gang] > START_SECONDS]
 
 
 def _free_cpu(world: World, node: Json) -> int:

@@ -82,6 +82,11 @@ class PreemptionSafety:
     def check(self) -> None:
         """Called after each step. An evaluation that pauses may act on a view that has changed meanwhile."""
         self._is_interleaved |= "evaluation" in self._replica._gates.closed
+        # A preemptor whose place is lost, to another scheduler's Pod or to one that never terminates, must plan again.
+        view, departures = self._view(), self._replica.service.preemption._departures
+        stuck = [(view[uid], node_of(view[uid])) for uid in departures.stuck if uid in view]
+        for decided in filter(self._awaits, self._own):
+            decided.is_excused = not self._fits(decided, {*decided.victims, *departures.evicting}, stuck)
 
     def _assert(self, holds: object, message: str) -> None:
         if not holds:
@@ -110,6 +115,9 @@ class PreemptionSafety:
             self._check_preemption(Decided(subject.uid, subject.priority, self._now(), seats, victims))
         elif not self._is_interleaved:
             self._check_held(subject, {each.uid: each.candidate for each in result.placements})
+        taken = {placement.candidate for placement in result.placements}
+        for lower in (decided for decided in self._own if decided.priority < subject.priority):
+            lower.is_excused |= not taken.isdisjoint(lower.seats.values())
         return self._record(subject, result, *more)
 
     def _check_preemption(self, new: Decided) -> None:
