@@ -114,7 +114,9 @@ class DefaultPreemption:
         """Return the effects of the preemptions in progress, which a new plan must allow for."""
         departures = self._departures
         evicting, pre_binding = frozenset(departures.evicting), self._reservations.pre_binding()
-        return InFlight(evicting, departures.spent(), self._protects, pre_binding, self._tainter.is_allowed)
+        return InFlight(
+            evicting, departures.spent(), self._protects, pre_binding, self._tainter.is_allowed, stuck=departures.stuck
+        )
 
     def _may_evict(self, kind: str) -> bool:
         self.resume()
@@ -233,7 +235,9 @@ class DefaultPreemption:
             plan = await planner.for_tree(preemptor, profile=profile, pause=pause)
         if isinstance(plan, NoPreemption):
             return self._no_plan(request, plan)
-        if plan.victims and (limited := self._limited(request)):
+        # A plan that takes over another's victims makes that one call them off, and must then evict them itself.
+        evicts = plan.victims or not self._departures.evicting.isdisjoint(item.uid for item in plan.awaited)
+        if evicts and (limited := self._limited(request)):
             return limited
         if refusal := await self._bind_check.objection(plan):
             return self._again(request, RECHECK_SECONDS, refusal, own=True)

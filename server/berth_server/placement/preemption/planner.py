@@ -244,7 +244,7 @@ class PreemptionPlanner:
 
         def can_await(item: Item) -> bool:
             is_overdue = item.gone_by is not None and now >= item.gone_by + config.termination_timeout * SECOND
-            return not is_overdue and self._seconds_to_go(item) <= limits.seconds
+            return not (is_overdue or item.uid in flight.stuck) and self._seconds_to_go(item) <= limits.seconds
 
         return VictimRules(
             blocking_keys=lambda placed, pending: kinds.of(pending).preemption.blocking_keys(placed, pending),

@@ -35,6 +35,8 @@ class InFlight:
     """The UIDs of the reserved items that wait for their claims. Those of lower priority give way if needed."""
     may_taint: bool = True
     """False while the API server refuses the taints of preemptions."""
+    stuck: AbstractSet[str] = frozenset()
+    """The UIDs of the terminating items that the server has given up on, whatever the wall clock says."""
 
 
 @dataclass(frozen=True, slots=True)
