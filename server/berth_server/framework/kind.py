@@ -25,6 +25,7 @@ from berth_server.objects.resources import Resource
 from berth_server.objects.writes import EvictionWrites, PatchObject, StatusPatch, Write
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows, View
+from berth_server.state.view_sources import Departed
 
 Seen = Item | Candidate | Related | None
 """The translation of a Kubernetes object, or None if the kind ignores the object."""
@@ -252,6 +253,10 @@ class KindPreemption(Protocol):
     def is_tied(self, item: Item) -> bool:
         """Whether an assigned item exists only for its candidate, so that no new candidate would take it."""
         return False
+
+    def departed(self, pending: Item, state: ClusterState) -> Departed:
+        """Return what a plan for the item may assume to be released soon, or None if it needs nothing of that sort."""
+        return None
 
     def tainting(self, candidate: Candidate, *, present: bool) -> PatchObject | None:
         """Return the write that adds or removes the taint of a preemption, or None if none is needed."""

@@ -21,7 +21,7 @@ from berth_server.state.occupancy import Place, Presence, presence_of
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.targets import Targets
 from berth_server.state.view import View
-from berth_server.state.view_sources import Overlay
+from berth_server.state.view_sources import Departed, Overlay
 
 if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
@@ -59,6 +59,7 @@ class Trial:
     __slots__ = (
         "_assumed",
         "_delta",
+        "_departed",
         "_evicted",
         "_generation",
         "_log",
@@ -69,9 +70,10 @@ class Trial:
         "_use",
     )
 
-    def __init__(self, state: ClusterState, without: Iterable[str] = ()) -> None:
+    def __init__(self, state: ClusterState, without: Iterable[str] = (), departed: Departed = None) -> None:
         """The trial starts without the items that have these UIDs; see `remove`."""
         self._state = state
+        self._departed = departed
         self._generation = state.generation
         self._placed, self._removed = _Layer(1), _Layer(-1)
         self._log: list[tuple[_Layer, Hashable, Presences | None, Assumptions]] = []
@@ -125,7 +127,7 @@ class Trial:
         """Return the view for a decision on `item`. It is valid until the next await or change of the trial."""
         view = self._state.view(item, self._uids)
         placed, removed = self._placed, self._removed
-        if not placed.items and not removed.items:
+        if not placed.items and not removed.items and self._departed is None:
             return view
         self._follow_state()
         own = placed.items.get(item.uid, _NOWHERE)
@@ -140,10 +142,8 @@ class Trial:
         shown.flags.writeable = False
         besides = {candidate: presence.target for candidate, presence in own.items()}
         targets = placed.targets.get((item.kind, item.namespace))
-        overlay = Overlay(
-            shown, targets, besides, placed.targets, removed.targets, is_removed, self._assumed, self._evicted
-        )
-        return view.with_overlay(overlay)
+        claims = self._assumed, self._evicted, self._departed
+        return view.with_overlay(Overlay(shown, targets, besides, placed.targets, removed.targets, is_removed, *claims))
 
     def _follow_state(self) -> None:
         """Catch up with the state, in which a removed item may have changed, moved or disappeared."""

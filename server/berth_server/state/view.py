@@ -35,7 +35,7 @@ from berth_server.state.placed_terms import PlacedTerms
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.row_counts import Having, Query, Selected, row_counts
 from berth_server.state.targets import Target, Targets
-from berth_server.state.view_sources import Overlay, SharedState
+from berth_server.state.view_sources import Departed, Overlay, SharedState
 
 Rows = NDArray[np.intp]
 _NO_TARGETS = Targets()
@@ -134,6 +134,11 @@ class View:
         in_fork = self._around.removed
         in_trial = _NONE_REMOVED if self._overlay is None else self._overlay.evicted
         return {**in_fork, **in_trial} if in_fork and in_trial else in_fork or in_trial
+
+    @property
+    def departed(self) -> Departed:
+        """What a trial assumes to be released."""
+        return None if self._overlay is None else self._overlay.departed
 
     def free(self) -> Int64s:
         """Return the capacity that is neither used nor held for nominated items, as int64[R, N]."""

@@ -37,6 +37,11 @@ class SharedState:
     removed: Mapping[str, Item | Group]
 
 
+Departed = frozenset[str] | None
+"""If not None, a what-if assumes that controllers have released what ended items have left: they have detached every
+unused volume, and freed the claims that name only the items with these UIDs."""
+
+
 @dataclass(frozen=True, slots=True)
 class Overlay:
     """What a trial changes in a view."""
@@ -57,3 +62,4 @@ class Overlay:
     """The assumptions of the trial's placements."""
     evicted: Mapping[str, Item]
     """See `View.removed`."""
+    departed: Departed

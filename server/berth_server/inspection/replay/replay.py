@@ -30,7 +30,7 @@ from berth_server.placement.cycle.diagnosis import summarize
 from berth_server.placement.cycle.rows import rejection_at
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.preemption.validity import misfit
+from berth_server.placement.preemption.validity import departed_for, misfit
 from berth_server.placement.service import PlacementService
 from berth_server.state.journal import Table
 
@@ -124,7 +124,8 @@ async def _check_preemption(service: PlacementService, decision: Decision, found
             return _refused(f"{each.name} does not have a lower priority")
     placed = [Placed(state.items[each.uid], each.candidate_uid) for each in found.nominations]
     gone = [*found.ignored, *(each.uid for each in found.victims)]
-    why = await misfit(service.reader, decision.profile, placed, gone, never)
+    departed = departed_for(service.reader, (member.item for member in placed))
+    why = await misfit(service.reader, decision.profile, placed, gone, never, departed)
     return _refused(why) if why else decision.result
 
 

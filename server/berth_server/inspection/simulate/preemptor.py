@@ -104,7 +104,7 @@ class Preemptor:
 
     def _without(self, plan: Preemption) -> PlacementContext:
         """Return a context without the victims, which stay in the fork until the placement is certain."""
-        trial = Trial(self._fork, without=(item.uid for item in (*plan.items, *plan.awaited)))
+        trial = Trial(self._fork, (item.uid for item in (*plan.items, *plan.awaited)), plan.departed)
         return PlacementContext(self._fork, self._engines, self._reader.kinds, trial, self._budget.check)
 
     async def _evict(self, step: StepResult, plan: Preemption) -> None:

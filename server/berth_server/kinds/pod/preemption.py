@@ -7,8 +7,9 @@ import msgspec
 from typing_extensions import override
 
 from berth_server.framework.kind import KindPreemption
+from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.model.node import NODES, facts_of
-from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.model.spec import ClaimUse, NewClaim, needs_of
 from berth_server.kinds.pod.model.taints import NO_SCHEDULE, PREEMPTING, Taint, tolerated
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.related import NAMESPACE, TERMINATING
@@ -16,13 +17,14 @@ from berth_server.objects.budget import BUDGET, Budget
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.faults import Faults
 from berth_server.objects.followed import Api, Followed, Role
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
 from berth_server.objects.selectors import NOTHING, compile_selector
 from berth_server.objects.writes import PatchObject
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import View
+from berth_server.state.view_sources import Departed
 
 _RESOLVABLE: Final = frozenset(reason for plugin in PLUGINS for reason in getattr(plugin, "RESOLVABLE", ()))
 
@@ -55,6 +57,16 @@ class PodPreemption(KindPreemption):
     @override
     def is_tied(self, item: Item) -> bool:
         return any(owner.startswith("DaemonSet/") for owner in item.owners)
+
+    @override
+    def departed(self, pending: Item, state: ClusterState) -> Departed:
+        """The controller manager frees the devices of a Pod that has ended, and detaches its volumes."""
+        needs = needs_of(pending)
+        if not (needs.resource_claims or needs.extended):
+            return frozenset() if any(isinstance(term, ClaimUse | NewClaim) for term in pending.terms) else None
+        consumers = (user for claim in state.indexes.get(DeviceIndex).claims.values() for user in claim.consumers)
+        pods = {consumer.uid for consumer in consumers if consumer.resource == "pods"}
+        return frozenset(uid for uid in pods if uid not in state.items or state.items[uid].stage is Stage.TERMINAL)
 
     @override
     def tainting(self, candidate: Candidate, *, present: bool) -> PatchObject | None:

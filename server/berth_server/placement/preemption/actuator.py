@@ -357,5 +357,6 @@ class Actuator:
         if ongoing.is_writing:
             self._tasks.start(self._write(ongoing), f"preempt for {uid}")
         else:
+            self._limits.waited_in_vain.add(uid)
             self.end(ongoing, "it did not use the freed capacity in time")
             self._wakeups.now(uid)

@@ -113,9 +113,14 @@ class DefaultPreemption:
     def in_flight(self) -> InFlight:
         """Return the effects of the preemptions in progress, which a new plan must allow for."""
         departures = self._departures
-        evicting, pre_binding = frozenset(departures.evicting), self._reservations.pre_binding()
         return InFlight(
-            evicting, departures.spent(), self._protects, pre_binding, self._tainter.is_allowed, stuck=departures.stuck
+            evicting=frozenset(departures.evicting),
+            spent=departures.spent(),
+            protects=self._protects,
+            pre_binding=self._reservations.pre_binding(),
+            waited_in_vain=self._limits.waited_in_vain,
+            may_taint=self._tainter.is_allowed,
+            stuck=departures.stuck,
         )
 
     def _may_evict(self, kind: str) -> bool:

@@ -26,6 +26,8 @@ class EvictionLimits:
         """When the bucket is full again."""
         self._repeats: dict[str, tuple[int, float]] = {}
         """By the preemptor's UID: its preemptions since it was last scheduled, and the time of the latest."""
+        self.waited_in_vain: set[str] = set()
+        """See InFlight."""
 
     def rate_allows_at(self) -> float:
         """Return when the rate limit allows the next preemption."""
@@ -57,3 +59,4 @@ class EvictionLimits:
     def forget(self, uid: str) -> None:
         """Forget a preemptor that was scheduled or deleted."""
         self._repeats.pop(uid, None)
+        self.waited_in_vain.discard(uid)

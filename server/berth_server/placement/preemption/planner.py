@@ -29,8 +29,11 @@ from berth_server.placement.preemption.contest import ROUNDS, Contest
 from berth_server.placement.preemption.search.choice import ClusterChangedError, choose
 from berth_server.placement.preemption.search.resize import choose_for_resize
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
+from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules, disruption_root
+from berth_server.placement.preemption.validity import departed_for
 from berth_server.state.trial import Trial
+from berth_server.state.view_sources import Departed
 
 TRIES: Final = 3
 """How many times a plan is computed while changes of the cluster invalidate it."""
@@ -185,11 +188,15 @@ class PreemptionPlanner:
         """Return None if no victims within the limits help."""
         state = self.reader.state
         for _ in range(TRIES):
+            departed = self._departed(request)
             units = Units(state, request.priority, self._rules(request.priority, limits))
             if (item := request.resizing) is not None:
                 return choose_for_resize(units, item, self.reader.kind(item).preemption.is_tied)
             try:
-                preemption = await choose(await self._context(request), units, request.tree, alone=request.alone)
+                context = await self._context(request, departed)
+                preemption = await choose(context, units, request.tree, alone=request.alone)
+                if preemption and departed is not None and await self._needs_release(request, preemption):
+                    preemption = replace(preemption, departed=departed)
             except ClusterChangedError:
                 continue
             except (PinnedError, PluginError) as error:
@@ -198,9 +205,26 @@ class PreemptionPlanner:
                 return preemption
         return NoPreemption(Obstacle.CLUSTER_CHANGED, f"the cluster changed during each of {TRIES} searches")
 
-    async def _context(self, request: _Request) -> PlacementContext:
+    def _departed(self, request: _Request) -> Departed:
+        """Nobody is evicted for what ended items are about to release, unless the preemptor has waited for it once."""
+        members = [item for leaf in leaves(request.tree) for item in leaf.pending]
+        uid = members[0].uid if request.alone else request.tree.uid
+        return None if uid in self.in_flight().waited_in_vain else departed_for(self.reader, members)
+
+    async def _needs_release(self, request: _Request, plan: Preemption) -> bool:
+        """Whether the placement fails as long as nothing that ended items have left is released."""
+        context = await self._context(request, None)
+        members = [item for leaf in leaves(request.tree) for item in leaf.pending]
+        for items in chunks([*members, *plan.awaited]):
+            await request.pause()
+            for item in items:
+                context.trial.remove(item.uid)
+        units = Units(self.reader.state, request.priority, VictimRules())
+        return not await Scenario(context, units).holds(plan.victims, plan.placed)
+
+    async def _context(self, request: _Request, departed: Departed) -> PlacementContext:
         """Return a context whose trial has the members that need no preemption."""
-        reader, trial = self.reader, Trial(self.reader.state)
+        reader, trial = self.reader, Trial(self.reader.state, departed=departed)
         for members in chunks(request.fitting):
             await request.pause()
             for member in members:

@@ -24,6 +24,7 @@ class EvictionSummary:
         self._awaited: list[Victim] = []
         self._only_terminating = True
         """False if an awaited item is one that would give up its reservation."""
+        self._awaits_release = False
         self._budgets: dict[str, BudgetUse] = {}
         self._violations = 0
 
@@ -32,6 +33,7 @@ class EvictionSummary:
         async for unit in steps.each(plan.victims):
             group = "" if unit.group is None else f"{unit.group.kind}/{unit.group.name}"
             self._victims += [_victim(state, item, group) for item in unit.items]
+        self._awaits_release |= plan.departed is not None
         self._only_terminating &= all(item.assigned for item in plan.awaited)
         self._awaited += [_victim(state, item, "") async for item in steps.each(plan.awaited)]
         self._violations += plan.cost.violations
@@ -49,7 +51,8 @@ class EvictionSummary:
         )
         victims, awaited = sorted(self._victims, key=_by_name), sorted(self._awaited, key=_by_name)
         evictions = Evictions(victims, len(victims), awaited, len(awaited), broken, len(broken), self._violations)
-        outcome = PreviewOutcome.EVICTS if victims else PreviewOutcome.WAITS if awaited else result.outcome
+        waits = awaited or self._awaits_release
+        outcome = PreviewOutcome.EVICTS if victims else PreviewOutcome.WAITS if waits else result.outcome
         reason = "" if self.refusal is None else self.refusal.reason.value
         return replace(result, outcome=outcome, reason=reason, message=self._message(outcome), evictions=evictions)
 
@@ -62,6 +65,8 @@ class EvictionSummary:
             return f"Preemption would evict {_counted(self._victims)}{beyond}{more}.{rest}"
         if self._awaited:
             return f"Preemption would evict nothing, and wait for {waits}."
+        if self._awaits_release:
+            return "Preemption would evict nothing, and wait for the devices or volumes of Pods that have ended."
         if self.refusal is None:
             return "It fits without preemption."
         if outcome is PreviewOutcome.FITS:

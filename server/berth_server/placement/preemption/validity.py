@@ -24,6 +24,7 @@ from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.units import Unit, Units, VictimRules, disruption_root
 from berth_server.state.reservations import Reservation, Reservations, State
 from berth_server.state.trial import Trial
+from berth_server.state.view_sources import Departed
 
 
 def pending_of(preemptor: Item | ReadyTree) -> list[Item]:
@@ -33,12 +34,21 @@ def pending_of(preemptor: Item | ReadyTree) -> list[Item]:
     return [item for leaf in leaves(preemptor.tree) for item in leaf.pending]
 
 
+def departed_for(reader: Reader, members: Iterable[Item]) -> Departed:
+    """Return what a plan for these members may assume to be released soon."""
+    templates = {item.template: item for item in members}.values()
+    answers = [reader.kind(item).preemption.departed(item, reader.state) for item in templates]
+    known = [uids for uids in answers if uids is not None]
+    return frozenset[str]().union(*known) if known else None
+
+
 async def misfit(
     reader: Reader,
     profile: str,
     placed: Sequence[Placed],
     gone: Iterable[str],
     pause: Pause,
+    departed: Departed = None,
     *,
     is_patient: bool = False,
 ) -> str:
@@ -46,7 +56,7 @@ async def misfit(
 
     With `is_patient`, the rejections that outlast their cause for a while are ignored.
     """
-    trial = Trial(reader.state)
+    trial = Trial(reader.state, departed=departed)
     for some in chunks(list(gone)):
         await pause()
         for uid in some:
@@ -104,9 +114,13 @@ class Validator:
         state = self.reader.state
         waiting = [each for each in plan.placed if seat_of(state, state.items.get(each.item.uid, each.item)) is None]
         gone, victims = self.gone(preemptor, plan), {each.uid for each in plan.items}
-        if victims and not is_begun and not await misfit(self.reader, profile, waiting, gone - victims, pause):
+        if (
+            victims
+            and not is_begun
+            and not await misfit(self.reader, profile, waiting, gone - victims, pause, plan.departed)
+        ):
             return "the victims are no longer in the way"
-        found = await misfit(self.reader, profile, waiting, gone, pause)
+        found = await misfit(self.reader, profile, waiting, gone, pause, plan.departed)
         # Nothing below pauses, so these answers are still true when the caller acts.
         return found or self._changed_member(plan) or self.victim_objection(plan, is_begun=is_begun)
 
@@ -122,7 +136,7 @@ class Validator:
         expected = (state.items.get(item.uid) for item in (*plan.items, *plan.awaited))
         has_departures = not all(item is not None and item.holds_capacity for item in expected)
         gone = self.gone(preemptor, plan) - self.departures.stuck
-        return await misfit(self.reader, profile, waiting, gone, pause, is_patient=has_departures)
+        return await misfit(self.reader, profile, waiting, gone, pause, plan.departed, is_patient=has_departures)
 
     async def lingers(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause) -> bool:
         """Whether the members are kept out only by what victims release after they have gone, such as devices.

@@ -2,10 +2,13 @@
 
 import pytest
 
+from berth_server.placement.preemption.actuator import HOLD_SECONDS
 from testkit.builders import ago
+from testkit.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.group_objects import stage
-from testkit.pods import budget_json, node_json, node_of, pod_json
+from testkit.pods import budget_json, claim_json, node_json, node_of, pod_json, storage_json
 from testkit.preempting import Preempting
+from testkit.volumes import free_volume, mounts
 from tests.unit.placement.preemption.test_actuation import full, gang, high
 from tests.unit.placement.preemption.test_planner import HARD, JOB, outcome, plan
 
@@ -87,6 +90,51 @@ async def test_budgets_are_charged_as_by_the_eviction_api(pod_status, spec, stat
 )
 async def test_of_two_equal_victims_in_a_full_cluster_the_lesser_loss_goes(pods, nodes):
     assert outcome(await plan(await stage(*NODES, JOB, *pods(*nodes)))) == ["b"]
+
+
+def with_devices(ended):
+    """The Pod `ended` still has the device of n1, and `b` uses that of n2."""
+    users = {
+        "n1": pod_json("ended", on="n1", phase="Succeeded"),
+        "n2": pod_json("b", on="n2", resourceClaims=uses("n2")),
+    }
+    claims = [allocated(device_claim(node), node, users=[user]) for node, user in users.items()]
+    urgent = pod_json("high", priority=100, resourceClaims=uses("high"))
+    pods = [users["n2"], *([users["n1"]] if ended == "finished" else [])]
+    return [device_class(), *map(device_slice, users), *claims, device_claim("high"), *pods, urgent]
+
+
+def with_volumes():
+    """An unused volume is still attached to n1, and `b` uses the only slot of n2."""
+    limit = {"drivers": [{"name": "disk", "allocatable": {"count": 1}}]}
+    attachment = {"attacher": "disk", "nodeName": "n1", "source": {"persistentVolumeName": "old"}}
+    return [
+        *(storage_json("CSINode", node, spec=limit) for node in ("n1", "n2")),
+        storage_json("VolumeAttachment", "n1", spec=attachment),
+        *(free_volume(name, on=["n1", "n2"]) for name in ("old", "b", "high")),
+        *(claim_json(name, name) for name in ("b", "high")),
+        pod_json("b", on="n2", volumes=mounts("b")),
+        pod_json("high", priority=100, volumes=mounts("high")),
+    ]
+
+
+@pytest.mark.parametrize("is_released", [True, False], ids=["released", "stuck"])
+@pytest.mark.parametrize(
+    ("objects", "leftover"),
+    [
+        pytest.param(with_devices("finished"), ("ResourceClaim", "n1", "ns"), id="the device of a finished Pod"),
+        pytest.param(with_devices("deleted"), ("ResourceClaim", "n1", "ns"), id="the device of a deleted Pod"),
+        pytest.param(with_volumes(), ("VolumeAttachment", "n1", ""), id="an attach slot"),
+    ],
+)
+async def test_nobody_is_evicted_for_what_is_about_to_be_released(objects, leftover, is_released):
+    h = await Preempting(*NODES, *objects).start()
+    await h.run_for(HOLD_SECONDS - 10, step=5)
+    assert (h.evicted, h.nominated("high")) == ([], "n1")
+    if is_released:
+        await h.delete(*leftover)
+    await h.run_for(25, step=5)
+    assert (h.evicted, node_of(h, "high")) == (([], "n1") if is_released else (["b"], ""))
 
 
 async def _cordon(h, node):

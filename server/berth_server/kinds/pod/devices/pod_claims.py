@@ -61,7 +61,7 @@ def pod_claims(item: Item, view: View) -> list[PodClaim] | DeviceRefusal:
 
 def released_claims(view: View) -> frozenset[ClaimKey]:
     """Return the claims that a what-if frees, because it removes all their consumers."""
-    return freed_by(view.index(DeviceIndex), view.removed)
+    return freed_by(view.index(DeviceIndex), view.departed.union(view.removed) if view.departed else view.removed)
 
 
 def freed_by(index: DeviceIndex, removed: Collection[str]) -> frozenset[ClaimKey]:

@@ -81,7 +81,8 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Iterator[int]:
         used = slots_of(view, (*placed.on(row), *held.get(row, ()))).keys()
         if new := [each.driver for each in wanted if each not in used]:
             # A removed Pod's volumes are detached, unless another Pod uses them.
-            attached = set(_attached(view, names[row])).difference(slots_of(view, released.get(names[row], ())))
+            attached = set(_attached(view, names[row]) if view.departed is None else ())
+            attached.difference_update(slots_of(view, released.get(names[row], ())))
             # As in kube-scheduler, a new volume takes a slot even if a VolumeAttachment already holds one for it.
             taken = [*new, *(each.driver for each in attached.union(used))]
             if any(taken.count(driver) > limits[driver][row] for driver in new):

@@ -8,6 +8,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.placement.preemption.search.cost import Cost
 from berth_server.placement.preemption.search.units import Unit
+from berth_server.state.view_sources import Departed
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +38,8 @@ class Preemption:
     cost: Cost
     budgets: tuple[BudgetUse, ...]
     """Every budget that covers a victim."""
+    departed: Departed = None
+    """Set if the placement needs devices or attach slots that ended items have not released yet."""
 
     @property
     def items(self) -> list[Item]:

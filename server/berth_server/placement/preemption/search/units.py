@@ -33,6 +33,8 @@ class InFlight:
     """Whether an item must not be chosen, for example because the API server has refused to evict it."""
     pre_binding: AbstractSet[str] = frozenset()
     """The UIDs of the reserved items that wait for their claims. Those of lower priority give way if needed."""
+    waited_in_vain: AbstractSet[str] = frozenset()
+    """The UIDs of the preemptors for which the devices or volumes of ended items were not released in time."""
     may_taint: bool = True
     """False while the API server refuses the taints of preemptions."""
     stuck: AbstractSet[str] = frozenset()
