@@ -88,7 +88,7 @@ class _Reloading:
     def _stamp(self) -> list[tuple[int, int, int]]:
         files = self._files
         found = [path.stat() for path in (files.certificate, files.key, files.client_ca) if path is not None]
-        return [(each.st_mtime_ns, each.st_ino, each.st_size) for each in found]
+        return [(budget.st_mtime_ns, budget.st_ino, budget.st_size) for budget in found]
 
 
 def _bound(address: TcpAddress) -> socket.socket:

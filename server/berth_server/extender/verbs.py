@@ -47,7 +47,7 @@ class Verbs:
         await self._check(rights.READ, rights.CANDIDATES)
         request = wire.decode(body, wire.PreemptionArgs)
         victims = request.victims()
-        uids = {name: [pod.uid for pod in each.pods or ()] for name, each in victims.items()}
+        uids = {name: [pod.uid for pod in offered.pods or ()] for name, offered in victims.items()}
         kept = self._extender.preempt(bytes(request.pod), uids)
         return {"NodeNameToMetaVictims": {name: victims[name] for name in kept}}
 

@@ -39,7 +39,7 @@ class Offer(Struct):
             return self.node_names
         if self.nodes is None:
             raise invalid_field("NodeNames", "is required, unless Nodes is set")
-        return [decode(each, _Object, "Nodes.items").metadata.name for each in self.nodes.items or ()]
+        return [decode(node, _Object, "Nodes.items").metadata.name for node in self.nodes.items or ()]
 
     def filtered(self, names: Sequence[str], rejected: Mapping[str, str]) -> dict[str, Any]:
         """Return the ExtenderFilterResult, in the form of the request.
@@ -49,7 +49,7 @@ class Offer(Struct):
         """
         if self.node_names is not None or self.nodes is None:
             passed: dict[str, Any] = {
-                "NodeNames": [each for each in names if each not in rejected] if rejected else names
+                "NodeNames": [name for name in names if name not in rejected] if rejected else names
             }
         else:
             pairs = zip(names, self.nodes.items or (), strict=True)
@@ -94,8 +94,8 @@ class PreemptionArgs(Struct):
         if self.whole is None:
             raise invalid_field("NodeNameToMetaVictims", "is required, unless NodeNameToVictims is set")
         return {
-            name: MetaVictims([_MetaPod(pod.metadata.uid) for pod in each.pods or ()], each.violations)
-            for name, each in self.whole.items()
+            name: MetaVictims([_MetaPod(pod.metadata.uid) for pod in offered.pods or ()], offered.violations)
+            for name, offered in self.whole.items()
         }
 
 

@@ -54,13 +54,13 @@ def eviction_of(
 ) -> Eviction:
     """Return the eviction of one of a plan's victims."""
     kind, is_unit = reader.kind(unit.items[0]), len(unit.items) > 1
-    member = next((each.item for each in plan.placed if each.item.kind == kind.name), None)
+    member = next((member.item for member in plan.placed if member.item.kind == kind.name), None)
     mark = mark_of(unit.items, reader.clock.wall()) if is_unit else ""
     counts = Counter(key for keys in unit.budgets for key in keys)
     versions = {use.budget.key: use.budget.version for use in plan.budgets} if counts else {}
     charge = BudgetCharge({key: (versions[key], count) for key, count in counts.items()})
     writes = kind.writes.eviction(member, subject_of(preemptor).kind.lower(), mark)
-    return Eviction({each.uid: each for each in unit.items}, writes, cause, charge, is_unit)
+    return Eviction({item.uid: item for item in unit.items}, writes, cause, charge, is_unit)
 
 
 @dataclass(eq=False, slots=True)
@@ -129,8 +129,8 @@ class Actuator:
     ) -> None:
         """Hold the capacity and condemn the victims at once, and start the writes. `message` is for the members."""
         state, pending = self._reader.state, pending_of(preemptor)
-        names = {each.item.uid: state.candidates[each.candidate].name for each in plan.placed}
-        for other in {self._of_member[each.uid]: None for each in pending if each.uid in self._of_member}:
+        names = {member.item.uid: state.candidates[member.candidate].name for member in plan.placed}
+        for other in {self._of_member[item.uid]: None for item in pending if item.uid in self._of_member}:
             self.end(other, "its group has changed")
         for item in pending:
             if item.uid in names:
@@ -138,8 +138,8 @@ class Actuator:
             else:
                 self._nominator.clear(item.uid, message)
         evictions = [eviction_of(self._reader, unit, preemptor, plan, cause) for unit in plan.victims]
-        for each in evictions:
-            self._evictor.begin(each)
+        for eviction in evictions:
+            self._evictor.begin(eviction)
         self._limits.take(len(plan.items), self._reader.clock.monotonic())
         ongoing = self.follow(preemptor, plan, profile)
         ongoing.evictions, ongoing.is_writing = evictions, True
@@ -147,8 +147,8 @@ class Actuator:
 
     def follow(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
         """Wait for the victims and the awaited items of a plan whose members are nominated."""
-        awaited = set(filter(self._departures.is_leaving, (each.uid for each in (*plan.items, *plan.awaited))))
-        ongoing = Ongoing(preemptor, plan, profile, {each.item.uid for each in plan.placed}, awaited, bool(awaited))
+        awaited = set(filter(self._departures.is_leaving, (item.uid for item in (*plan.items, *plan.awaited))))
+        ongoing = Ongoing(preemptor, plan, profile, {member.item.uid for member in plan.placed}, awaited, bool(awaited))
         self.ongoing[ongoing.uid] = ongoing
         if self._tainter is not None and self._tainter.is_allowed:
             ongoing.tainted = frozenset(member.candidate for member in plan.placed)
@@ -226,14 +226,14 @@ class Actuator:
 
     async def _objection(self, ongoing: Ongoing) -> str:
         pause = ShortSteps(self._reader.clock)
-        is_begun = not ongoing.is_writing or any(each.is_committed for each in ongoing.evictions)
+        is_begun = not ongoing.is_writing or any(eviction.is_committed for eviction in ongoing.evictions)
         return await self._validator.objection(
             ongoing.preemptor, ongoing.plan, ongoing.profile, pause, is_begun=is_begun
         )
 
     def _written(self, ongoing: Ongoing, why: str | None) -> None:
-        is_refused = any(each.is_refused for each in ongoing.evictions)
-        has_evicted = any(each.is_committed for each in ongoing.evictions)
+        is_refused = any(eviction.is_refused for eviction in ongoing.evictions)
+        has_evicted = any(eviction.is_committed for eviction in ongoing.evictions)
         if (is_refused or has_evicted) and not (ongoing.is_counted or ongoing.has_progress):
             ongoing.is_counted = True
             if ongoing.uid in self._reader.state.items or self._reader.state.groups.get(ongoing.uid):
@@ -267,7 +267,9 @@ class Actuator:
     def _displace(self, ongoing: Ongoing) -> None:
         """Take the preemptor's candidates from nominees of lower priority that no longer fit beside it."""
         state, placed = self._reader.state, ongoing.plan.placed
-        lower = [each for each in self._nominees(placed) if state.groups.priority_of(each) < ongoing.plan.priority]
+        lower = [
+            nominee for nominee in self._nominees(placed) if state.groups.priority_of(nominee) < ongoing.plan.priority
+        ]
         for item in lower:
             if item.uid not in self._of_member and self._reader.kind(item).eligibility.is_ours(item):
                 self._nominator.clear(item.uid, "preemption: a higher priority took its nominated place")
@@ -276,8 +278,8 @@ class Actuator:
 
     def _nominees(self, placed: Sequence[Placed]) -> Iterable[Item]:
         state = self._reader.state
-        candidates = filter(None, map(state.candidates.get, {each.candidate for each in placed}))
-        return [item for each in candidates for item in state.nominations.on(each)]
+        candidates = filter(None, map(state.candidates.get, {member.candidate for member in placed}))
+        return [item for candidate in candidates for item in state.nominations.on(candidate)]
 
     # --- reviews --------------------------------------------------------------------------------------------------
 
@@ -313,9 +315,11 @@ class Actuator:
                 self.end(ongoing, "its group was deleted", "cancelled")
         if self.ongoing and any(event.change not in _HARMLESS for event in change.events):
             self._review_soon()
-        removed = {each.subject for each in change.events if each.change is ChangeKind.CANDIDATE_REMOVED}
+        removed = {event.subject for event in change.events if event.change is ChangeKind.CANDIDATE_REMOVED}
         for ongoing in list(self.ongoing.values()) if removed else ():
-            if any(each.candidate in removed and each.item.uid in ongoing.waiting for each in ongoing.plan.placed):
+            if any(
+                member.candidate in removed and member.item.uid in ongoing.waiting for member in ongoing.plan.placed
+            ):
                 self.end(ongoing, "its nominated place is gone", "cancelled")
                 self._wakeups.now(ongoing.uid)
 

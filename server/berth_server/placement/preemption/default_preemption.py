@@ -143,7 +143,7 @@ class DefaultPreemption:
             return item.priority, kind(item).preemption.preempts(item) and self._reader.profile_of(item).preempts
         root = state.groups.by_uid(uid)
         members = map(state.items.__getitem__, members_below(state, root))
-        return root.preemption_policy or all(kind(each).preemption.preempts(each) for each in members)
+        return root.preemption_policy or all(kind(member).preemption.preempts(member) for member in members)
 
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
         """See PostFilter."""
@@ -165,7 +165,7 @@ class DefaultPreemption:
             ongoing = self.actuator.follow(preemptor, plan, request.profile)
         if ongoing is None:
             return None
-        waiting = [each for each in ongoing.plan.placed if each.item.uid in ongoing.waiting]
+        waiting = [member for member in ongoing.plan.placed if member.item.uid in ongoing.waiting]
         is_draining = ongoing.is_writing or bool(ongoing.awaited)
         if isinstance(preemptor, Item) and self._is_unresolvable(waiting[0], request.profile):
             self.actuator.end(ongoing, "its nominated place no longer accepts it", "cancelled")
@@ -182,7 +182,7 @@ class DefaultPreemption:
     def _inherited(self, preemptor: Item | ReadyTree) -> Preemption | None:
         """Reconstruct a preemption of an earlier leader from nominations on candidates that items are leaving."""
         state, priority = self._reader.state, subject_of(preemptor).priority
-        members = (state.items.get(each.uid) for each in pending_of(preemptor))
+        members = (state.items.get(item.uid) for item in pending_of(preemptor))
         placed = tuple(
             Placed(item, candidate.uid)
             for item in members
@@ -204,7 +204,7 @@ class DefaultPreemption:
     def _has_lower_priority(self, request: PostFilterRequest) -> bool:
         """Whether a victim may exist at all. Most failed attempts end here, without a search and without a message."""
         state, priority = self._reader.state, subject_of(request.preemptor).priority
-        kinds = {each.kind for each in pending_of(request.preemptor)}
+        kinds = {item.kind for item in pending_of(request.preemptor)}
         kinds = {name for name in kinds if self._config.runs or not self._reader.kinds[name].writes.can_unassign}
         if any(kind in kinds and other < priority for kind, other in state.occupancy.priorities):
             return True
@@ -232,7 +232,7 @@ class DefaultPreemption:
         preemptor, planner, profile, pause = request.preemptor, self._planner, request.profile, request.pause
         if self._reader.view_age() > MAX_VIEW_AGE_SECONDS:
             return self._again(request, RECHECK_SECONDS, "the view of the cluster is too old")
-        if not all(map(planner.knows_budgets, {each.kind for each in pending_of(preemptor)})):
+        if not all(map(planner.knows_budgets, {item.kind for item in pending_of(preemptor)})):
             return self._again(request, LATER_SECONDS, "Berth may not list poddisruptionbudgets")
         if isinstance(preemptor, Item):
             plan = await planner.for_item(preemptor, profile=profile, pause=pause)
@@ -256,10 +256,10 @@ class DefaultPreemption:
         """Whether all members still wait and can be nominated."""
         state = self._reader.state
         return all(
-            each.candidate in state.candidates
-            and each.item.uid not in state.holds
-            and is_waiting(state.items.get(each.item.uid))
-            for each in plan.placed
+            member.candidate in state.candidates
+            and member.item.uid not in state.holds
+            and is_waiting(state.items.get(member.item.uid))
+            for member in plan.placed
         )
 
     def _no_plan(self, request: PostFilterRequest, plan: NoPreemption) -> _Ending:
@@ -319,13 +319,15 @@ class DefaultPreemption:
     def _described(self, request: PostFilterRequest, plan: Preemption) -> Preempted:
         candidates = self._reader.state.candidates
         nominations = tuple(
-            Placement(each.item.kind, each.item.name, each.item.uid, candidates[each.candidate].name, each.candidate)
-            for each in plan.placed
+            Placement(
+                member.item.kind, member.item.name, member.item.uid, candidates[member.candidate].name, member.candidate
+            )
+            for member in plan.placed
         )
         victims = tuple(
-            RecordedVictim(each.kind, each.namespace, each.name, each.uid, each.assigned_name) for each in plan.items
+            RecordedVictim(item.kind, item.namespace, item.name, item.uid, item.assigned_name) for item in plan.items
         )
-        others = self._validator.gone(request.preemptor, plan) - {each.uid for each in victims}
+        others = self._validator.gone(request.preemptor, plan) - {victim.uid for victim in victims}
         return Preempted(nominations, victims, tuple(sorted(others)))
 
 

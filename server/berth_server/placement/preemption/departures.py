@@ -54,7 +54,7 @@ class Departures:
     def on(self, candidates: Iterable[str]) -> set[str]:
         """Return the UIDs of the items that are leaving these candidates."""
         ledger = self._reader.state.occupancy.ledger
-        return {uid for each in set(candidates) for uid in ledger.items_on(each) if self.is_leaving(uid)}
+        return {uid for candidate in set(candidates) for uid in ledger.items_on(candidate) if self.is_leaving(uid)}
 
     def evicted(self, uid: str) -> None:
         """Record that the API server has accepted an eviction. The watch has until the timeout to show it."""
@@ -110,10 +110,10 @@ class Departures:
     def spent(self) -> Mapping[tuple[str, int], int]:
         """Return the evictions that a budget's status may not show yet, by the budget's UID and current version."""
         now, spent = self._reader.clock.monotonic(), Counter[tuple[str, int]]()
-        self._charges = {each: None for each in self._charges if now < each.evicted_at + BUDGET_MEMORY_SECONDS}
-        for each in self._charges:
-            for key, (version, count) in each.budgets.items():
+        self._charges = {charge: None for charge in self._charges if now < charge.evicted_at + BUDGET_MEMORY_SECONDS}
+        for charge in self._charges:
+            for key, (version, count) in charge.budgets.items():
                 budget = self._reader.state.related.get(key)
-                if budget is not None and (budget.version == version or now < each.evicted_at + BUDGET_LAG_SECONDS):
+                if budget is not None and (budget.version == version or now < charge.evicted_at + BUDGET_LAG_SECONDS):
                     spent[budget.uid, budget.version] += count
         return spent

@@ -124,17 +124,17 @@ class Evictor:
         if self._has_resumed:
             return
         self._has_resumed = True
-        for each in marks.interrupted(self._reader.state, self._reader.clock.wall()):
-            writes = self._reader.kind(each.items[0]).writes.eviction(None, "preemptor", each.mark)
+        for unit in marks.interrupted(self._reader.state, self._reader.clock.wall()):
+            writes = self._reader.kind(unit.items[0]).writes.eviction(None, "preemptor", unit.mark)
             cause = EvictionCause("Preempted with the other members of its group")
-            eviction = Eviction({item.uid: item for item in each.items}, writes, cause, BudgetCharge({}), is_unit=True)
-            eviction.announced = {item.uid for item in each.items if item.eviction_mark}
-            eviction.touched, eviction.is_committed = set(eviction.announced), each.is_split
+            eviction = Eviction({item.uid: item for item in unit.items}, writes, cause, BudgetCharge({}), is_unit=True)
+            eviction.announced = {item.uid for item in unit.items if item.eviction_mark}
+            eviction.touched, eviction.is_committed = set(eviction.announced), unit.is_split
             self._telemetry.log.warning(
                 "found an interrupted eviction of a group",
-                item=each.items[0].title,
-                members=len(each.items),
-                action="complete" if each.is_split else "call off",
+                item=unit.items[0].title,
+                members=len(unit.items),
+                action="complete" if unit.is_split else "call off",
             )
             self.begin(eviction)
             self.conclude(eviction)

@@ -38,7 +38,7 @@ def mark_of(items: Iterable[Item], wall: int) -> str:
 def running_members(state: ClusterState, group: Group) -> list[Item]:
     """Return the members below a group that hold capacity and are not terminating."""
     members = map(state.items.__getitem__, sorted(members_below(state, group)))
-    return [each for each in members if each.holds_capacity and not each.terminating]
+    return [member for member in members if member.holds_capacity and not member.terminating]
 
 
 def interrupted(state: ClusterState, wall: int) -> Iterator[Interrupted]:
@@ -49,16 +49,16 @@ def interrupted(state: ClusterState, wall: int) -> Iterator[Interrupted]:
             group = disruption_root(state, item)
             by_group["" if group is None else group.uid].append(item)
     for uid, marked in by_group.items():
-        mark = max(each.eviction_mark for each in marked)
+        mark = max(item.eviction_mark for item in marked)
         group, (seconds, _, digest) = state.groups.get(uid), mark.partition("-")
         if group is None or abs(wall // SECOND - int(seconds)) > LIFETIME_SECONDS:
             yield Interrupted(marked, mark, is_split=False)
             continue
         members = running_members(state, group)
         # The second digest leaves out the members that have joined since.
-        is_whole = digest in (_digest(members), _digest(each for each in marked if each.eviction_mark == mark))
+        is_whole = digest in (_digest(members), _digest(item for item in marked if item.eviction_mark == mark))
         yield Interrupted(marked if is_whole else members, mark, is_split=not is_whole)
 
 
 def _digest(items: Iterable[Item]) -> str:
-    return sha256(" ".join(sorted(each.uid for each in items)).encode()).hexdigest()[:16]
+    return sha256(" ".join(sorted(item.uid for item in items)).encode()).hexdigest()[:16]

@@ -108,7 +108,7 @@ class Nominator:
         self._tasks.start(self._write_cleared(), name)
 
     async def _write_cleared(self) -> None:
-        if not await for_each([uid for uid, each in self._wanted.items() if not each.name], self.write):
+        if not await for_each([uid for uid, wanted in self._wanted.items() if not wanted.name], self.write):
             self._clear_in(RETRY_SECONDS)
 
     def _clear_in(self, seconds: float) -> None:

@@ -114,9 +114,9 @@ class Previewer:
         reader, summary = self._reader, EvictionSummary()
         placed = [*fitting, *(plan.placed if isinstance(plan, Preemption) else ())]
         placements = [
-            PreemptorPlacement(each.item.kind, each.item.namespace, each.item.name, candidate.name)
-            for each in placed
-            if (candidate := reader.state.candidates.get(each.candidate)) is not None
+            PreemptorPlacement(member.item.kind, member.item.namespace, member.item.name, candidate.name)
+            for member in placed
+            if (candidate := reader.state.candidates.get(member.candidate)) is not None
         ]
         if isinstance(plan, Preemption):
             await summary.add(reader.state, plan, self._steps)
@@ -126,7 +126,7 @@ class Previewer:
         result = replace(result, outcome=outcome, placements=placements, unplaced=len(members) - len(placements))
         result = summary.describe(result)
         caveats: dict[str, None] = {}
-        for item in {each.template: each for each in members}.values():
+        for item in {member.template: member for member in members}.values():
             await self._steps()
             caveats |= dict.fromkeys(reader.kind(item).eligibility.caveats(item, reader.state.view(item)))
             if result.evictions.victims and not self._planner.knows_budgets(item.kind):
@@ -136,9 +136,9 @@ class Previewer:
     def _notes(self, members: Sequence[Item]) -> list[str]:
         """Say why the victims would not be evicted as shown."""
         kind = self._reader.kind
-        if any(kind(each).eligibility.is_gated(each) for each in members):
+        if any(kind(member).eligibility.is_gated(member) for member in members):
             return ["Nothing is evicted for it while it has scheduling gates."]
-        if not all(kind(each).eligibility.is_ours(each) for each in members):
+        if not all(kind(member).eligibility.is_ours(member) for member in members):
             return ["Another scheduler places it, and may choose other victims."]
         return ["This server evicts nothing, because preemption.enabled is false."] if self._is_off else []
 

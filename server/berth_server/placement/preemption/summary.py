@@ -84,5 +84,5 @@ def _by_name(victim: Victim) -> tuple[str, str]:
 
 
 def _counted(items: list[Victim], adjective: str = "") -> str:
-    kinds = sorted(Counter(each.kind for each in items).items())
+    kinds = sorted(Counter(item.kind for item in items).items())
     return " and ".join(f"{count} {adjective}{kind}{'' if count == 1 else 's'}" for kind, count in kinds)

@@ -61,18 +61,20 @@ async def misfit(
         await pause()
         for uid in some:
             trial.remove(uid)
-    for each in placed:
+    for member in placed:
         await pause()
         try:
-            cycle = reader.new_cycle(each.item, profile, trial)
+            cycle = reader.new_cycle(member.item, profile, trial)
             lingering = [code for code, lifted in cycle.profile.resolvable.items() if lifted is Lifted.LATER]
-            why = recheck(reader.kind(each.item), cycle, each.candidate, lingering if is_patient else ())
+            why = recheck(reader.kind(member.item), cycle, member.candidate, lingering if is_patient else ())
             if isinstance(why, Ineligible):
-                return f"{each.item.title} has constraints that are {why.detail}"
+                return f"{member.item.title} has constraints that are {why.detail}"
             if why is not None:
-                return f"{each.item.title} no longer fits where it was to go"
-            row = cycle.view.columns.row_of_uid[each.candidate]
-            trial.place(each.item, each.candidate, cycle.reserve_if_possible(row) if is_patient else cycle.reserve(row))
+                return f"{member.item.title} no longer fits where it was to go"
+            row = cycle.view.columns.row_of_uid[member.candidate]
+            trial.place(
+                member.item, member.candidate, cycle.reserve_if_possible(row) if is_patient else cycle.reserve(row)
+            )
         except PluginError as error:
             return str(error)
     return ""
@@ -91,11 +93,11 @@ class Validator:
         """Return the UIDs of the items that do not count when the plan's placement is checked."""
         state = self.reader.state
         # Another preemptor may have been nominated to the same candidates since, together with victims of its own.
-        leaving = self.departures.on(each.candidate for each in plan.placed)
-        leaving.update(filter(self.departures.is_leaving, (each.uid for each in plan.awaited)))
+        leaving = self.departures.on(member.candidate for member in plan.placed)
+        leaving.update(filter(self.departures.is_leaving, (item.uid for item in plan.awaited)))
         leaving.update(reservation.item.uid for reservation in self.yielding(plan))
-        own = (each.uid for each in pending_of(preemptor) if each.uid not in state.holds)
-        return {*leaving, *(each.uid for each in plan.items), *(uid for uid in own if is_waiting(state.items.get(uid)))}
+        own = (item.uid for item in pending_of(preemptor) if item.uid not in state.holds)
+        return {*leaving, *(item.uid for item in plan.items), *(uid for uid in own if is_waiting(state.items.get(uid)))}
 
     def yielding(self, plan: Preemption) -> list[Reservation]:
         """Return the reservations that must give way to a plan, of items that still wait for their claims."""
@@ -112,17 +114,19 @@ class Validator:
         if isinstance(preemptor, ReadyTree) and not await self._has_same_needs(preemptor, plan, pause):
             return "the group has changed"
         state = self.reader.state
-        waiting = [each for each in plan.placed if seat_of(state, state.items.get(each.item.uid, each.item)) is None]
-        gone, victims = self.gone(preemptor, plan), {each.uid for each in plan.items}
+        waiting = [
+            member for member in plan.placed if seat_of(state, state.items.get(member.item.uid, member.item)) is None
+        ]
+        gone, victims = self.gone(preemptor, plan), {item.uid for item in plan.items}
         if (
             victims
             and not is_begun
             and not await misfit(self.reader, profile, waiting, gone - victims, pause, plan.departed)
         ):
             return "the victims are no longer in the way"
-        found = await misfit(self.reader, profile, waiting, gone, pause, plan.departed)
+        why = await misfit(self.reader, profile, waiting, gone, pause, plan.departed)
         # Nothing below pauses, so these answers are still true when the caller acts.
-        return found or self._changed_member(plan) or self.victim_objection(plan, is_begun=is_begun)
+        return why or self._changed_member(plan) or self.victim_objection(plan, is_begun=is_begun)
 
     def victim_objection(self, plan: Preemption, *, is_begun: bool = False) -> str:
         """Return why the plan's victims may no longer be evicted, or ""."""
@@ -162,12 +166,12 @@ class Validator:
         now = await Trees(self.reader).assembled_in_steps(then.objects[then.tree.uid], pause)
         if not isinstance(now, ReadyTree) or _specs(now) != _specs(then):
             return False
-        placed = {each.item.uid for each in plan.placed}
+        placed = {member.item.uid for member in plan.placed}
 
         def lacking(ready: ReadyTree) -> Counter[str]:
             return Counter(
                 {
-                    leaf.uid: leaf.needed - sum(each.uid in placed for each in leaf.pending)
+                    leaf.uid: leaf.needed - sum(item.uid in placed for item in leaf.pending)
                     for leaf in leaves(ready.tree)
                 }
             )
@@ -176,15 +180,15 @@ class Validator:
 
     def _changed_member(self, plan: Preemption) -> str:
         state = self.reader.state
-        for each in plan.placed:
-            item = state.items.get(each.item.uid)
-            if item is None or (item.spec, item.labels) != (each.item.spec, each.item.labels):
-                return f"{each.item.title} has changed or is gone"
+        for member in plan.placed:
+            item = state.items.get(member.item.uid)
+            if item is None or (item.spec, item.labels) != (member.item.spec, member.item.labels):
+                return f"{member.item.title} has changed or is gone"
             if self.reader.kind(item).preemption.is_doomed(item, state):
                 return f"the namespace of {item.title} is terminating"
             seat = seat_of(state, item)
-            if not (is_waiting(item) if seat is None else seat == each.candidate and not item.terminating):
-                return f"{each.item.title} no longer waits"
+            if not (is_waiting(item) if seat is None else seat == member.candidate and not item.terminating):
+                return f"{member.item.title} no longer waits"
         return ""
 
     def _changed_victim(self, plan: Preemption, *, is_begun: bool) -> str:
@@ -206,7 +210,7 @@ class Validator:
                 return False
         if unit.group is None:
             return True
-        others = {each.uid for each in running_members(state, unit.group)} - {each.uid for each in unit.items}
+        others = {member.uid for member in running_members(state, unit.group)} - {item.uid for item in unit.items}
         return all(map(self.departures.is_leaving, others))
 
     def _exceeded_budget(self, plan: Preemption) -> str:

@@ -36,7 +36,7 @@ async def for_each(values: Iterable[T], write: Callable[[T], Awaitable[bool]]) -
     left = iter(every)
 
     async def worker() -> bool:
-        return False not in [await write(each) for each in left]
+        return False not in [await write(value) for value in left]
 
     if len(every) <= 1:
         return await worker()

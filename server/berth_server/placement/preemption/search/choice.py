@@ -20,7 +20,8 @@ from berth_server.placement.preemption.search.units import Unit, Units
 from berth_server.placement.preemption.search.victim_search import VictimSearch
 
 MAX_SAMPLE: Final = 100
-"""On how many candidates kube-scheduler's answer for an item without a group is computed."""
+"""On how many candidates kube-scheduler's answer for an item without a group is computed. It is the least that
+kube-scheduler itself samples (minCandidateNodesAbsolute), and Berth takes the most promising instead of any."""
 
 
 class ClusterChangedError(Exception):
@@ -39,7 +40,7 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
     trial = context.trial
     try:
         indexes = await _indexes(context, units, members)
-        if not any(len(each.columns) for each in indexes):
+        if not any(len(index.columns) for index in indexes):
             return None
         leaving = _leaving(units, indexes)
         for some in chunks([*members, *leaving]):
@@ -95,12 +96,12 @@ class _Chooser:
             )
         else:
             theirs = await upstream.for_tree(self._scenario, self._tree)
-        found = [each for each in (search.best, self._allowed(theirs)) if each is not None]
-        search.best = min(found, key=lambda each: each.cost, default=None)
+        solutions = [solution for solution in (search.best, self._allowed(theirs)) if solution is not None]
+        search.best = min(solutions, key=lambda solution: solution.cost, default=None)
         return await self._polished(problem, search)
 
     async def _problem(self, members: Iterable[Item]) -> Problem:
-        return await Problem.prepare(self._scenario, self._tree, {each.uid for each in members}, self._indexes[0])
+        return await Problem.prepare(self._scenario, self._tree, {member.uid for member in members}, self._indexes[0])
 
     async def _search(self, problem: Problem, best: Solution | None = None) -> VictimSearch:
         search = VictimSearch(problem, best)
@@ -116,8 +117,8 @@ class _Chooser:
         await again.run()
         return again.best
 
-    def _allowed(self, found: Solution | None) -> Solution | None:
-        return None if found and found.cost.violations and self._scenario.units.rules.hard_budgets else found
+    def _allowed(self, solution: Solution | None) -> Solution | None:
+        return None if solution and solution.cost.violations and self._scenario.units.rules.hard_budgets else solution
 
 
 def _required(tree: Tree, placeable: Container[str] = ()) -> Iterator[Item]:
@@ -137,23 +138,23 @@ def _sample(problem: Problem, best: Solution | None) -> list[str]:
     def rows(priority: int, items: float) -> list[int]:
         problem.admit(priority, None)
         ranked, needs = problem.ranked(problem.members[0])
-        found: list[int] = ranked[needs < items][:MAX_SAMPLE].tolist()
-        return found
+        cheaper: list[int] = ranked[needs < items][:MAX_SAMPLE].tolist()
+        return cheaper
 
     if best is None or best.cost.violations:
         promising = rows(problem.levels[-1], inf)
     else:
         lower = [level for level in problem.levels if level < best.cost.priority]
         promising = [*(rows(lower[-1], inf) if lower else ()), *rows(best.cost.priority, best.cost.items)]
-    return [problem.room.columns.uids[row] for row in list(dict.fromkeys(promising))[:MAX_SAMPLE]]
+    return [problem.capacity.columns.uids[row] for row in list(dict.fromkeys(promising))[:MAX_SAMPLE]]
 
 
 async def _indexes(context: PlacementContext, units: Units, members: Sequence[Item]) -> list[Occupants]:
-    found = []
-    for item in {each.pool: each for each in members}.values():
+    indexes = []
+    for item in {member.pool: member for member in members}.values():
         view = units.state.view(item)
-        found.append(await occupants(units, view.pool, resources_of(members, view), context.pause))
-    return found
+        indexes.append(await occupants(units, view.pool, resources_of(members, view), context.pause))
+    return indexes
 
 
 def _leaving(units: Units, indexes: Iterable[Occupants]) -> list[Item]:
@@ -180,7 +181,7 @@ async def _confirmed(scenario: Scenario, best: Solution, leaving: Sequence[Item]
             trial.remove(uid)
         return False
 
-    used = {each.candidate for each in placed}
+    used = {member.candidate for member in placed}
     # If only capacity can reject the members, an item elsewhere matters only through terms of its own.
     is_local = bool(leaving) and scenario.is_simple(placed)
     where = units.state.occupancy.where

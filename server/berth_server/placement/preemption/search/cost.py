@@ -10,7 +10,7 @@ from berth_server.objects.group import POD_GROUP
 from berth_server.placement.preemption.search.units import Unit, Units, importance
 
 NO_PRIORITY: Final = -(2**62)
-"""The highest victim priority if there is no victim."""
+"""The highest victim priority if there is no victim. It is below every real one, so evicting nobody is cheapest."""
 
 
 class Cost(NamedTuple):
@@ -51,6 +51,7 @@ def broken_gangs(units: Units, victims: Collection[Unit]) -> int:
         if group is not None and group.gang:
             members = (state.items[uid] for uid in state.groups.linked(group))
             broken += (
-                sum(each.holds_capacity and not units.is_leaving(each) for each in members) - count < group.minimum
+                sum(member.holds_capacity and not units.is_leaving(member) for member in members) - count
+                < group.minimum
             )
     return broken

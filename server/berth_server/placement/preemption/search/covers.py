@@ -9,7 +9,9 @@ from berth_server.placement.preemption.search.units import Unit
 Amounts = Sequence[float]
 Cover = tuple[Unit, ...]
 MAX_STEPS: Final = 150
-"""The limit on the partial sets that one call tries. Seven units never reach it."""
+"""How many partial sets are tried once a cover is known. Seven units have 127, so they are always listed in full."""
+_MAX_STEPS_WITHOUT_COVER: Final = 4 * MAX_STEPS
+"""A first cover is worth more work, because without one the candidate is lost."""
 
 
 class Covers:
@@ -20,7 +22,7 @@ class Covers:
 
     def __init__(self, deficit: Amounts, offers: Sequence[tuple[Unit, Amounts]]) -> None:
         """`offers` has what each unit frees on the candidate, with the least important unit first."""
-        self.found: list[Cover] = []
+        self.minimal: list[Cover] = []
         self.steps = 0
         self._deficit = deficit
         useful = [(unit, frees) for unit, frees in offers if _helps(frees, deficit)]
@@ -28,13 +30,14 @@ class Covers:
         self._offers = sorted(useful, key=lambda offer: (bool(offer[0].budgets), -self._worth(*offer)))
         self._classes = [_class_of(unit) for unit, _ in self._offers]
         self._rest = [[0.0] * len(deficit)]
+        """What the offers from each position on free together. A branch ends if that is too little."""
         for _, frees in reversed(self._offers):
             self._rest.insert(0, [one + other for one, other in zip(frees, self._rest[0], strict=True)])
         self._extend([], 0, deficit)
 
     @property
     def complete(self) -> bool:
-        """Whether `found` has every cover."""
+        """Whether `minimal` has every cover."""
         return self.steps < MAX_STEPS
 
     def _worth(self, unit: Unit, frees: Amounts) -> float:
@@ -43,18 +46,18 @@ class Covers:
 
     def _extend(self, chosen: list[int], start: int, short: Amounts) -> None:
         if max(short, default=0) <= 0:
-            if all(any(map(_exceeds, self._offers[each][1], short, self._deficit)) for each in chosen):
-                self.found.append(tuple(self._offers[each][0] for each in chosen))
+            if all(any(map(_exceeds, self._offers[position][1], short, self._deficit)) for position in chosen):
+                self.minimal.append(tuple(self._offers[position][0] for position in chosen))
             return
         tried = set()
         for at in range(start, len(self._offers)):
-            if (self.found and not self.complete) or not all(map(ge, self._rest[at], short)):
+            if (self.minimal and not self.complete) or not all(map(ge, self._rest[at], short)):
                 return
             frees = self._offers[at][1]
             if self._classes[at] not in tried and _helps(frees, short):
                 tried.add(self._classes[at])
                 self.steps += 1
-                if self.steps > 4 * MAX_STEPS:
+                if self.steps > _MAX_STEPS_WITHOUT_COVER:
                     return
                 self._extend([*chosen, at], at + 1, list(map(sub, short, frees)))
 

@@ -21,7 +21,9 @@ from berth_server.state.pool import Columns, Pool
 Floats = NDArray[np.float64]
 Pause = Callable[[], Awaitable[object]]
 _EMPTY: Final = np.iinfo(np.int64).max
+"""The priority of an unused slot. It is above every real one, so `up_to` never counts it."""
 _ROWS_PER_PAUSE: Final = 16
+"""A row can have a hundred items, and the first refresh reads every row, so it must pause often."""
 
 
 class Occupants:
@@ -51,7 +53,7 @@ class Occupants:
         """Catch up with the state, and index `resources` from now on. `pool` must have this index's layout."""
         state, everything, row_of = units.state, range(len(self.columns)), self.columns.row_of_uid
         for uid in self._evicting ^ units.rules.in_flight.evicting:
-            self._outdate(row_of[each] for each in state.occupancy.where(uid) if each in row_of)
+            self._outdate(row_of[candidate] for candidate in state.occupancy.where(uid) if candidate in row_of)
         self._evicting = units.rules.in_flight.evicting
         changed = None if self._position is None else pool.changed_since(self._position)
         self._position = pool.position()
@@ -75,8 +77,8 @@ class Occupants:
         """Return the sum and the largest of the requests of the items up to `priority`, each as float64[R, N]."""
         size = len(self.columns)
         slots = (self._priority <= priority).sum(axis=0, dtype=np.int32) * size + np.arange(size)
-        sums = np.array([self._sums[each].take(slots) for each in resources])
-        largest = np.array([self._largest[each].take(slots) for each in resources])
+        sums = np.array([self._sums[resource].take(slots) for resource in resources])
+        largest = np.array([self._largest[resource].take(slots) for resource in resources])
         return sums.reshape(-1, size), largest.reshape(-1, size)
 
     def likeness(self, row: int) -> Hashable:
@@ -95,19 +97,19 @@ class Occupants:
             return
         self._items[row] = items
         self.terminating.pop(row, None)
-        if terminating := [each for each in items if each.terminating]:
+        if terminating := [item for item in items if item.terminating]:
             self.terminating[row] = terminating
-        for key in {(each.namespace, each.group) for each in items if each.group}:
+        for key in {(item.namespace, item.group) for item in items if item.group}:
             self._groups.setdefault(key, (_priority_of(state, key), set()))[1].add(row)
-        staying = (each for each in items if not each.terminating and each.uid not in self._evicting)
-        self._write(row, [(state.groups.priority_of(each), each) for each in staying])
+        staying = (item for item in items if not item.terminating and item.uid not in self._evicting)
+        self._write(row, [(state.groups.priority_of(item), item) for item in staying])
 
     def _write(self, row: int, slots: list[tuple[int, Item]]) -> None:
         slots.sort(key=lambda slot: slot[0])
         if (more := len(slots) - len(self._priority)) > 0:
             self._priority = np.pad(self._priority, ((0, more), (0, 0)), constant_values=_EMPTY)
             for table in (self._sums, self._largest):
-                table.update({name: np.pad(each, ((0, more), (0, 0))) for name, each in table.items()})
+                table.update({name: np.pad(values, ((0, more), (0, 0))) for name, values in table.items()})
         column, priorities = self._priority[:, row], [priority for priority, _ in slots]
         self.priorities.update(priorities)
         for before in column[column != _EMPTY].tolist():
@@ -118,7 +120,7 @@ class Occupants:
         column[: len(slots)] = priorities
         requests = [dict(item.requests) for _, item in slots]
         for resource, sums in self._sums.items():
-            amounts = np.array([each.get(resource, 0) for each in requests], np.float64)
+            amounts = np.array([request.get(resource, 0) for request in requests], np.float64)
             sums[1 : len(slots) + 1, row] = amounts.cumsum()
             self._largest[resource][1 : len(slots) + 1, row] = np.maximum.accumulate(amounts)
 
@@ -126,11 +128,11 @@ class Occupants:
 async def occupants(units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> Occupants:
     """Return the up-to-date index of a pool. The pool keeps it until its layout or a capacity changes."""
     columns = pool.columns()
-    found: Occupants | None = pool.derived.get("occupants")
-    if found is None:
-        found = pool.derived["occupants"] = Occupants(columns)
-    await found.refresh(units, pool, resources, pause)
-    return found
+    index: Occupants | None = pool.derived.get("occupants")
+    if index is None:
+        index = pool.derived["occupants"] = Occupants(columns)
+    await index.refresh(units, pool, resources, pause)
+    return index
 
 
 def _priority_of(state: ClusterState, key: tuple[str, str]) -> int | None:

@@ -10,10 +10,10 @@ import numpy as np
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Tree
 from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.capacity import FreeCapacity, whole_items
 from berth_server.placement.preemption.search.cost import NO_PRIORITY
 from berth_server.placement.preemption.search.covers import Cover, Covers
 from berth_server.placement.preemption.search.index import Floats, Occupants
-from berth_server.placement.preemption.search.room import Room
 from berth_server.placement.preemption.search.scenario import Scenario, needed
 from berth_server.placement.preemption.search.steps import (
     LayoutChangedError,
@@ -27,10 +27,16 @@ from berth_server.placement.preemption.search.units import Unit
 from berth_server.state.view import Rows, View
 
 _START: Final = np.zeros(1, np.intp)
-_ASK_WORK: Final = 10
-"""The work of asking the filters once."""
+_FILTER_WORK: Final = 10
+"""The work of running the filters once. It needs a new view and PreFilter, as much as a step of the search."""
 _MAX_VERIFIED: Final = 8
-"""How many covers of a row the filters are asked about."""
+"""How many covers of a row the filters check. All free enough, so if the smallest fail, larger ones rarely pass."""
+_ROWS_PER_WORK: Final = 50
+"""Ranking is vectorized, so this many rows cost as much as reading one unit in Python."""
+_WORK_PER_MEMBER: Final = 400
+"""What placing one member may cost: a batch of rows with their covers."""
+_MAX_SEARCH_WORK: Final = 20_000
+"""Caps the work beyond greedy placements. Small groups can be solved exactly, and large ones at no sensible cost."""
 
 
 class RowCovers(NamedTuple):
@@ -57,12 +63,16 @@ class Problem:
         self.shapes = shapes
         self.members = [step for step in steps if isinstance(step, MemberStep)]
         self.simple = all(shape.simple for shape in shapes.values())
-        self.room = Room(view, occupants, resources_of([each.item for each in self.members], view))
-        self.levels = [NO_PRIORITY, *sorted(each for each in occupants.priorities if each < scenario.units.priority)]
+        self.capacity = FreeCapacity(view, occupants, resources_of([member.item for member in self.members], view))
+        self.levels = [
+            NO_PRIORITY,
+            *sorted(priority for priority in occupants.priorities if priority < scenario.units.priority),
+        ]
         size = len(self.members)
-        self.ranking_work = len(view.columns) // 50
+        self.ranking_work = len(view.columns) // _ROWS_PER_WORK
         """The work of ranking the rows for one member."""
-        self.work_limit = min(400 * size**2, 20_000) + (400 + 2 * self.ranking_work) * size + len(view.columns)
+        greedy_work = (_WORK_PER_MEMBER + 2 * self.ranking_work) * size + len(view.columns)
+        self.work_limit = greedy_work + min(_WORK_PER_MEMBER * size**2, _MAX_SEARCH_WORK)
         """The work that one run of a search may do. It always covers a few greedy placements."""
         self.likeness = occupants.likeness
         self._view = view
@@ -84,13 +94,13 @@ class Problem:
             raise LayoutChangedError
         return cls(scenario, steps, shapes, view.detached(), occupants)
 
-    def ask(self, item: Item) -> Floats:
+    def requests_of(self, item: Item) -> Floats:
         """Return a member's requests."""
-        return np.array(self.room.amounts(item))
+        return np.array(self.capacity.amounts(item))
 
     def admit(self, priority: int, only: AbstractSet[Unit] | None) -> float:
         """Admit the units up to a priority, and return a lower bound on the evicted items. Infinity means hopeless."""
-        self.room.admit(priority, None if only is None else [unit for unit in only if unit.priority <= priority])
+        self.capacity.admit(priority, None if only is None else [unit for unit in only if unit.priority <= priority])
         *_, whole = self.members[0].scope.outwards()
         first = self.steps[0]
         need = self._need(whole, 0)
@@ -120,17 +130,17 @@ class Problem:
         if not places:
             return []
         count = len(scope.members)
-        needs = self.room.prospects(self._least_from(scope, 0), inside, count).victims(count, starts)
+        needs = self.capacity.prospects(self._least_from(scope, 0), inside, count).victims(count, starts)
         return sorted((need, place) for need, place in zip(needs.tolist(), places, strict=True) if need < inf)
 
     def ranked(self, member: MemberStep) -> tuple[Rows, Floats]:
         """Return the rows that could take a member, each with a lower bound on the evicted items, the lowest first."""
         rows = self._rows_of(member.scope.region)
         rows = rows[self.shapes[member.item.uid].possible[rows]]
-        free, most, price = self.room.prospects(self.ask(member.item), rows, 1)
+        free, most, price = self.capacity.prospects(self.requests_of(member.item), rows, 1)
         rows, price = rows[most > 0], np.where(free > 0, 0.0, price)[most > 0]
         order = np.argsort(price, kind="stable")
-        return rows[order], np.ceil(price[order] - 1e-9)
+        return rows[order], whole_items(price[order])
 
     async def covers(
         self,
@@ -150,26 +160,29 @@ class Problem:
                 if unit.priority <= priority and unit not in victims and (only is None or unit in only)
             ]
 
-        candidate, scenario = self.room.columns.uids[row], self.scenario
-        deficit = self.room.deficit(self.room.amounts(member.item), row)
+        candidate, scenario = self.capacity.columns.uids[row], self.scenario
+        deficit = self.capacity.deficit(self.capacity.amounts(member.item), row)
         if self.simple:
             return self._for_capacity(row, deficit, admitted(scenario.units.on(candidate)) if any(deficit) else [])
         here, local = Placed(member.item, candidate), admitted(scenario.units.on(candidate))
         waived = self.shapes[member.item.uid].capacity_codes
+        # First find the victims that the other filters require. What they free then counts towards the capacity.
         blockers: list[Unit] | None = []
         if not await scenario.passes(victims, placed, here, waived):
             near = admitted(await scenario.blockers(member.item, candidate))
             blockers = await self._blockers(here, local, near, victims, placed)
         if blockers is None:
-            return RowCovers([], complete=False, work=3 * _ASK_WORK)
-        for amounts in filter(None, (self.room.freed_by(unit).get(row) for unit in blockers)):
+            return RowCovers([], complete=False, work=3 * _FILTER_WORK)
+        for amounts in filter(None, (self.capacity.freed_by(unit).get(row) for unit in blockers)):
             deficit = tuple(max(short - amount, 0.0) for short, amount in zip(deficit, amounts, strict=True))
-        found = self._for_capacity(row, deficit, [unit for unit in local if unit not in blockers])
-        covers = [(*blockers, *each) for each in sorted(found.covers, key=len)[:_MAX_VERIFIED]]
+        for_capacity = self._for_capacity(row, deficit, [unit for unit in local if unit not in blockers])
+        covers = [(*blockers, *cover) for cover in sorted(for_capacity.covers, key=len)[:_MAX_VERIFIED]]
         # The search confirms each complete placement. That is enough for an item without a group.
         is_alone = len(self.members) == 1
-        valid = [each for each in covers if is_alone or await scenario.passes([*victims, *each], placed, here)]
-        return RowCovers(valid, complete=False, work=found.work + _ASK_WORK * (1 + len(covers) + 2 * len(blockers)))
+        valid = [cover for cover in covers if is_alone or await scenario.passes([*victims, *cover], placed, here)]
+        return RowCovers(
+            valid, complete=False, work=for_capacity.work + _FILTER_WORK * (1 + len(covers) + 2 * len(blockers))
+        )
 
     async def _blockers(
         self, member: Placed, local: list[Unit], near: list[Unit], victims: Collection[Unit], placed: Sequence[Placed]
@@ -182,7 +195,7 @@ class Problem:
 
         # Removing everything can also remove what the member has affinity to, so try the likely blockers alone too.
         likely = {*near, *(unit for unit in local if any(item.terms for item in unit.items))}
-        for units in ({*local, *near}, likely, *(likely - {each} for each in local if each in likely)):
+        for units in ({*local, *near}, likely, *(likely - {unit} for unit in local if unit in likely)):
             if units and await passes((), units):
                 return await needed(scenario.units.reprieve_order(units), passes)
         return None
@@ -190,22 +203,22 @@ class Problem:
     def _for_capacity(self, row: int, deficit: tuple[float, ...], units: list[Unit]) -> RowCovers:
         key = (row, deficit, *units)
         if key not in self._covers:
-            covers = Covers(deficit, [(unit, self.room.freed_by(unit)[row]) for unit in reversed(units)])
-            self._covers[key] = RowCovers(covers.found, covers.complete, 1)
-            return RowCovers(covers.found, covers.complete, 1 + len(units) + covers.steps)
+            covers = Covers(deficit, [(unit, self.capacity.freed_by(unit)[row]) for unit in reversed(units)])
+            self._covers[key] = RowCovers(covers.minimal, covers.complete, 1)
+            return RowCovers(covers.minimal, covers.complete, 1 + len(units) + covers.steps)
         return self._covers[key]
 
     def _need(self, scope: SearchScope, start: int) -> float:
         rows, count = self._rows_of(scope.region), len(scope.members) - start
         if not len(rows):
             return inf
-        return float(self.room.prospects(self._least_from(scope, start), rows, count).victims(count, _START)[0])
+        return float(self.capacity.prospects(self._least_from(scope, start), rows, count).victims(count, _START)[0])
 
     def _least_from(self, scope: SearchScope, start: int) -> Floats:
         """Return the smallest request of each resource among a scope's members from `start` on."""
         if scope not in self._least:
-            asks = np.array([self.room.amounts(item) for item in reversed(scope.members)])
-            self._least[scope] = np.minimum.accumulate(asks)[::-1]
+            requests = np.array([self.capacity.amounts(item) for item in reversed(scope.members)])
+            self._least[scope] = np.minimum.accumulate(requests)[::-1]
         least: Floats = self._least[scope][start]
         return least
 

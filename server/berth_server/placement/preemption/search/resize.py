@@ -53,7 +53,7 @@ def choose_for_resize(units: Units, item: Item, is_tied: Callable[[Item], bool])
     covers = [
         cover
         for level in sorted({unit.priority for unit, _ in offers}) or [units.priority]
-        for cover in Covers(deficit, [offer for offer in offers if offer[0].priority <= level]).found
+        for cover in Covers(deficit, [offer for offer in offers if offer[0].priority <= level]).minimal
         if not (units.rules.hard_budgets and units.violations(cover))
     ]
     if not covers:

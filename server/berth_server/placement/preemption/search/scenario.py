@@ -50,8 +50,8 @@ class Scenario:
         self._gone = wanted
         while len(self._placed) > len(placed) or self._placed != list(placed[: len(self._placed)]):
             trial.unplace(self._placed.pop().item.uid)
-        for each in placed[len(self._placed) :]:
-            self.place(each)
+        for member in placed[len(self._placed) :]:
+            self.place(member)
 
     async def passes(
         self, victims: Collection[Unit], before: Sequence[Placed], member: Placed, waived: Container[int] = ()
@@ -67,12 +67,12 @@ class Scenario:
     async def holds(self, victims: Collection[Unit], placed: Sequence[Placed]) -> bool:
         """Whether all members, placed in order, pass all filters."""
         await self.show(victims)
-        for each in placed:
+        for member in placed:
             await self.context.pause()
-            cycle = self.context.cycle(each.item)
-            if refilter(cycle, each.candidate) is not None:
+            cycle = self.context.cycle(member.item)
+            if refilter(cycle, member.candidate) is not None:
                 return False
-            self._place(each, cycle)
+            self._place(member, cycle)
         return True
 
     async def spare(self, victims: Sequence[Unit], placed: Sequence[Placed], *, simple: bool) -> list[Unit]:
@@ -101,7 +101,7 @@ class Scenario:
 
     def is_simple(self, placed: Iterable[Placed]) -> bool:
         """Whether only capacity can reject these members, as the trial is now."""
-        templates = {each.item.template: each.item for each in placed}.values()
+        templates = {member.item.template: member.item for member in placed}.values()
         return all(not item.terms and self.context.cycle(item).cycle_state.row_local for item in templates)
 
     async def blockers(self, item: Item, candidate: str) -> set[Unit]:
@@ -109,13 +109,13 @@ class Scenario:
         key = item.template
         state, blocking_keys = self.units.state, self.units.rules.blocking_keys
         if key not in self._blocking:
-            found = self._blocking[key] = {}
+            by_domain = self._blocking[key] = {}
             for count, other in enumerate(list(state.items.values()), 1):
                 keys = blocking_keys(other, item) if other.kind == item.kind and other.holds_capacity else ()
                 if keys and (unit := self.units.of(other)) is not None:
                     for label in keys:
                         domain = self._domain(state.occupancy.assigned_to(other) or "", label)
-                        found.setdefault(label, {}).setdefault(domain, set()).add(unit)
+                        by_domain.setdefault(label, {}).setdefault(domain, set()).add(unit)
                 if not count % CHUNK:
                     await self.context.pause()
         by_label = self._blocking[key].items()
@@ -154,17 +154,17 @@ class Scenario:
         candidate = self.units.state.candidates.get(uid)
         return None if candidate is None else (candidate.labels or {}).get(label)
 
-    def place(self, each: Placed) -> None:
+    def place(self, member: Placed) -> None:
         """Place one more member, until the next `show`."""
-        cycle = self.context.cycle(each.item)
-        self._place(each, cycle if cycle.profile.reservers and not refilter(cycle, each.candidate) else None)
+        cycle = self.context.cycle(member.item)
+        self._place(member, cycle if cycle.profile.reservers and not refilter(cycle, member.candidate) else None)
 
-    def _place(self, each: Placed, passed: Cycle | None) -> None:
+    def _place(self, member: Placed, passed: Cycle | None) -> None:
         """Place a member. If it has `passed` the filters, it also takes its volumes and devices."""
-        assumed = () if passed is None else passed.reserve(passed.view.columns.row_of_uid[each.candidate])
-        self.context.trial.place(each.item, each.candidate, assumed)
+        assumed = () if passed is None else passed.reserve(passed.view.columns.row_of_uid[member.candidate])
+        self.context.trial.place(member.item, member.candidate, assumed)
         self._asked = None
-        self._placed.append(each)
+        self._placed.append(member)
 
 
 def replacement_of(item: Item) -> Item:
@@ -182,8 +182,8 @@ async def needed(gone: Sequence[T], can_stay: Callable[[Sequence[T], Collection[
     while runs:
         run = runs.pop()
         if await can_stay(run, away.keys() - run):
-            for each in run:
-                del away[each]
+            for spared in run:
+                del away[spared]
         elif len(run) > 1:
             runs += [run[len(run) // 2 :], run[: len(run) // 2]]
     return list(away)
@@ -194,12 +194,12 @@ class _Slack:
 
     def __init__(self, scenario: Scenario, placed: Sequence[Placed]) -> None:
         self._left: dict[str, dict[str, int]] = {}
-        views = {each.item.pool: each.item for each in placed}
+        views = {member.item.pool: member.item for member in placed}
         free = {pool: (view := scenario.context.trial.view(item), view.free()) for pool, item in views.items()}
-        for each in placed:
-            (view, amounts), left = free[each.item.pool], self._left.setdefault(each.candidate, {})
-            row = view.columns.row_of_uid.get(each.candidate)
-            for resource, amount in scenario.context.profile_of(each.item).checked_requests(each.item):
+        for member in placed:
+            (view, amounts), left = free[member.item.pool], self._left.setdefault(member.candidate, {})
+            row = view.columns.row_of_uid.get(member.candidate)
+            for resource, amount in scenario.context.profile_of(member.item).checked_requests(member.item):
                 if row is not None and (index := view.columns.resources.get(resource)) is not None:
                     left[resource] = left.get(resource, amounts.item(index, row)) - amount
 
@@ -217,8 +217,8 @@ class _Slack:
     def _add(self, units: Sequence[Unit], sign: int) -> bool:
         enough = True
         for unit in units:
-            for item, seat in zip(unit.items, unit.candidates, strict=True):
-                left = self._left.get(seat)
+            for item, home in zip(unit.items, unit.candidates, strict=True):
+                left = self._left.get(home)
                 for resource, amount in item.requests if left else ():
                     if left and resource in left:
                         left[resource] += sign * amount

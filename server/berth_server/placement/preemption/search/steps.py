@@ -75,9 +75,9 @@ def _below(tree: Tree, wanted: Container[str], scope: SearchScope) -> Iterator[S
         return
     for item in tree.pending:
         if item.uid in wanted:
-            yield MemberStep(item, scope, tuple(len(each.members) for each in scope.outwards()))
-            for each in scope.outwards():
-                each.members.append(item)
+            yield MemberStep(item, scope, tuple(len(outer.members) for outer in scope.outwards()))
+            for outer in scope.outwards():
+                outer.members.append(item)
 
 
 class LayoutChangedError(Exception):
@@ -88,7 +88,7 @@ async def shapes_of(context: PlacementContext, members: Sequence[Item], columns:
     """Return each member's shape by UID. Raises LayoutChangedError and PluginError."""
     by_template: dict[Hashable, MemberShape] = {}
     by_class: dict[Hashable, MemberShape] = {}
-    found = {}
+    shapes = {}
     for item in members:
         template = item.template
         if template not in by_template:
@@ -100,13 +100,13 @@ async def shapes_of(context: PlacementContext, members: Sequence[Item], columns:
             key = (
                 item.requests,
                 item.terms,
-                *((each.NAME, guarded(each.NAME, each.class_key, item)) for each in filters),
+                *((active.NAME, guarded(active.NAME, active.class_key, item)) for active in filters),
             )
             if key not in by_class:
                 by_class[key] = _shape(cycle, has_siblings=len(members) > 1)
             by_template[template] = by_class[key]
-        found[item.uid] = by_template[template]
-    return found
+        shapes[item.uid] = by_template[template]
+    return shapes
 
 
 def possible_rows(cycle: Cycle, *, has_siblings: bool = False) -> Mask:

@@ -106,12 +106,12 @@ class Units:
 
     def on(self, candidate: str) -> list[Unit]:
         """Return the units that have an item on a candidate, the most important first."""
-        found = self._on.get(candidate)
-        if found is None:
+        ordered = self._on.get(candidate)
+        if ordered is None:
             items = filter(None, map(self.state.items.get, self.state.occupancy.ledger.items_on(candidate)))
             units = {self.of(item) for item in items}
-            found = self._on[candidate] = sorted((unit for unit in units if unit is not None), key=importance)
-        return found
+            ordered = self._on[candidate] = sorted((unit for unit in units if unit is not None), key=importance)
+        return ordered
 
     def of(self, item: Item) -> Unit | None:
         """Return an item's unit, or None if the item may not be evicted."""
@@ -129,24 +129,24 @@ class Units:
 
     def _members(self, group: Group) -> list[Item]:
         members = (self.state.items[uid] for uid in sorted(members_below(self.state, group)))
-        return [each for each in members if seat_of(self.state, each) is not None and not self.is_leaving(each)]
+        return [member for member in members if seat_of(self.state, member) is not None and not self.is_leaving(member)]
 
     def _unit(self, items: list[Item], group: Group | None) -> Unit | None:
         state = self.state
-        priority, started, seats, budgets = -(2**63), inf, [], []
+        priority, started, homes, budgets = -(2**63), inf, [], []
         for item in items:
             # A reserved item is being bound, so its unit is not complete yet.
             if not item.holds_capacity or not self.rules.can_evict(item):
                 return None
             priority = max(priority, state.groups.priority_of(item))
             started = min(started, item.started or item.arrival)
-            seats.append(state.occupancy.assigned_to(item) or "")
+            homes.append(state.occupancy.assigned_to(item) or "")
             if covering := self.budgets_of(item):
                 budgets.append(covering)
         if not items or priority >= self.priority:
             return None
         level = _ITEM if group is None else _POD_GROUP if group.kind == POD_GROUP else _COMPOSITE
-        unit = Unit(tuple(items), tuple(seats), priority, tuple(budgets), group, level, started)
+        unit = Unit(tuple(items), tuple(homes), priority, tuple(budgets), group, level, started)
         return None if self.rules.hard_budgets and self.violations([unit]) else unit
 
     def budgets_of(self, item: Item) -> tuple[RelatedKey, ...]:
@@ -154,15 +154,15 @@ class Units:
         return tuple(budget.key for budget in self._budgets_near(item) if budget.value.covers(item))
 
     def _budgets_near(self, item: Item) -> list[Related]:
-        found = self._budgets_in.get((item.kind, item.namespace))
-        if found is None:
+        budgets = self._budgets_in.get((item.kind, item.namespace))
+        if budgets is None:
             keys = sorted(self.state.references.keys_to(item.kind, BUDGET, item.namespace))
-            found = self._budgets_in[item.kind, item.namespace] = [self.state.related[key] for key in keys]
-            for each in found:
-                self.budgets[each.key] = each
-                spent = self.rules.in_flight.spent.get((each.uid, each.version), 0)
-                self.allowed[each.key] = max(each.value.allowed - spent, 0)
-        return found
+            budgets = self._budgets_in[item.kind, item.namespace] = [self.state.related[key] for key in keys]
+            for budget in budgets:
+                self.budgets[budget.key] = budget
+                spent = self.rules.in_flight.spent.get((budget.uid, budget.version), 0)
+                self.allowed[budget.key] = max(budget.value.allowed - spent, 0)
+        return budgets
 
     def violations(self, units: Iterable[Unit]) -> int:
         """Count the evictions beyond a budget if all of `units` are evicted."""

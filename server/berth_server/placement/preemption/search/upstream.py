@@ -27,19 +27,19 @@ if TYPE_CHECKING:
     from berth_server.objects.related import RelatedKey
     from berth_server.placement.preemption.search.index import Floats
 
-_RUN: Final = 2048
-"""How many units are sorted in one step."""
+_UNITS_PER_SORT: Final = 2048
+"""How many units are sorted in one step. Sorting a whole cluster at once would block the event loop."""
 
 
 async def for_item(scenario: Scenario, item: Item, candidates: Iterable[str], *, simple: bool) -> Solution | None:
     """On each candidate, remove all units and spare those that can stay. Return the cheapest result."""
-    units, found = scenario.units, []
+    units, solutions = scenario.units, []
     for candidate in candidates:
         placed, local = (Placed(item, candidate),), units.reprieve_order(units.on(candidate))
         if await scenario.holds(local, placed):
             victims = await scenario.spare(local, placed, simple=simple)
-            found.append(Solution(placed, tuple(victims), cost_of(units, victims)))
-    return min(found, key=lambda each: each.cost, default=None)
+            solutions.append(Solution(placed, tuple(victims), cost_of(units, victims)))
+    return min(solutions, key=lambda solution: solution.cost, default=None)
 
 
 async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
@@ -47,7 +47,7 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
     context, units = scenario.context, scenario.units
     pools = {item.pool for leaf in leaves(tree) for item in leaf.pending}
     every: set[Unit] = set()
-    for candidate in [each.uid for each in units.state.candidates.values() if each.pool in pools]:
+    for candidate in [known.uid for known in units.state.candidates.values() if known.pool in pools]:
         await context.pause()
         every.update(units.on(candidate))
     marks = await _marks(scenario, every)
@@ -59,11 +59,11 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
     if not await scenario.holds(every, placed):
         return None
     # Units far from the members come first, because they can usually all be spared at once.
-    near = {unit for each in placed for unit in units.on(each.candidate)}
+    near = {unit for member in placed for unit in units.on(member.candidate)}
     await scenario.show(())
     simple = scenario.is_simple(placed)
-    for each in () if simple else placed:
-        near |= await scenario.blockers(each.item, each.candidate)
+    for member in () if simple else placed:
+        near |= await scenario.blockers(member.item, member.candidate)
     is_enough = simple or await scenario.holds(near, placed)
     order = sorted((unit for unit in marks if unit in near or not is_enough), key=lambda u: (u in near, not marks[u]))
     victims = await scenario.spare(order, placed, simple=simple)
@@ -73,9 +73,9 @@ async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:
 async def _marks(scenario: Scenario, every: set[Unit]) -> dict[Unit, int]:
     """Like `Units.marks` in the order of importance, but in short steps."""
     runs, left = [], list(every)
-    for start in range(0, len(left), _RUN):
+    for start in range(0, len(left), _UNITS_PER_SORT):
         await scenario.context.pause()
-        runs.append(sorted(left[start : start + _RUN], key=importance))
+        runs.append(sorted(left[start : start + _UNITS_PER_SORT], key=importance))
     marks: dict[Unit, int] = {}
     spent: dict[RelatedKey, int] = {}
     for count, unit in enumerate(merge(*runs, key=importance)):
@@ -105,7 +105,7 @@ def _cost_of(units: list[Unit], marks: Mapping[Unit, int]) -> _CandidateCost:
 
 def _compare(one: _CandidateCost, other: _CandidateCost) -> int:
     shared = min(len(one.levels), len(other.levels))
-    left, right = ((each.items > 0, each.violations, each.levels[:shared], each[2:]) for each in (one, other))
+    left, right = ((cost.items > 0, cost.violations, cost.levels[:shared], cost[2:]) for cost in (one, other))
     return (left > right) - (left < right)
 
 
@@ -144,7 +144,7 @@ class _Costs:
         for row in rows[np.isnan(heads[0, rows])].tolist():
             uid = columns.uids[row]
             cost = self._costs[uid] = _cost_of(
-                [each for each in units.on(uid) if each not in self._condemned], self._marks
+                [unit for unit in units.on(uid) if unit not in self._condemned], self._marks
             )
             heads[:, row] = (cost.violations, *cost.levels[0]) if cost.items else (-1, 0, 0)
             await self._scenario.context.pause()
@@ -156,9 +156,9 @@ class _Costs:
         chosen = distinct[min(distinct, key=cmp_to_key(_compare))]
         newly = set(units.on(chosen)) - self._condemned
         self._condemned |= newly
-        seats = {seat for unit in newly for seat in unit.candidates}
+        homes = {home for unit in newly for home in unit.candidates}
         for layout, known in self._heads.values():
-            known[:, [layout.row_of_uid[seat] for seat in seats if seat in layout.row_of_uid]] = np.nan
+            known[:, [layout.row_of_uid[home] for home in homes if home in layout.row_of_uid]] = np.nan
         return chosen
 
 

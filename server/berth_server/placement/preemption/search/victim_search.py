@@ -27,22 +27,29 @@ from berth_server.placement.preemption.search.units import Unit
 if TYPE_CHECKING:
     from berth_server.placement.preemption.search.index import Floats
 
+# The limits count work instead of time, so that the same cluster gives the same victims on every machine and in a
+# replay. Reading one unit, or trying one partial cover, is one unit of work.
 MAX_LEVELS: Final = 12
-"""How many distinct priorities are tried."""
-BATCH: Final = 6
-"""How many rows are priced exactly before the cheapest of them is tried."""
-MAX_SCAN: Final = 200
-"""How many rows the greedy pass prices for one member, while none of them is possible without breaking a budget."""
-MAX_IMPROVING: Final = 23_000
-"""The work spent on improving a greedy solution. It reaches only the last members of a large group."""
-PATIENCE: Final = 300
-"""The work spent on solutions that only tie with the best."""
-MAX_ALIKE: Final = 4
-"""How many rows with items from the same templates are tried for a tie."""
-_STEP: Final = 10
-"""The work of one step. Reading a unit or trying a partial cover counts as 1."""
-_VIOLATION: Final = 2.0**30
-"""The price of one eviction beyond a budget, in items."""
+"""How many distinct priorities are tried. Each costs a run, and few clusters have more PriorityClasses."""
+ROWS_PER_BATCH: Final = 6
+"""How many rows are priced before the cheapest is tried. The index ranks rows only roughly, and pricing all is slow."""
+MAX_SCANNED_ROWS: Final = 200
+"""How many rows the greedy pass prices for one member. In a cluster where every row breaks a budget, it would
+otherwise price all rows for every member."""
+MAX_IMPROVING_WORK: Final = 23_000
+"""The work for improving a greedy solution. `Problem.work_limit` exceeds it only for
+large groups or clusters, where backtracking reaches just the last members and rarely pays."""
+MAX_TIE_WORK: Final = 300
+"""The work for solutions that only tie with the best. A uniform cluster has thousands, and they gain little."""
+MAX_ALIKE_ROWS: Final = 4
+"""How many rows with items of the same templates are tried for a tie. Their victims differ in little but age, so the
+work is better spent on other rows."""
+_STEP_WORK: Final = 10
+"""The work of choosing a row or a domain, which takes several array operations."""
+_VIOLATION_PRICE: Final = 2.0**30
+"""The price of an eviction beyond a budget. It exceeds any count of items, so one float orders rows as Cost does."""
+_HOPELESS: Final = Cost(2**62, 0, 0)
+"""The bound of a branch that has no solution."""
 _NO_TIE: Final = (inf,)
 _Undo = tuple[int, int, dict[RelatedKey, int]]
 
@@ -69,26 +76,29 @@ class VictimSearch:
         self._prices: dict[MemberShape, Floats] = {}
         """What each row cost when the greedy pass last priced it, or 0."""
         self._alike: Counter[Hashable] = Counter()
-        self._exhausted: Counter[tuple[SearchScope, MemberShape, int]] = Counter()
+        self._fully_tried: Counter[tuple[SearchScope, MemberShape, int]] = Counter()
         """The rows that an equal, earlier member has tried in full, so that later ones need not."""
 
     async def run(self) -> None:
         """Search. Raises PinnedError and PluginError."""
         problem, levels = self._problem, self._problem.levels
+        # A higher priority only admits more victims, so bisection finds the lowest that could be enough.
         first = bisect_left(levels, True, key=lambda level: problem.admit(level, self._only) < inf)
         levels = levels[first:]
         if len(levels) > MAX_LEVELS:
-            levels = [levels[round(each)] for each in np.linspace(0, len(levels) - 1, MAX_LEVELS)]
+            levels = [levels[round(position)] for position in np.linspace(0, len(levels) - 1, MAX_LEVELS)]
         for level in levels:
             if self.best is not None and self.best.cost[:2] < (0, level):
-                return
+                return  # victims of a higher priority are worth trying only to save a budget
+            # The result is proven optimal only if no lower priority was skipped.
             self.exact &= level in problem.levels[first : first + 1] or len(problem.levels) - first <= MAX_LEVELS
             self._level, self._work, self._prices = level, 0, {}
             self._floor = self._bound(0, 0, problem.admit(level, self._only))
+            # A greedy solution gives a group's search a bound to prune with. One member needs none.
             for self._greedy in (True, False) if len(problem.members) > 1 else (False,):
                 await self._descend()
                 if self.best is not None:
-                    self._work = max(self._work, problem.work_limit - MAX_IMPROVING)
+                    self._work = max(self._work, problem.work_limit - MAX_IMPROVING_WORK)
 
     async def _descend(self) -> None:
         """Walk the tree of choices depth first. A stack of generators replaces recursion, as groups can be large."""
@@ -104,22 +114,22 @@ class VictimSearch:
                 else:
                     await self._complete()
         finally:
-            for each in reversed(stack):
-                await each.aclose()
+            for choices in reversed(stack):
+                await choices.aclose()
 
     def _choices(self, step: SearchScope | MemberStep) -> AsyncGenerator[bool, None]:
         """Make each promising choice of a step in turn, yield, and take the choice back."""
-        self._spend(_STEP + self._problem.ranking_work)
+        self._spend(_STEP_WORK + self._problem.ranking_work)
         return self._domains(step) if isinstance(step, SearchScope) else self._candidates(step)
 
     async def _domains(self, scope: SearchScope) -> AsyncGenerator[bool, None]:
         for need, region in self._problem.domains(scope):
-            if not self._promising(self._bound(self._violations, self._items, need)) or self._is_tired():
+            if not self._promising(self._bound(self._violations, self._items, need)) or self._is_out_of_work():
                 return
             scope.region, before = region, self._completed
             yield True
             if self._greedy and self._completed > before and scope is not self._problem.steps[0]:
-                return
+                return  # the greedy pass compares only the outermost domains, or its work would multiply with depth
 
     async def _candidates(self, member: MemberStep) -> AsyncGenerator[bool, None]:
         problem = self._problem
@@ -130,38 +140,41 @@ class VictimSearch:
         async with aclosing((self._cheapest if self._greedy else self._options)(member, shape)) as options:
             async for row, covers in options:
                 for cover in covers:
-                    if self._promising(max(rest, self._with(cover))) and not self._is_tired():
+                    if self._promising(max(rest, self._with(cover))) and not self._is_out_of_work():
                         undo = self._apply(member, row, cover)
                         yield True
                         self._revert(member, row, cover, undo)
-                if self._greedy or not self._promising(rest) or self._is_tired():
+                if self._greedy or not self._promising(rest) or self._is_out_of_work():
                     break
                 if problem.simple:
+                    # Equal members are interchangeable, so a later one on this row would only repeat this branch.
                     tried.append((member.scope, shape, row))
-                    self._exhausted[tried[-1]] += 1
-        self._exhausted.subtract(tried)
+                    self._fully_tried[tried[-1]] += 1
+        self._fully_tried.subtract(tried)
 
     async def _options(self, member: MemberStep, shape: MemberShape) -> AsyncGenerator[tuple[int, list[Cover]], None]:
         """Yield rows with their covers, roughly the cheapest first."""
         problem = self._problem
         rows, needs = problem.ranked(member)
-        for start in range(0, len(rows), BATCH):
+        for start in range(0, len(rows), ROWS_PER_BATCH):
             priced: list[tuple[Cost, int, int, list[Cover]]] = []
-            for row, need in zip(rows[start : start + BATCH].tolist(), needs[start:][:BATCH].tolist(), strict=True):
+            for row, need in zip(
+                rows[start : start + ROWS_PER_BATCH].tolist(), needs[start:][:ROWS_PER_BATCH].tolist(), strict=True
+            ):
                 if not self._promising(bound := self._bound(self._violations, self._items, need)):
                     break
-                if self._exhausted[member.scope, shape, row] or self._is_known_tie(member, row, bound):
+                if self._fully_tried[member.scope, shape, row] or self._is_known_tie(member, row, bound):
                     continue
-                found = await problem.covers(member, row, self._level, self._only, self._victims, self._placed)
-                self._spend(found.work)
-                self.exact &= found.complete
-                if covers := sorted(found.covers, key=self._with):
+                of_row = await problem.covers(member, row, self._level, self._only, self._victims, self._placed)
+                self._spend(of_row.work)
+                self.exact &= of_row.complete
+                if covers := sorted(of_row.covers, key=self._with):
                     priced.append((self._with(covers[0]), len(priced), row, covers))
             for _, _, row, covers in sorted(priced):
                 yield row, covers
-            if not self._promising(self._bound(self._violations, self._items, needs[start:][:BATCH][-1])):
+            if not self._promising(self._bound(self._violations, self._items, needs[start:][:ROWS_PER_BATCH][-1])):
                 return
-            if self._is_tired():
+            if self._is_out_of_work():
                 return
             await problem.scenario.context.pause()
 
@@ -169,9 +182,9 @@ class VictimSearch:
         """Whether a row can only tie with the best solution, and enough rows with items like its own were tried."""
         key = (member.item.uid, self._problem.likeness(row))
         self._alike[key] += 1
-        if self.best is None or max(bound, self._floor) < self.best.cost or self._alike[key] <= MAX_ALIKE:
+        if self.best is None or max(bound, self._floor) < self.best.cost or self._alike[key] <= MAX_ALIKE_ROWS:
             return False
-        self._tie_work += _STEP // 2
+        self._tie_work += _STEP_WORK // 2
         return True
 
     async def _cheapest(self, member: MemberStep, shape: MemberShape) -> AsyncGenerator[tuple[int, list[Cover]], None]:
@@ -182,19 +195,19 @@ class VictimSearch:
         """
         problem, now = self._problem, Cost(self._violations, 0, self._items)
         rows, needs = problem.ranked(member)
-        prices = self._prices.setdefault(shape, np.zeros(len(problem.room.columns)))
+        prices = self._prices.setdefault(shape, np.zeros(len(problem.capacity.columns)))
         needs = np.maximum(needs, prices[rows])
         best: tuple[float, int, Cover] | None = None
-        for count, at in enumerate(np.argsort(needs, kind="stable")[:MAX_SCAN].tolist()):
-            if best is not None and (best[0] <= needs[at] or (count >= BATCH and best[0] < _VIOLATION)):
+        for count, at in enumerate(np.argsort(needs, kind="stable")[:MAX_SCANNED_ROWS].tolist()):
+            if best is not None and (best[0] <= needs[at] or (count >= ROWS_PER_BATCH and best[0] < _VIOLATION_PRICE)):
                 break
             row = rows.item(at)
-            found = await problem.covers(member, row, self._level, self._only, self._victims, self._placed)
-            self._spend(found.work)
+            of_row = await problem.covers(member, row, self._level, self._only, self._victims, self._placed)
+            self._spend(of_row.work)
             prices[row] = inf
-            if found.covers:
-                cost = self._with(cover := min(found.covers, key=self._with))
-                prices[row] = (cost.violations - now.violations) * _VIOLATION + cost.items - now.items
+            if of_row.covers:
+                cost = self._with(cover := min(of_row.covers, key=self._with))
+                prices[row] = (cost.violations - now.violations) * _VIOLATION_PRICE + cost.items - now.items
                 best = min(best or (inf, row, cover), (prices.item(row), row, cover), key=itemgetter(0))
             await problem.scenario.context.pause()
         if best is not None:
@@ -206,7 +219,8 @@ class VictimSearch:
         victims, placed = list(self._victims), tuple(self._placed)
         self._completed += 1
         if not problem.simple:
-            self._spend(_STEP * len(placed))
+            # The covers were chosen member by member, and a later member or victim can break an earlier one's affinity.
+            self._spend(_STEP_WORK * len(placed))
             if not await scenario.holds(victims, placed):
                 return
             victims = await scenario.spare(scenario.units.reprieve_order(victims), placed, simple=False)
@@ -226,15 +240,20 @@ class VictimSearch:
         scenario = self._problem.scenario
         before = scenario.templates_filtered
         tied, stranded = scenario.immobile(victims)
-        self._spend(_STEP + (scenario.templates_filtered - before) * (1 + len(self._problem.room.columns) // 100))
+        self._spend(
+            _STEP_WORK + (scenario.templates_filtered - before) * (1 + len(self._problem.capacity.columns) // 100)
+        )
         ready = sum(not item.unready for unit in victims for item in unit.items)
         priorities = sum(unit.priority * len(unit.items) for unit in victims)
         started = min((unit.started for unit in victims), default=inf)
+        # A gang below its minimum wastes its other members. A tied item cannot come back, not even on a new candidate.
+        # A ready item is serving, and a stranded one has to wait. The youngest loses the least work.
         return broken_gangs(scenario.units, victims), tied, ready, stranded, priorities, -started
 
     def _bound(self, violations: int, items: int, more: float) -> Cost:
+        """Return the least cost of a branch that has evicted `items`, and must evict at least `more`."""
         if more == inf:
-            return Cost(2**62, 0, 0)
+            return _HOPELESS
         return Cost(violations, self._level if items or more else NO_PRIORITY, items + int(more))
 
     def _with(self, cover: Cover) -> Cost:
@@ -246,14 +265,15 @@ class VictimSearch:
         return self._bound(violations, self._items, sum(len(unit.items) for unit in cover))
 
     def _promising(self, bound: Cost) -> bool:
-        if bound.violations > (0 if self._problem.scenario.units.rules.hard_budgets else 2**61):
+        """Whether a branch with this lower bound could beat the best solution, or is still worth a tie."""
+        if bound >= _HOPELESS or (bound.violations and self._problem.scenario.units.rules.hard_budgets):
             return False
         if self.best is None:
             return True
         bound = max(bound, self._floor)
-        return bound < self.best.cost or (bound == self.best.cost and bound.items > 0 and self._tie_work < PATIENCE)
+        return bound < self.best.cost or (bound == self.best.cost and bound.items > 0 and self._tie_work < MAX_TIE_WORK)
 
-    def _is_tired(self) -> bool:
+    def _is_out_of_work(self) -> bool:
         """Whether the run has used up its work. An item without a group keeps looking until it breaks no budget."""
         alone = len(self._problem.members) == 1
         if self._work < self._problem.work_limit or (alone and (self.best is None or self.best.cost.violations)):
@@ -273,8 +293,8 @@ class VictimSearch:
             self._violations += problem.scenario.units.charge(unit, self._spent)
             self._items += len(unit.items)
             self._victims[unit] = None
-        self._placed.append(Placed(member.item, problem.room.columns.uids[row]))
-        problem.room.change(problem.ask(member.item), row, cover, 1)
+        self._placed.append(Placed(member.item, problem.capacity.columns.uids[row]))
+        problem.capacity.change(problem.requests_of(member.item), row, cover, 1)
         self._forget_prices(row, cover)
         return undo
 
@@ -283,11 +303,11 @@ class VictimSearch:
         for unit in cover:
             del self._victims[unit]
         self._placed.pop()
-        self._problem.room.change(self._problem.ask(member.item), row, cover, -1)
+        self._problem.capacity.change(self._problem.requests_of(member.item), row, cover, -1)
         self._forget_prices(row, cover)
 
     def _forget_prices(self, row: int, cover: Sequence[Unit]) -> None:
         if self._greedy:
-            changed = [row, *(at for unit in cover for at in self._problem.room.freed_by(unit))]
+            changed = [row, *(at for unit in cover for at in self._problem.capacity.freed_by(unit))]
             for prices in self._prices.values():
                 prices[changed] = 0

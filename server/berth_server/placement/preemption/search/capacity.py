@@ -15,6 +15,11 @@ from berth_server.placement.preemption.search.units import Unit
 from berth_server.state.view import Rows, View
 
 
+def whole_items(bound: Floats) -> Floats:
+    """Round a lower bound on items up. A rounding error must not add an item, or the search would prune the optimum."""
+    return np.ceil(bound - 1e-9)
+
+
 class Prospects(NamedTuple):
     """What each of some rows offers to members of one size."""
 
@@ -29,17 +34,17 @@ class Prospects(NamedTuple):
         """Return a lower bound on the items evicted for `members`, for each run of rows that begins at `starts`."""
         free, most = np.add.reduceat(self.free, starts), np.add.reduceat(self.most, starts)
         price = np.where(free < members, np.minimum.reduceat(self.price, starts), 0.0)
-        return np.where(most < members, inf, np.ceil(np.maximum(members - free, 1) * price - 1e-9))
+        return np.where(most < members, inf, whole_items(np.maximum(members - free, 1) * price))
 
 
-class Room:
+class FreeCapacity:
     """The free capacity of each row as the search evicts units and places members."""
 
     def __init__(self, view: View, occupants: Occupants, resources: Sequence[str]) -> None:
         self.columns = view.columns
         self._occupants = occupants
         self._resources = resources
-        self.free: Floats = view.free()[[view.columns.resources[each] for each in resources]].astype(np.float64)
+        self.free: Floats = view.free()[[view.columns.resources[resource] for resource in resources]].astype(np.float64)
         self._reach = self._largest = self.free
         self._amounts: dict[int, list[float]] = {}
         self._freed: dict[Unit, dict[int, list[float]]] = {}
@@ -55,41 +60,43 @@ class Room:
         self._reach = self.free + sums
 
     def amounts(self, item: Item) -> list[float]:
-        """Return an item's request of each of the room's resources."""
-        found = self._amounts.get(id(item.requests))
-        if found is None:
+        """Return an item's request of each of the search's resources."""
+        amounts = self._amounts.get(id(item.requests))
+        if amounts is None:
             requests = dict(item.requests)
-            found = self._amounts[id(item.requests)] = [float(requests.get(each, 0)) for each in self._resources]
-        return found
+            amounts = self._amounts[id(item.requests)] = [
+                float(requests.get(resource, 0)) for resource in self._resources
+            ]
+        return amounts
 
     def freed_by(self, unit: Unit) -> dict[int, list[float]]:
         """Return what a unit frees on each of its rows."""
-        found = self._freed.get(unit)
-        if found is None:
-            found = self._freed[unit] = {}
-            for item, seat in zip(unit.items, unit.candidates, strict=True):
-                if (row := self.columns.row_of_uid.get(seat)) is not None:
+        freed = self._freed.get(unit)
+        if freed is None:
+            freed = self._freed[unit] = {}
+            for item, home in zip(unit.items, unit.candidates, strict=True):
+                if (row := self.columns.row_of_uid.get(home)) is not None:
                     own = self.amounts(item)
-                    found[row] = [a + b for a, b in zip(found[row], own, strict=True)] if row in found else own
-        return found
+                    freed[row] = [a + b for a, b in zip(freed[row], own, strict=True)] if row in freed else own
+        return freed
 
-    def deficit(self, ask: Sequence[float], row: int) -> tuple[float, ...]:
+    def deficit(self, requests: Sequence[float], row: int) -> tuple[float, ...]:
         """Return how much of each resource a row lacks for a member."""
         free = self.free[:, row].tolist()
-        return tuple(max(wanted - left, 0.0) if wanted else 0.0 for wanted, left in zip(ask, free, strict=True))
+        return tuple(max(wanted - left, 0.0) if wanted else 0.0 for wanted, left in zip(requests, free, strict=True))
 
-    def change(self, ask: Floats, row: int, victims: Iterable[Unit], sign: int) -> None:
+    def change(self, requests: Floats, row: int, victims: Iterable[Unit], sign: int) -> None:
         """Place a member on a row and evict units for it, or with `sign` -1 undo that."""
-        self.free[:, row] -= sign * ask
-        self._reach[:, row] -= sign * ask
+        self.free[:, row] -= sign * requests
+        self._reach[:, row] -= sign * requests
         for unit in victims:
             for at, amounts in self.freed_by(unit).items():
                 self.free[:, at] += np.multiply(amounts, sign)
 
-    def prospects(self, ask: Floats, rows: Rows, members: int) -> Prospects:
-        """Evaluate rows for up to `members` members that each request at least `ask`."""
+    def prospects(self, requests: Floats, rows: Rows, members: int) -> Prospects:
+        """Evaluate rows for up to `members` members that each request at least `requests`."""
         fit = most = np.full(len(rows), float(members))
-        wanted = [(index, amount) for index, amount in enumerate(ask.tolist()) if amount]
+        wanted = [(index, amount) for index, amount in enumerate(requests.tolist()) if amount]
         free = {index: self.free[index].take(rows) for index, _ in wanted}
         for index, amount in wanted:
             fit = np.minimum(fit, free[index] / amount)
@@ -97,6 +104,7 @@ class Room:
         fit, most = np.floor(np.maximum(fit, 0.0)), np.floor(np.maximum(most, 0.0))
         price = np.zeros(len(rows))
         for index, amount in wanted:
+            # No victim frees more than the row's largest item, so this many at least must go for one more member.
             short = np.minimum((fit + 1) * amount - free[index], amount)
             price = np.maximum(price, short / np.maximum(self._largest[index].take(rows), 1.0))
         return Prospects(fit, most, np.where(most > fit, price, inf))
