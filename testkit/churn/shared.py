@@ -1,8 +1,10 @@
 """The churn test beside kube-scheduler, which gets half of the workloads on the same Nodes. It has no faults."""
 
 import asyncio
+import json
 import subprocess
 import time
+from collections import Counter
 from contextlib import AsyncExitStack, ExitStack, aclosing
 from pathlib import Path
 from random import Random
@@ -53,6 +55,8 @@ async def churn_beside(binaries: Binaries, folder: Path, seconds: float, seed: i
         state = await _play(cluster, outcomes, seconds, seed)
     report.seconds = time.monotonic() - began
     _evaluate(report, outcomes, state, guard)
+    lines = (json.loads(line) for line in berth.process.said if '"preemption ended"' in line)
+    report.counts |= Counter(f"logged as {line['result']}: {line['reason']}" for line in lines)
     return report
 
 

@@ -96,10 +96,11 @@ class Rivals:
 
     def postponed(self, uid: str, placed: Sequence[Placed], profile: str) -> CycleResult[Any] | None:
         """Return the result that puts a key back because a rival may be taking its place right now, or else None."""
-        if not (self._freed_at and placed) or has_extender(self._reader.state, placed[0].item.kind):
+        if not self._freed_at:
             return None
         now = self._reader.clock.monotonic()
-        fresh = [member for member in placed if now < self._freed_at.get(member.candidate, -inf) + HEAD_START_SECONDS]
+        exposed = (member for member in placed if self._is_exposed(member.item))
+        fresh = [member for member in exposed if now < self._freed_at.get(member.candidate, -inf) + HEAD_START_SECONDS]
         if not fresh or now >= self._yielding_since.get(uid, now) + MAX_YIELD_SECONDS or not self._race(fresh, profile):
             self._yielding_since.pop(uid, None)
             return None
@@ -112,6 +113,12 @@ class Rivals:
         message = "another scheduler may be binding to the same capacity: call Done, and it returns to the queue."
         error = PlacementError(Reason.RESERVATION_CONFLICT, message, metadata={"why": POSTPONED})
         return CycleResult(CycleStatus.RETRY_DELAY, error, not_before=again)
+
+    def _is_exposed(self, item: Item) -> bool:
+        """The extender decides every race for a candidate. But devices are allocated before it sees the bind."""
+        if not has_extender(self._reader.state, item.kind):
+            return True
+        return self._reader.kind(item).eligibility.may_release(item) and not item.nominated
 
     def _race(self, placed: Sequence[Placed], profile: str) -> bool:
         """Whether the rivals that fit on these members' candidates leave too little for the members."""

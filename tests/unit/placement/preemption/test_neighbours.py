@@ -8,6 +8,7 @@ from berth_server.kinds.pod.model.taints import PREEMPTING
 from berth_server.placement.context.rivals import HEAD_START_SECONDS, MAX_YIELD_SECONDS
 from berth_server.placement.preemption.default_preemption import RECHECK_SECONDS
 from berth_server.placement.preemption.tainter import ADOPTION_SECONDS, LINGER_SECONDS
+from testkit.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.group_objects import pod_group
 from testkit.pods import node_json, node_of, pod_json
 from testkit.preempting import GRACE_SECONDS, Preempting
@@ -140,6 +141,19 @@ async def test_a_rival_goes_first_when_capacity_is_freed(preemptor, other, guard
     await harness.run_for(HEAD_START_SECONDS - 1)
     assert bool(node_of(harness, "urgent")) is want_at_once
     await harness.run_for(1)
+    assert node_of(harness, "urgent") == "n1"
+
+
+async def test_a_rival_goes_first_for_a_freed_device_even_with_the_extender():
+    low, urgent = ours(priority=500, resourceClaims=uses("low")), pod_json("urgent", resourceClaims=uses("urgent"))
+    claims = allocated(device_claim("low"), "n1", users=[low]), device_claim("rival"), device_claim("urgent")
+    other = rival(cpu="1", resourceClaims=uses("rival"))
+    harness = await started(N1, device_class(), device_slice("n1"), *claims, low, other, urgent, guard="extender")
+    await harness.delete("Pod", "low")
+    await harness.delete("ResourceClaim", "low")
+    await harness.run_for(HEAD_START_SECONDS - 1)
+    assert not node_of(harness, "urgent")
+    await harness.run_for(2)
     assert node_of(harness, "urgent") == "n1"
 
 
