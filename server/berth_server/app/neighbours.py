@@ -36,7 +36,7 @@ async def neighbours(settings: Settings, config: Config, kinds: Kinds, checkup: 
     if settings.role != "scheduler" or config.pods.mode != "schedule":
         return
     pods, claims = kinds.followed["Pod"].api, kinds.followed["ResourceClaim"].api
-    if settings.extender_listen is not None or not await checkup.may(NeededRight("list", pods)):
+    if not await checkup.may(NeededRight("list", pods)):
         return
     nodes, pools, is_ours = _Use(), _Use(), dict[str, bool]()
     async for pod in checkup.objects(pods, fieldSelector=_RUNNING):
@@ -51,9 +51,11 @@ async def neighbours(settings: Settings, config: Config, kinds: Kinds, checkup: 
                 if user["uid"] in is_ours:
                     pools.add(_pools(status), is_ours=is_ours[user["uid"]])
 
-    if nodes.shared() and not (config.preemption.enabled and config.preemption.taint_nodes):
+    has_guard = settings.extender_listen is not None or (config.preemption.enabled and config.preemption.taint_nodes)
+    if nodes.shared() and not has_guard:
         remedy = "Use the extender, set preemption.taintNodes, or give each scheduler Nodes of its own."
         yield Finding("neighbours", State.WARNING, _unguarded("Nodes", nodes.shared()), remedy)
+    # No guard covers devices: the other scheduler allocates them before the extender sees its bind.
     if pools.shared():
         remedy = "Let one scheduler allocate from each pool, or a device can be given twice."
         yield Finding("neighbours", State.WARNING, _unguarded("device pools", pools.shared()), remedy)

@@ -178,11 +178,11 @@ class Actuator:
             self._nominator.clear(uid, f"preemption: {why}")
         if ongoing.has_progress:
             self._limits.forget(ongoing.uid)
+        label = "scheduled" if ongoing.has_progress else result or ongoing.result
         if ongoing.plan.victims:
-            label = "scheduled" if ongoing.has_progress else result or ongoing.result
             self._telemetry.metrics.preemptions[label].inc()
-            title = subject_of(ongoing.preemptor).title
-            self._telemetry.log.info("preemption ended", preemptor=title, result=label, reason=why)
+        title = subject_of(ongoing.preemptor).title
+        self._telemetry.log.info("preemption ended", preemptor=title, result=label, reason=why)
 
     def _is_current(self, ongoing: Ongoing) -> bool:
         return self.ongoing.get(ongoing.uid) is ongoing

@@ -1,7 +1,7 @@
 """Sets and clears the nominations of preemptors.
 
 A nomination takes effect in the state at once, so the very next decision leaves its capacity alone. It is also written
-to the item's status, where other schedulers and the next leader see it. A Run has no such field, so its nomination
+to the item's status, where autoscalers and the next leader see it. A Run has no such field, so its nomination
 exists only in memory.
 """
 

@@ -259,3 +259,26 @@ async def test_a_leader_that_stops_removes_its_taints():
     await harness.service.tainter.remove_all()
     await harness.run_for(2)
     assert taints(harness) == []
+
+
+@pytest.mark.parametrize(
+    ("end", "want"),
+    [
+        pytest.param(_bound, ("scheduled", "it was scheduled"), id="bound"),
+        pytest.param(_deleted, ("cancelled", "it no longer waits"), id="deleted"),
+        pytest.param(_timed_out, ("timed_out", "the freed capacity did not make it fit"), id="timed out"),
+    ],
+)
+async def test_the_end_of_a_preemption_is_logged_with_its_cause(end, want):
+    harness = await started(N1, replica(), URGENT, guard="taint", termination_timeout=5)
+    await end(harness)
+    await harness.drive()
+    ends = [values for event, values in harness.log.lines if event == "preemption ended"]
+    assert [(values["result"], values["reason"]) for values in ends] == [want]
+
+
+@pytest.mark.parametrize(("guard", "want"), [("", 1), ("taint", 0), ("extender", 0)])
+async def test_the_server_counts_the_nodes_that_it_shares_without_a_guard(guard, want):
+    daemon = owned(theirs("daemon", "0", on="n2"), "DaemonSet")
+    harness = await started(N1, N2, ours(), theirs("web", "0", on="n1"), ours("other", "n2"), daemon, guard=guard)
+    assert (await harness.inspector.server_info()).counts["unguarded_candidates"] == want
