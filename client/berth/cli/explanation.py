@@ -177,9 +177,12 @@ async def _of_member(
         fate = f"would go to {member.candidate.name}" if is_placed else f"would be left out: {member.message}"
         lines.append(f"This member {fate}.")
     preview = await previews.summary(client, session, tree, profile) if _lacks_capacity(plan) else None
+    advice: dict[str, Any] = {}
+    if isinstance(tree, PlanGroupRequest):
+        lines, advice = await _with_simulated_advice(client, tree, plan, lines, profile)
     lines = _framed(lines, _summary(preview, answer), answer, item)
     verdict = verdict_of(plan)
-    data = fields_of(answer) | {"group": fields_of(plan), "verdict": fields_of(verdict)} | _data(preview)
+    data = fields_of(answer) | {"group": fields_of(plan), "verdict": fields_of(verdict)} | _data(preview) | advice
     return Explanation(lines, data, verdict, answer, preview)
 
 
@@ -200,14 +203,25 @@ async def _of_group(
         if member.cause.reason == _MEMBER_OF_GROUP:
             member.ClearField("cause")  # the group's own lines start with it
         return Explanation(_framed(lines, _summary(preview), member, item), data, verdict_of(plan), preview=preview)
-    if first is not None and first.kind == "Pod" and not isinstance(what, tuple) and _lacks_capacity(plan):
-        simulated = await client.simulate(what, remedies=True, profile=profile)
-        lines += advice_text.remedies(simulated.remedies, first.item.namespace, "The group")
-        data |= {name: value for name, value in fields_of(simulated).items() if name in _ADVICE}
-        if (result := simulated.results[0]).HasField("cause"):
-            lines[:0] = advice_text.cause("A member does not fit", result.cause)
-            data["cause"] = fields_of(result.cause)
+    if not isinstance(what, tuple):
+        lines, advice = await _with_simulated_advice(client, what, plan, lines, profile)
+        data |= advice
     return Explanation([*lines, *_summary(preview)], data, verdict_of(plan), preview=preview)
+
+
+async def _with_simulated_advice(
+    client: Client, tree: PlanGroupRequest, plan: PlanGroupResponse, lines: list[str], profile: str
+) -> tuple[list[str], dict[str, Any]]:
+    """Add the cause and the remedies to the lines about Pods in manifests. Return them as JSON fields too."""
+    pod = next((member for member in group_text.members_of(plan) if member.kind == "Pod"), None)
+    if pod is None or plan.outcome != GROUP_OUTCOME_UNSCHEDULABLE:
+        return lines, {}
+    simulated = await client.simulate(tree, remedies=True, profile=profile)
+    result = simulated.results[0]
+    cause = advice_text.cause("A member does not fit", result.cause) if result.HasField("cause") else ()
+    remedies = advice_text.remedies(simulated.remedies, pod.item.namespace, "The group")
+    data = {name: value for name, value in (fields_of(result) | fields_of(simulated)).items() if name in _ADVICE}
+    return [*cause, *lines, *remedies], data
 
 
 def _lacks_capacity(plan: PlanGroupResponse) -> bool:

@@ -23,7 +23,7 @@ def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False) ->
     if preemption_text.is_relevant(result.preemption):
         yield from indented(preemption_text.summary(result.preemption, wide=wide))
     yield from indented(map(caveat, result.caveats))
-    if remedies and result.would_fit_if:
+    if remedies and result.would_fit_if and not result.HasField("cause"):  # those of Pods follow the last step
         yield from indented([Line("It would fit with:", "remedy"), *bullets(result.would_fit_if)])
 
 

@@ -161,8 +161,10 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
             first = await explained(client, session, single, profile)
         data = report.data()
         of_first = {} if first is None else first.data | {"verdict": data["verdict"]}
-        for name in ("remedies", "remediesIncomplete", "wouldFitIf"):
-            of_first.pop(name, None)  # they would help only one Pod
+        if "cause" in of_first:
+            # The remedies of the first Pod would not help the others.
+            of_first = {name: value for name, value in of_first.items() if not name.startswith("remedies")}
+            of_first["wouldFitIf"] = [text for result in report.answer.results[:1] for text in result.would_fit_if]
         return Explanation(report.lines(remedies=True), data | of_first, report.verdict)
 
     return session.about(*subjects_of(*(each.manifest for each in application.entries))).call(ask)

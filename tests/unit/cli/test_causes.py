@@ -5,6 +5,7 @@ import json
 import pytest
 
 from testkit.builders import metadata
+from testkit.group_objects import pod_group
 from testkit.pods import node_json, pod_json
 from testkit.remedies import CONTROL_PLANE
 from tests.unit.cli.asking import Cluster
@@ -93,6 +94,17 @@ def test_a_manifest_gets_a_remedy_for_all_replicas(tmp_path):
         "All 9 Pods would fit with 4 more Nodes like n1.",
         "Or with requests of at most 222m cpu per Pod.",
     ]
+
+
+@pytest.mark.parametrize("is_group_stored", [True, False])
+def test_the_manifest_of_a_gang_gets_its_cause_and_remedy(tmp_path, is_group_stored):
+    group, member = pod_group("g", 1), pod_json("p", schedulingGroup={"podGroupName": "g"})
+    cluster = Cluster(tmp_path, CONTROL, tainted("team"), *[group] * is_group_stored)
+    text = "".join(map(json.dumps, [member] if is_group_stored else [group, member]))
+    lines = cluster.ask("why", "-f", "-", text=text).stdout.splitlines()
+    assert lines[0].startswith("A member does not fit: it does not tolerate the taint")
+    assert "The group would fit on n1 with this toleration:" in lines
+    assert {"cause", "remedies"} <= set(json.loads(cluster.ask("why", "-f", "-", "-o", "json", text=text).stdout))
 
 
 @pytest.mark.parametrize(

@@ -167,7 +167,9 @@ class RemedyFinder:
             model = state.candidate_named(request.item.pool, remedy.like)
             only = [candidate.uid for candidate in (*proposal.candidates, model) if candidate is not None]
             copied = sum(1 + len(list(state.occupancy.ledger.items_on(uid))) for uid in only)
-        effort.spend(search.PER_COPIED_OBJECT * (copied + len(state.related) + remedy.added + size))
+        effort.spend(
+            search.PER_COPIED_OBJECT * (copied + len(state.related) // search.RELATED_PER_OBJECT + remedy.added + size)
+        )
         changed = SimulateRequest([Step("item", request.ref)], additions(request.item.pool, remedy), self._read)
         try:
             async with self._simulator.prepared(changed, only=only) as simulation:

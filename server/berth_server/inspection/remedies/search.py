@@ -25,6 +25,9 @@ FOR_OVERVIEW: Final = 400_000
 FOR_ONE_REQUEST: Final = 12_000_000
 """About a dozen forks of a cluster with 5,000 Nodes."""
 PER_COPIED_OBJECT: Final = 50
+"""The work to put an item or a candidate into a fork."""
+RELATED_PER_OBJECT: Final = 10
+"""This many related objects cost as much as one item, because a fork only indexes them."""
 
 Proof = Callable[[Proposal], Awaitable[Sequence[str] | None]]
 """Simulates a proposal. Returns the candidate of each placed item, or None unless the whole request fits."""

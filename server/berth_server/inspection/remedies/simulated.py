@@ -40,11 +40,14 @@ async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest)
                 if pool is None:
                     pool, ladders = shortage.cycle.item.pool, _ladders(reader, request, shortage)
         size = len(simulation.fork.items) + len(simulation.fork.candidates) + sum(step.items for step in results)
+        size += len(simulation.fork.related) // search.RELATED_PER_OBJECT
     if pool is None or any(step.fill for step in request.steps):
         return replace(result, results=results)
     effort = search.Effort(search.FOR_ONE_REQUEST, reader.clock, request.read)
     failed = tuple(step.step.field for step in results if not step.fits)
     remedies = await search.search(ladders, partial(_prove, simulator, request, pool, failed, effort, size))
+    phrases = [remedy.phrase for remedy in remedies.proven]
+    results = [replace(step, would_fit_if=phrases) if step.cause else step for step in results]
     return replace(result, results=results, remedies=remedies.proven, remedies_incomplete=remedies.incomplete)
 
 
