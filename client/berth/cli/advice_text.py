@@ -14,7 +14,7 @@ _NAMES_WIDTH: Final = 72
 
 def cause(lead: str, why: "pb.Cause") -> Iterator[str]:
     """Yield the cause after `lead`, such as `pod/web is Pending`, and its facts below it."""
-    yield f"{lead}: {why.message.removesuffix('.')}."
+    yield Line(f"{lead}: {why.message.removesuffix('.')}.")
     yield from indented(why.facts)
 
 

@@ -170,3 +170,16 @@ def test_a_deferred_resize_is_listed_but_is_not_pending(tmp_path):
     cluster = Cluster(tmp_path, node_json(), pod_json("p", on="n1", status={"conditions": [condition]}))
     result = cluster.ask("why", "--exit-code")
     assert (result.stdout, result.exit_code) == ("pod/p is Running: its resize on n1 is deferred.\n", 0)
+
+
+@pytest.mark.parametrize("subject", ["-A", "pod/bound", "pod/p", "rs/web"])
+def test_the_messages_of_other_components_stay_text(tmp_path, subject):
+    noisy = "ring\a\x1b]0;title\a"
+    node = tainted("node.kubernetes.io/not-ready")
+    node["status"]["conditions"] = [{"type": "Ready", "status": False, "message": noisy}, {"type": [1]}]
+    bound = starting("containerStatuses", {"waiting": {"reason": noisy, "message": noisy}})
+    bound["metadata"] |= {"name": "bound", "uid": "bound"}
+    refused = controller("ReplicaSet", {}, {"replicas": 0, "conditions": [REFUSAL | {"message": noisy}]})
+    text = Cluster(tmp_path, node, pod_json("p"), bound, refused).ask("why", subject).stdout
+    assert "ring" in text
+    assert text.replace("\n", "").isprintable()
