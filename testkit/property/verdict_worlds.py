@@ -6,6 +6,7 @@ from random import Random
 from typing import Final
 
 from berth_server.config.queue import QueueConfig
+from berth_server.state.holds import RetryHold
 from testkit.builders import Json
 from testkit.declared_gangs import SOURCES
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
@@ -46,6 +47,8 @@ async def random_world(rng: Random) -> World:
     for thing in (*related, *pending):
         harness.put(thing)
     harness.pump()
+    if rng.random() < 0.4:
+        _fail_a_bind(harness, rng.choice(pending), rng.choice(nodes))
     return World(harness, pending, manifests)
 
 
@@ -115,6 +118,14 @@ async def _wait_for_a_standing_reservation(harness: Harness) -> None:
     await harness.drive()
     await harness.advance(config.reserve_after + 1)
     await harness.service.standing.check(config)
+
+
+def _fail_a_bind(harness: Harness, pod: Json, node: str) -> None:
+    """Give a Pod what a failed PreBind leaves behind: a hold on the Node, which also ranks last."""
+    service = harness.service
+    item = service.state.items[pod["metadata"]["uid"]]
+    service.state.put_related(RetryHold(node).related(item))
+    service.refused_on.unusable(item, f"node/{node}")
 
 
 def _needs(rng: Random, name: str, related: list[Json]) -> Json:

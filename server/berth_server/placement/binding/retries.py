@@ -62,8 +62,12 @@ class Retries:
         now = self._reader.clock.monotonic()
         failures = self._failures[item.uid] = Failures(self.failures(item.uid).count + 1, end is End.PRE_BIND_FAILED)
         self._memory_ends.set(item.uid, now + MEMORY_SECONDS)
-        # A paused workload sends a new item as each probe, so its holds would never end.
-        if failures.is_persistent or self._breaker.is_braked(item):
+        # A paused workload sends another item as each probe, so its holds would never end. Keep only those whose loss
+        # could be for good.
+        is_tied = bool(
+            item.group or reservation.pre_bound or any(self._reader.kind(item).eligibility.claim_names(item))
+        )
+        if failures.is_persistent or (self._breaker.is_braked(item) and not is_tied):
             self._release(item.uid)
             return
         self._held[item.uid] = item

@@ -67,6 +67,17 @@ async def test_a_gang_keeps_the_place_of_a_member_whose_bind_fails(stage, error,
     await check_replay(harness, tmp_path)
 
 
+async def test_a_large_gang_keeps_its_places_while_its_failures_pause_it(stage):
+    members = [member_pod(f"m{number:02}", **NEVER) for number in range(30)]
+    harness = await stage(node_json(cpu="30"), pod_group("g", 30, **NEVER), *members, pod_json("small"))
+    harness.store.admit = lambda name, _: FORBIDDEN if "m00" < name < "small" else None
+    await harness.run_for(6)
+    assert harness.service.breaker.reason()
+    admit_all(harness)
+    await harness.run_for(20, 2)
+    assert (node_of(harness, "m29"), node_of(harness, "small")) == ("n1", "")
+
+
 async def test_a_pod_keeps_the_node_that_its_volume_was_made_for(stage):
     claims = class_json(), waiting_claim("a"), waiting_claim("b")
     nodes = node_json(cpu="16"), node_json("n2")
