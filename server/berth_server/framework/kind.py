@@ -254,6 +254,10 @@ class KindPreemption(Protocol):
         """Whether an assigned item exists only for its candidate, so that no new candidate would take it."""
         return False
 
+    def is_replaced_at_once(self, item: Item) -> bool:
+        """Whether the replacement of an evicted item can be placed while the item still terminates."""
+        return False
+
     def departed(self, pending: Item, state: ClusterState) -> Departed:
         """Return what a plan for the item may assume to be released soon, or None if it needs nothing of that sort."""
         return None

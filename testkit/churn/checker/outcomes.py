@@ -35,6 +35,8 @@ class Outcomes:
         self._nominations: dict[str, list[_Nomination]] = defaultdict(list)
         """By the UID of the Pod or its PodGroup."""
         self._evicted_at: dict[str, int] = {}
+        self._last_eviction: dict[str, int] = {}
+        """By Node."""
         self._victims: dict[tuple[str, str], list[str]] = defaultdict(list)
         """By the preemptor's UID and the decision."""
         self._last_bind_preempted: dict[str, bool] = {}
@@ -68,9 +70,9 @@ class Outcomes:
         pod, before, after = change.before, _nominated(change.before), _nominated(change.after)
         is_berths = pod["spec"]["schedulerName"] == "berth"
         if is_eviction(change):
-            self._evicted_at[pod["metadata"]["uid"]] = revision
+            self._evicted_at[pod["metadata"]["uid"]] = self._last_eviction[node_name(pod)] = revision
         if change.is_bind:
-            self._follow_bind(state, change, has_preempted=is_berths and bool(before))
+            self._follow_bind(state, change, has_preempted=is_berths and bool(before) and self._has_victims(state, pod))
         if change.is_bind or after != before:
             self._outrank(pod, node_name(change.after) if change.is_bind else after)
         if not is_berths or after == before:
@@ -90,6 +92,11 @@ class Outcomes:
             self.twice["Nodes"] += 1
             self.twice["Nodes by a preemption"] += has_preempted or self._last_bind_preempted.get(node, False)
         self._last_bind_preempted[node] = has_preempted
+
+    def _has_victims(self, state: State, pod: Json) -> bool:
+        """Whether a Pod was evicted from one of its Nodes since its nomination. Waiting for a claim nominates too."""
+        nomination = self._nominations[(state.group_of(pod) or pod)["metadata"]["uid"]][-1]
+        return any(self._last_eviction.get(node, 0) > nomination.began for node in nomination.nodes)
 
     def _outrank(self, pod: Json, node: str) -> None:
         for *_, latest in filter(None, self._nominations.values()):

@@ -59,6 +59,13 @@ class PodPreemption(KindPreemption):
         return any(owner.startswith("DaemonSet/") for owner in item.owners)
 
     @override
+    def is_replaced_at_once(self, item: Item) -> bool:
+        """A StatefulSet waits for the Pod to go, a Job backs off, and new claims take a while."""
+        needs = needs_of(item)
+        is_replica = any(owner.startswith(("ReplicaSet/", "ReplicationController/")) for owner in item.owners)
+        return is_replica and not (needs.resource_claims or needs.ephemeral)
+
+    @override
     def departed(self, pending: Item, state: ClusterState) -> Departed:
         """The controller manager frees the devices of a Pod that has ended, and detaches its volumes."""
         needs = needs_of(pending)

@@ -5,6 +5,7 @@ same event wakes both schedulers, and the API server accepts both binds. So with
 """
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Set as AbstractSet
 from math import floor, inf
 from typing import Any, Final
 
@@ -30,6 +31,12 @@ HEAD_START_SECONDS: Final = 3.0
 LOOK_AGAIN_SECONDS: Final = 0.5
 MAX_YIELD_SECONDS: Final = 10.0
 """How long one key gives way in all. On a busy candidate, one head start follows another."""
+RECENT_SECONDS: Final = 60.0
+"""For this long after it has appeared, a rival stands for those that may come next."""
+_MAX_RECENT: Final = 64
+"""Each costs a cycle in every plan."""
+_SCORE_MARGIN: Final = 10
+"""Another scheduler breaks ties at random and sees a slightly different cluster, so this close a score may win."""
 _FREEING: Final = frozenset(
     {
         ChangeKind.CAPACITY_RELEASED,
@@ -60,6 +67,8 @@ class Rivals:
         self._alike: dict[Hashable, dict[str, Item]] = {}
         """The rivals by template and UID. One evaluation answers for all that do not fit."""
         self._template_of: dict[str, Hashable] = {}
+        self._recent: dict[Hashable, tuple[float, Item]] = {}
+        """The last rival of each workload, and when it appeared, the earliest first."""
         self._freed_at: dict[str, float] = {}
         """When capacity was last freed while a rival was pending, by the candidate's UID."""
         self._yielding_since: dict[str, float] = {}
@@ -87,6 +96,20 @@ class Rivals:
         if after is not None and not after.assigned and self._reader.kind(after).eligibility.is_rival(after):
             template = self._template_of[after.uid] = after.namespace, after.template
             self._alike.setdefault(template, {})[after.uid] = after
+            if before is None:
+                self._note_arrival(after)
+
+    def _note_arrival(self, rival: Item) -> None:
+        workload = workload_key(rival)
+        self._recent.pop(workload, None)
+        self._recent[workload] = self._reader.clock.monotonic(), rival
+        if len(self._recent) > _MAX_RECENT:
+            del self._recent[next(iter(self._recent))]
+
+    def recent(self) -> list[Item]:
+        """Return one rival of each workload that has had a new one lately, whether or not it is still pending."""
+        since = self._reader.clock.monotonic() - RECENT_SECONDS
+        return [rival for appeared, rival in self._recent.values() if appeared > since]
 
     def pending(self, pool: PoolKey) -> list[Collection[Item]]:
         """Return the rivals in a pool, by template, the highest priority first. Valid until the next await."""
@@ -160,19 +183,31 @@ class Sharing:
         return sum(not has_extender(self._reader.state, kind) for kind, _ in self._own & self._foreign)
 
 
-def place_rival(reader: Reader, trial: Trial, rival: Item, among: Iterable[str] | None = None) -> str | None:
-    """Place a rival in the trial as its scheduler would, and return its candidate's UID, or None if none fits."""
+def workload_key(item: Item) -> Hashable:
+    """Return what the items of one workload share. Items without a controller count as one if they request the same."""
+    return item.namespace, item.owners[:1] or item.requests
+
+
+def place_rival(
+    reader: Reader, trial: Trial, rival: Item, feared: AbstractSet[str], *, only_there: bool = True
+) -> str | None:
+    """Place a rival in the trial on one of the `feared` candidates. Return that one's UID, or None if none fits.
+
+    Without `only_there`, it goes to another candidate if that clearly scores better.
+    """
     cycle = reader.new_cycle(above_holds(rival), "", trial)
-    row_of = cycle.view.columns.row_of_uid
-    rows = np.array(sorted(row_of[uid] for uid in (row_of if among is None else among) if uid in row_of), np.intp)
+    columns = cycle.view.columns
+    there = np.array(sorted(columns.row_of_uid[uid] for uid in feared if uid in columns.row_of_uid), np.intp)
     try:
-        row = cycle.score(rows[cycle.filter(rows) == 0]).best()
-        if row < 0:
+        rows = there if only_there else np.arange(len(columns))
+        ranked = cycle.score(rows[cycle.filter(rows) == 0])
+        if not len(ranked.rows):
             return None
-        trial.place(rival, cycle.view.columns.uids[row], cycle.reserve(row))
+        row = int(ranked.rows[np.argmax(ranked.total + _SCORE_MARGIN * np.isin(ranked.rows, there))])
+        trial.place(rival, columns.uids[row], cycle.reserve(row))
     except PluginError:
         return None  # nothing is known about this rival, and it must not fail the attempt of another item
-    return cycle.view.columns.uids[row]
+    return columns.uids[row]
 
 
 def displaced(reader: Reader, trial: Trial, placed: Iterable[Placed], profile: str) -> Iterator[bool]:

@@ -1,11 +1,11 @@
 """Predicts whether another scheduler would take the capacity that a plan frees, and steers the search away from it.
 
-The danger comes from rivals that are pending already, and from the replacements that controllers create for the
-victims. A rival that takes a part of the preemptor's place is an *intruder*.
+The danger comes from rivals that are pending already, from the replacements that controllers create for the victims,
+and from new rivals. A rival that takes a part of the preemptor's place is an *intruder*.
 """
 
 from collections.abc import Collection, Hashable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import numpy as np
@@ -15,7 +15,7 @@ from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.rivals import Rivals, displaced, has_extender, place_rival
+from berth_server.placement.context.rivals import Rivals, displaced, has_extender, place_rival, workload_key
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.steps import possible_rows
 from berth_server.state.holds import above_holds
@@ -25,6 +25,8 @@ ROUNDS: Final = 6
 """How many plans are tried. Each costs a whole search."""
 _NARROW_ROUNDS: Final = 3
 """After this many lost plans, the search avoids every candidate that the intruders could use, not only theirs."""
+_BUSY_WORKLOADS: Final = 3
+"""If this many workloads of the last minute would have intruded, the next probably comes before the victims go."""
 
 
 @dataclass(eq=False)
@@ -54,38 +56,93 @@ class Contest:
 
     async def is_lost(self, plan: Preemption) -> bool:
         """Whether intruders would keep the preemptor from its place. If so, `allows` rules this plan out."""
-        reader, state = self._reader, self._reader.state
         replaced = [victim for victim in plan.items if self._is_replaced(victim)]
-        pending = self._pending(plan)
-        if not replaced and not pending:
+        pending, expected = self._pending(plan), self._expected(plan)
+        if not (replaced or pending or expected):
             return False
-        trial, landed = Trial(state), list[Placed]()
-
-        # A controller replaces a victim while it still terminates.
-        stranded: list[Collection[Item]] = []
-        for victim in replaced:
-            await self._pause()
-            if (candidate := place_rival(reader, trial, self._replacement(victim))) is None:
-                stranded.append([victim])
-            else:
-                landed.append(Placed(victim, candidate))
+        trial, candidates = Trial(self._reader.state), {member.candidate for member in plan.placed}
+        held = self._held_for_others() - candidates
         for items in chunks([*plan.items, *plan.awaited]):
             await self._pause()
             for item in items:
                 trial.remove(item.uid)
 
-        candidates = {member.candidate for member in plan.placed}
-        for alike in (*pending, *stranded):
+        landed = await self._replace(trial, plan, replaced, candidates | held)
+        for alike in pending:
             landed += await self._fill(trial, alike, candidates)
-        intruders = [rival for rival in landed if rival.candidate in candidates]
-        invaded = {intruder.candidate for intruder in intruders}
-        members = (member for member in plan.placed if member.candidate in invaded)
-        for is_displaced in displaced(reader, trial, members, self._profile):
-            if is_displaced:
-                self._learn(intruders)
-                return True
+        # A replacement that lands in the place of another preemptor makes that one's evictions vain.
+        intruders = [rival for rival in landed if rival.candidate in held]
+        intruders = intruders or await self._intruders(trial, plan, landed)
+        intruders = intruders or await self._newcomers(trial, plan, expected)
+        if intruders:
+            self._learn(intruders)
+        return bool(intruders)
+
+    async def _replace(self, trial: Trial, plan: Preemption, victims: list[Item], feared: set[str]) -> list[Placed]:
+        """Place the victims' replacements in a trial without the victims. Each victim stands for its replacement."""
+        reader, landed = self._reader, list[Placed]()
+        # A terminating item uses its resources, but no longer counts in the spreading of its workload.
+        terminating = [*plan.items, *plan.awaited] if victims else []
+        for item in terminating:
             await self._pause()
-        return False
+            candidate = reader.state.occupancy.assigned_to(item) or ""
+            trial.place(replace(item, uid=f"terminating {item.uid}", labels={}), candidate)
+        later = []
+        for victim in victims:
+            await self._pause()
+            is_early = reader.kind(victim).preemption.is_replaced_at_once(victim)
+            if is_early and (home := place_rival(reader, trial, self._replacement(victim), feared, only_there=False)):
+                landed.append(Placed(victim, home))
+            else:
+                later.append(victim)
+        for item in terminating:
+            trial.unplace(f"terminating {item.uid}")
+        for victim in later:
+            await self._pause()
+            if home := place_rival(reader, trial, self._replacement(victim), feared, only_there=False):
+                landed.append(Placed(victim, home))
+        return landed
+
+    async def _intruders(self, trial: Trial, plan: Preemption, landed: Sequence[Placed]) -> list[Placed]:
+        """Return the rivals of a trial that are on the plan's candidates, if they displace a member."""
+        invaded, mark = {rival.candidate for rival in landed}, trial.mark()
+        members = [member for member in plan.placed if member.candidate in invaded]
+        for member, is_displaced in zip(members, displaced(self._reader, trial, members, self._profile), strict=True):
+            if is_displaced:
+                trial.undo(mark)
+                return [rival for rival in landed if rival.candidate == member.candidate]
+            await self._pause()
+        trial.undo(mark)
+        return []
+
+    async def _newcomers(self, trial: Trial, plan: Preemption, expected: Sequence[Item]) -> list[Placed]:
+        """Return the recent rivals that would each intrude if they came again, if they are enough to expect that."""
+        candidates, intruders = {member.candidate for member in plan.placed}, list[Placed]()
+        for rival in expected:
+            await self._pause()
+            mark, copy = trial.mark(), self._replacement(rival)
+            if home := place_rival(self._reader, trial, copy, candidates, only_there=False):
+                intruders += await self._intruders(trial, plan, [Placed(copy, home)])
+            trial.undo(mark)
+            if len(intruders) == _BUSY_WORKLOADS:
+                return intruders
+        return []
+
+    def _expected(self, plan: Preemption) -> list[Item]:
+        """Return the rivals that stand for new ones. A guard keeps nearly all of those away."""
+        kind = plan.placed[0].item.kind
+        if self._taints or has_extender(self._reader.state, kind):
+            return []
+        evicted = set(map(workload_key, plan.items))
+        recent = [rival for rival in self._rivals.recent() if rival.kind == kind and workload_key(rival) not in evicted]
+        return recent if len(recent) >= _BUSY_WORKLOADS else []
+
+    def _held_for_others(self) -> set[str]:
+        """Return the candidates to which items of Berth are nominated."""
+        reader, state = self._reader, self._reader.state
+        nominated = filter(None, map(state.candidate_uids.get, state.nominations.where(state.items.keys())))
+        nominees = ((uid, item) for uid in nominated for item in state.nominations.on(state.candidates[uid]))
+        return {uid for uid, item in nominees if reader.kind(item).eligibility.is_ours(item)}
 
     def _pending(self, plan: Preemption) -> list[list[Item]]:
         """Return the pending rivals that no guard would keep away, by template."""
@@ -95,15 +152,15 @@ class Contest:
         return [[rival for rival in alike if rival.uid in state.items] for alike in unguarded]
 
     async def _fill(self, trial: Trial, alike: Collection[Item], candidates: set[str]) -> list[Placed]:
-        """Place rivals of one template until one does not fit. A victim stands for its replacement."""
+        """Place pending rivals of one template on the candidates, until one does not fit."""
         landed = []
         for item in alike:
             await self._pause()
             mark = trial.mark()
-            candidate = place_rival(self._reader, trial, self._replacement(item) if item.assigned else item, candidates)
+            candidate = place_rival(self._reader, trial, item, candidates)
             if candidate is None:
                 break
-            if not item.assigned and self._fits_somewhere(item):
+            if self._fits_somewhere(item):
                 trial.undo(mark)  # it is being bound, or waits for something other than capacity
                 break
             landed.append(Placed(item, candidate))

@@ -5,7 +5,7 @@ import pytest
 from berth_server.api.ports import RefusedError
 from berth_server.app.extender import extender_of
 from berth_server.kinds.pod.model.taints import PREEMPTING
-from berth_server.placement.context.rivals import HEAD_START_SECONDS, MAX_YIELD_SECONDS
+from berth_server.placement.context.rivals import HEAD_START_SECONDS, MAX_YIELD_SECONDS, RECENT_SECONDS
 from berth_server.placement.preemption.default_preemption import RECHECK_SECONDS
 from berth_server.placement.preemption.tainter import ADOPTION_SECONDS, LINGER_SECONDS
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
@@ -94,6 +94,31 @@ async def test_replacements_share_the_capacity_elsewhere(victims, want):
     urgent = pod_json("urgent", priority=100, cpu="1500m")
     filler = [theirs("filler", "500m", on="n1", priority=500)] if len(victims) == 1 else []
     assert (await started(N1, SMALL, *victims, *filler, urgent)).evicted == want
+
+
+@pytest.mark.parametrize(
+    ("victim", "elsewhere", "want"),
+    [
+        pytest.param(replica(cpu="1"), [], ["web"], id="an empty Node clearly scores better"),
+        pytest.param(replica(cpu="1"), [theirs("big", "1", on="n2")], [], id="a tie"),
+        pytest.param(owned(theirs("web", "1", on="n1"), "Job"), [], [], id="it comes when the victim has gone"),
+    ],
+)
+async def test_a_replacement_that_fits_elsewhere_may_still_choose_the_preemptors_node(victim, elsewhere, want):
+    urgent = pod_json("urgent", cpu="2", priority=100, nodeSelector={"kubernetes.io/hostname": "n1"})
+    assert (await started(N1, N2, victim, *elsewhere, urgent)).evicted == want
+
+
+@pytest.mark.parametrize(("workloads", "want_at_once"), [(2, ["low"]), (3, [])], ids=["quiet", "busy"])
+async def test_nobody_is_evicted_while_the_other_scheduler_keeps_getting_pods_for_that_place(workloads, want_at_once):
+    harness = await started(N1, ours(), *(theirs(f"job{number}", f"{number + 1}00m") for number in range(workloads)))
+    for number in range(workloads):
+        await harness.delete("Pod", f"job{number}")
+    harness.put(URGENT)
+    await harness.run_for(1)
+    assert harness.evicted == want_at_once
+    await harness.run_for(RECENT_SECONDS + RECHECK_SECONDS, step=5)
+    assert harness.evicted == ["low"]
 
 
 async def test_many_contested_nodes_do_not_hide_the_one_that_is_safe():
