@@ -7,6 +7,7 @@ import numpy as np
 
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
+from berth_server.kinds.pod.model.pod import tolerations_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import Taint, TaintRole, tolerated
 from berth_server.kinds.pod.plugins.nodes import Mask, taint_sets
@@ -94,7 +95,7 @@ class NodeRejections:
     @cached_property
     def _untolerated(self) -> list[tuple[Taint, ...]]:
         return [
-            tuple(taint for taint in taints if taint.repels and not tolerated(taint, self.needs.tolerations))
+            tuple(taint for taint in taints if taint.repels and not tolerated(taint, tolerations_of(self.item)))
             for taints in taint_sets(self.view).sets
         ]
 

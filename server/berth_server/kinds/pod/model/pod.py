@@ -23,6 +23,7 @@ from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.reports import Stall, shortened
 from berth_server.kinds.pod.model.requests import INFEASIBLE
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of, parse_pod
+from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING, Toleration
 from berth_server.objects.conditions import TRUE
 from berth_server.objects.item import Item, Requests, Stage
 from berth_server.objects.resources import ObjectMeta
@@ -80,6 +81,12 @@ def claim_names(item: Item) -> Iterator[str]:
     needs = needs_of(item)
     yield from (f"PersistentVolumeClaim/{use.name}" for use in needs.claims)
     yield from (f"ResourceClaim/{entry.claim}" for entry in needs.resource_claims if entry.claim)
+
+
+def tolerations_of(item: Item) -> tuple[Toleration, ...]:
+    """Return a Pod's tolerations. Berth's own Pods also ignore the taint of a preemption: its hold applies to them."""
+    stated = needs_of(item).tolerations
+    return (*stated, IGNORES_PREEMPTING) if routing_of(item).is_ours else stated
 
 
 def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] = ()) -> Item:

@@ -7,10 +7,8 @@ from typing import ClassVar
 import numpy as np
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
-from berth_server.kinds.pod.model.pod import routing_of
-from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.model.pod import tolerations_of
 from berth_server.kinds.pod.model.taints import (
-    IGNORES_PREEMPTING,
     PREFER_NO_SCHEDULE,
     Taint,
     Toleration,
@@ -52,14 +50,14 @@ class TaintToleration(Flat):
 
     def prepare(self, item: Item, view: View) -> _Prepared:
         """Evaluate each distinct list of taints once."""
-        tolerations = _tolerations(item)
+        tolerations = tolerations_of(item)
         mild = tuple(each for each in tolerations if each.effect in ("", PREFER_NO_SCHEDULE))
         disliked = view.facet(("disliked", mild), lambda _: by_taints(view, lambda taints: _disliked(taints, mild)))
         return _Prepared(tolerations, tolerated_rows(view, tolerations), disliked)
 
     def class_key(self, item: Item) -> Hashable:
         """Return the tolerations."""
-        return _tolerations(item)
+        return tolerations_of(item)
 
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""
@@ -91,12 +89,6 @@ class TaintToleration(Flat):
         """Return the number of untolerated PreferNoSchedule taints."""
         del view
         return int(prepared.disliked[row])
-
-
-def _tolerations(item: Item) -> tuple[Toleration, ...]:
-    """Berth's own Pods ignore the taint of a preemption, because its hold applies to them."""
-    own = needs_of(item).tolerations
-    return (*own, IGNORES_PREEMPTING) if routing_of(item).is_ours else own
 
 
 def _disliked(taints: tuple[Taint, ...], tolerations: tuple[Toleration, ...]) -> int:
