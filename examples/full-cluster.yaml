@@ -39,7 +39,7 @@ items:
       schedulerName: berth
       priority: 0
       nodeName: gpu-1
-      containers: [{name: main, image: main, resources: {requests: {nvidia.com/gpu: "3"}}}]
+      containers: [{name: main, image: main, resources: {limits: {nvidia.com/gpu: "3"}}}]
     status: {phase: Running}
   - apiVersion: v1
     kind: Pod
@@ -48,7 +48,7 @@ items:
       schedulerName: berth
       priority: 0
       nodeName: gpu-1
-      containers: [{name: main, image: main, resources: {requests: {nvidia.com/gpu: "1"}}}]
+      containers: [{name: main, image: main, resources: {limits: {nvidia.com/gpu: "1"}}}]
     status: {phase: Running}
   - apiVersion: v1
     kind: Pod
@@ -58,7 +58,7 @@ items:
       priority: 0
       nodeName: gpu-2
       schedulingGroup: {podGroupName: sweep}
-      containers: [{name: main, image: main, resources: {requests: {nvidia.com/gpu: "2"}}}]
+      containers: [{name: main, image: main, resources: {limits: {nvidia.com/gpu: "2"}}}]
     status: {phase: Running}
   - apiVersion: v1
     kind: Pod
@@ -68,7 +68,7 @@ items:
       priority: 0
       nodeName: gpu-3
       schedulingGroup: {podGroupName: sweep}
-      containers: [{name: main, image: main, resources: {requests: {nvidia.com/gpu: "2"}}}]
+      containers: [{name: main, image: main, resources: {limits: {nvidia.com/gpu: "2"}}}]
     status: {phase: Running}
   - apiVersion: v1
     kind: Pod
@@ -77,7 +77,7 @@ items:
       schedulerName: berth
       priority: 100
       nodeName: gpu-2
-      containers: [{name: main, image: main, resources: {requests: {nvidia.com/gpu: "2"}}}]
+      containers: [{name: main, image: main, resources: {limits: {nvidia.com/gpu: "2"}}}]
     status: {phase: Running}
   - apiVersion: v1
     kind: Pod
@@ -86,7 +86,7 @@ items:
       schedulerName: berth
       priority: 100
       nodeName: gpu-3
-      containers: [{name: main, image: main, resources: {requests: {nvidia.com/gpu: "2"}}}]
+      containers: [{name: main, image: main, resources: {limits: {nvidia.com/gpu: "2"}}}]
     status: {phase: Running}
   - apiVersion: v1
     kind: Pod
@@ -94,7 +94,7 @@ items:
     spec:
       schedulerName: berth
       priority: 1000
-      containers: [{name: main, image: main, resources: {requests: {nvidia.com/gpu: "2"}}}]
+      containers: [{name: main, image: main, resources: {limits: {nvidia.com/gpu: "2"}}}]
     status: {phase: Pending}
   - apiVersion: v1
     kind: Pod
@@ -103,7 +103,7 @@ items:
       schedulerName: berth
       priority: 1000
       schedulingGroup: {podGroupName: train}
-      containers: [{name: main, image: main, resources: {requests: {nvidia.com/gpu: "3"}}}]
+      containers: [{name: main, image: main, resources: {limits: {nvidia.com/gpu: "3"}}}]
     status: {phase: Pending}
   - apiVersion: v1
     kind: Pod
@@ -112,7 +112,7 @@ items:
       schedulerName: berth
       priority: 1000
       schedulingGroup: {podGroupName: train}
-      containers: [{name: main, image: main, resources: {requests: {nvidia.com/gpu: "3"}}}]
+      containers: [{name: main, image: main, resources: {limits: {nvidia.com/gpu: "3"}}}]
     status: {phase: Pending}
   - apiVersion: v1
     kind: Pod
@@ -121,5 +121,5 @@ items:
       schedulerName: berth
       priority: 1000
       schedulingGroup: {podGroupName: train}
-      containers: [{name: main, image: main, resources: {requests: {nvidia.com/gpu: "3"}}}]
+      containers: [{name: main, image: main, resources: {limits: {nvidia.com/gpu: "3"}}}]
     status: {phase: Pending}

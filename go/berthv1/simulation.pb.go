@@ -45,7 +45,10 @@ type SimulateRequest struct {
 	Preempt bool `protobuf:"varint,7,opt,name=preempt,proto3" json:"preempt,omitempty"`
 	// If Pods do not fit, find their cause, and changes with which every step fits. This simulates each change, so it
 	// takes longer. It has no effect with `copies`, `fill_copies` or `preempt`.
-	Remedies      bool `protobuf:"varint,30,opt,name=remedies,proto3" json:"remedies,omitempty"`
+	Remedies bool `protobuf:"varint,30,opt,name=remedies,proto3" json:"remedies,omitempty"`
+	// Treat the manifests as a new release: a workload that exists replaces its Pods by its strategy. Otherwise its Pods
+	// are placed in addition. Cannot be combined with `preempt`, or with any kind of copies.
+	Update        bool `protobuf:"varint,8,opt,name=update,proto3" json:"update,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -136,6 +139,13 @@ func (x *SimulateRequest) GetRemedies() bool {
 	return false
 }
 
+func (x *SimulateRequest) GetUpdate() bool {
+	if x != nil {
+		return x.Update
+	}
+	return false
+}
+
 // An item or a tree of groups to place.
 type SimulationStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -152,7 +162,12 @@ type SimulationStep struct {
 	// many copies as its manifest's replicas or parallelism. A DaemonSet ignores `count` and `fill`.
 	Count int32 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
 	// Place copies until one does not fit. Cannot be combined with `count`.
-	Fill          bool `protobuf:"varint,6,opt,name=fill,proto3" json:"fill,omitempty"`
+	Fill bool `protobuf:"varint,6,opt,name=fill,proto3" json:"fill,omitempty"`
+	// The `Kind/name` of the custom object that the step stands in for, such as `RayCluster/train`. It finds the Pods
+	// that the object has already.
+	Owner string `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
+	// With `update`, keep the number of Pods that run if that is higher, as an autoscaler would.
+	Autoscaled    bool `protobuf:"varint,8,opt,name=autoscaled,proto3" json:"autoscaled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -240,6 +255,20 @@ func (x *SimulationStep) GetCount() int32 {
 func (x *SimulationStep) GetFill() bool {
 	if x != nil {
 		return x.Fill
+	}
+	return false
+}
+
+func (x *SimulationStep) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *SimulationStep) GetAutoscaled() bool {
+	if x != nil {
+		return x.Autoscaled
 	}
 	return false
 }
@@ -736,7 +765,11 @@ type SimulationResult struct {
 	// With `remedies`, why the next Pod does not fit.
 	Cause *Cause `protobuf:"bytes,30,opt,name=cause,proto3" json:"cause,omitempty"`
 	// The kinds of the objects that `caveats` call missing.
-	MissingKinds  []string `protobuf:"bytes,31,rep,name=missing_kinds,json=missingKinds,proto3" json:"missing_kinds,omitempty"`
+	MissingKinds []string `protobuf:"bytes,31,rep,name=missing_kinds,json=missingKinds,proto3" json:"missing_kinds,omitempty"`
+	// The number of running Pods that the workload has already. Without `update`, they use capacity too.
+	Existing int32 `protobuf:"varint,20,opt,name=existing,proto3" json:"existing,omitempty"`
+	// With `update`, set for a workload of a built-in kind that has such Pods. `fits` is about the end of the rollout.
+	Rollout       *Rollout `protobuf:"bytes,21,opt,name=rollout,proto3" json:"rollout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -918,6 +951,109 @@ func (x *SimulationResult) GetMissingKinds() []string {
 	return nil
 }
 
+func (x *SimulationResult) GetExisting() int32 {
+	if x != nil {
+		return x.Existing
+	}
+	return 0
+}
+
+func (x *SimulationResult) GetRollout() *Rollout {
+	if x != nil {
+		return x.Rollout
+	}
+	return nil
+}
+
+// How far a controller gets with replacing its Pods. A Pod counts as available once it is placed.
+type Rollout struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Completes bool                   `protobuf:"varint,1,opt,name=completes,proto3" json:"completes,omitempty"`
+	// False if no running Pod is replaced, as when the template of a Deployment has not changed.
+	ReplacesPods bool `protobuf:"varint,2,opt,name=replaces_pods,json=replacesPods,proto3" json:"replaces_pods,omitempty"`
+	// The number of Pods that are as the manifest wants them when the rollout ends or gets stuck.
+	Updated int32 `protobuf:"varint,3,opt,name=updated,proto3" json:"updated,omitempty"`
+	// The limits of a rolling update, as numbers of Pods. Both are 0 for other strategies.
+	MaxSurge       int32 `protobuf:"varint,4,opt,name=max_surge,json=maxSurge,proto3" json:"max_surge,omitempty"`
+	MaxUnavailable int32 `protobuf:"varint,5,opt,name=max_unavailable,json=maxUnavailable,proto3" json:"max_unavailable,omitempty"`
+	// If it gets stuck, the verdict on the Pod that it waits for.
+	Verdict       *Verdict `protobuf:"bytes,6,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Rollout) Reset() {
+	*x = Rollout{}
+	mi := &file_berth_v1_simulation_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Rollout) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Rollout) ProtoMessage() {}
+
+func (x *Rollout) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_simulation_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Rollout.ProtoReflect.Descriptor instead.
+func (*Rollout) Descriptor() ([]byte, []int) {
+	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Rollout) GetCompletes() bool {
+	if x != nil {
+		return x.Completes
+	}
+	return false
+}
+
+func (x *Rollout) GetReplacesPods() bool {
+	if x != nil {
+		return x.ReplacesPods
+	}
+	return false
+}
+
+func (x *Rollout) GetUpdated() int32 {
+	if x != nil {
+		return x.Updated
+	}
+	return 0
+}
+
+func (x *Rollout) GetMaxSurge() int32 {
+	if x != nil {
+		return x.MaxSurge
+	}
+	return 0
+}
+
+func (x *Rollout) GetMaxUnavailable() int32 {
+	if x != nil {
+		return x.MaxUnavailable
+	}
+	return 0
+}
+
+func (x *Rollout) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
+}
+
 // The candidates that one `add` created.
 type AddedCandidates struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -932,7 +1068,7 @@ type AddedCandidates struct {
 
 func (x *AddedCandidates) Reset() {
 	*x = AddedCandidates{}
-	mi := &file_berth_v1_simulation_proto_msgTypes[8]
+	mi := &file_berth_v1_simulation_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -944,7 +1080,7 @@ func (x *AddedCandidates) String() string {
 func (*AddedCandidates) ProtoMessage() {}
 
 func (x *AddedCandidates) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_simulation_proto_msgTypes[8]
+	mi := &file_berth_v1_simulation_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -957,7 +1093,7 @@ func (x *AddedCandidates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddedCandidates.ProtoReflect.Descriptor instead.
 func (*AddedCandidates) Descriptor() ([]byte, []int) {
-	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AddedCandidates) GetLike() string {
@@ -986,7 +1122,7 @@ type SimulateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The state that the simulation started from.
 	Snapshot *Snapshot `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	// True if every step and every evicted item fits. With `fill_copies`, one copy is enough.
+	// True if every step and every evicted item fits, and every rollout completes. With `fill_copies`, one copy is enough.
 	Fits bool `protobuf:"varint,2,opt,name=fits,proto3" json:"fits,omitempty"`
 	// One for each step, in order. With `copies` or `fill_copies`, they describe the last copy that was tried.
 	Results []*SimulationResult `protobuf:"bytes,3,rep,name=results,proto3" json:"results,omitempty"`
@@ -1002,13 +1138,16 @@ type SimulateResponse struct {
 	Remedies []*Remedy `protobuf:"bytes,30,rep,name=remedies,proto3" json:"remedies,omitempty"`
 	// True if the search for remedies reached its limit, so that others may exist.
 	RemediesIncomplete bool `protobuf:"varint,31,opt,name=remedies_incomplete,json=remediesIncomplete,proto3" json:"remedies_incomplete,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// One for each of `objects` that the API server would refuse, such as a claim above a quota. It is not applied, and
+	// `fits` is false.
+	Refused       []*SimulationResult `protobuf:"bytes,8,rep,name=refused,proto3" json:"refused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SimulateResponse) Reset() {
 	*x = SimulateResponse{}
-	mi := &file_berth_v1_simulation_proto_msgTypes[9]
+	mi := &file_berth_v1_simulation_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1020,7 +1159,7 @@ func (x *SimulateResponse) String() string {
 func (*SimulateResponse) ProtoMessage() {}
 
 func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_simulation_proto_msgTypes[9]
+	mi := &file_berth_v1_simulation_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1033,7 +1172,7 @@ func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateResponse.ProtoReflect.Descriptor instead.
 func (*SimulateResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SimulateResponse) GetSnapshot() *Snapshot {
@@ -1099,11 +1238,18 @@ func (x *SimulateResponse) GetRemediesIncomplete() bool {
 	return false
 }
 
+func (x *SimulateResponse) GetRefused() []*SimulationResult {
+	if x != nil {
+		return x.Refused
+	}
+	return nil
+}
+
 var File_berth_v1_simulation_proto protoreflect.FileDescriptor
 
 const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\n" +
-	"\x19berth/v1/simulation.proto\x12\bberth.v1\x1a\x1cberth/v1/group_service.proto\x1a\x19berth/v1/preemption.proto\x1a\x18berth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xc1\x02\n" +
+	"\x19berth/v1/simulation.proto\x12\bberth.v1\x1a\x1cberth/v1/group_service.proto\x1a\x19berth/v1/preemption.proto\x1a\x18berth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xd9\x02\n" +
 	"\x0fSimulateRequest\x12.\n" +
 	"\x05steps\x18\x01 \x03(\v2\x18.berth.v1.SimulationStepR\x05steps\x121\n" +
 	"\achanges\x18\x02 \x03(\v2\x17.berth.v1.ClusterChangeR\achanges\x12)\n" +
@@ -1113,14 +1259,19 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\vfill_copies\x18\x06 \x01(\bR\n" +
 	"fillCopies\x12\x18\n" +
 	"\apreempt\x18\a \x01(\bR\apreempt\x12\x1a\n" +
-	"\bremedies\x18\x1e \x01(\bR\bremedies\"\x9f\x02\n" +
+	"\bremedies\x18\x1e \x01(\bR\bremedies\x12\x16\n" +
+	"\x06update\x18\b \x01(\bR\x06update\"\xd5\x02\n" +
 	"\x0eSimulationStep\x12$\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemH\x00R\x04item\x122\n" +
 	"\tpod_group\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\bpodGroup\x12E\n" +
 	"\x13composite_pod_group\x18\x03 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\x11compositePodGroup\x12:\n" +
 	"\finline_group\x18\x04 \x01(\v2\x15.berth.v1.InlineGroupH\x00R\vinlineGroup\x12\x14\n" +
 	"\x05count\x18\x05 \x01(\x05R\x05count\x12\x12\n" +
-	"\x04fill\x18\x06 \x01(\bR\x04fillB\x06\n" +
+	"\x04fill\x18\x06 \x01(\bR\x04fill\x12\x14\n" +
+	"\x05owner\x18\a \x01(\tR\x05owner\x12\x1e\n" +
+	"\n" +
+	"autoscaled\x18\b \x01(\bR\n" +
+	"autoscaledB\x06\n" +
 	"\x04what\"T\n" +
 	"\fCandidateKey\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
@@ -1151,7 +1302,7 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\x06change\"D\n" +
 	"\x0eCandidateCount\x12\x1c\n" +
 	"\tcandidate\x18\x01 \x01(\tR\tcandidate\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x05R\x05count\"\xeb\x05\n" +
+	"\x05count\x18\x02 \x01(\x05R\x05count\"\xb4\x06\n" +
 	"\x10SimulationResult\x12\x14\n" +
 	"\x05title\x18\x01 \x01(\tR\x05title\x12\x12\n" +
 	"\x04fits\x18\x02 \x01(\bR\x04fits\x12\x1c\n" +
@@ -1179,12 +1330,21 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\tnamespace\x18\x12 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x13 \x01(\tR\x04name\x12%\n" +
 	"\x05cause\x18\x1e \x01(\v2\x0f.berth.v1.CauseR\x05cause\x12#\n" +
-	"\rmissing_kinds\x18\x1f \x03(\tR\fmissingKinds\"\\\n" +
+	"\rmissing_kinds\x18\x1f \x03(\tR\fmissingKinds\x12\x1a\n" +
+	"\bexisting\x18\x14 \x01(\x05R\bexisting\x12+\n" +
+	"\arollout\x18\x15 \x01(\v2\x11.berth.v1.RolloutR\arollout\"\xd9\x01\n" +
+	"\aRollout\x12\x1c\n" +
+	"\tcompletes\x18\x01 \x01(\bR\tcompletes\x12#\n" +
+	"\rreplaces_pods\x18\x02 \x01(\bR\freplacesPods\x12\x18\n" +
+	"\aupdated\x18\x03 \x01(\x05R\aupdated\x12\x1b\n" +
+	"\tmax_surge\x18\x04 \x01(\x05R\bmaxSurge\x12'\n" +
+	"\x0fmax_unavailable\x18\x05 \x01(\x05R\x0emaxUnavailable\x12+\n" +
+	"\averdict\x18\x06 \x01(\v2\x11.berth.v1.VerdictR\averdict\"\\\n" +
 	"\x0fAddedCandidates\x12\x12\n" +
 	"\x04like\x18\x01 \x01(\tR\x04like\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x05R\x05count\x12\x1f\n" +
 	"\vdaemon_pods\x18\x03 \x01(\x05R\n" +
-	"daemonPods\"\x97\x03\n" +
+	"daemonPods\"\xcd\x03\n" +
 	"\x10SimulateResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\x12\n" +
 	"\x04fits\x18\x02 \x01(\bR\x04fits\x124\n" +
@@ -1194,7 +1354,8 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\x06copies\x18\x06 \x01(\x05R\x06copies\x12+\n" +
 	"\averdict\x18\a \x01(\v2\x11.berth.v1.VerdictR\averdict\x12,\n" +
 	"\bremedies\x18\x1e \x03(\v2\x10.berth.v1.RemedyR\bremedies\x12/\n" +
-	"\x13remedies_incomplete\x18\x1f \x01(\bR\x12remediesIncompleteb\x06proto3"
+	"\x13remedies_incomplete\x18\x1f \x01(\bR\x12remediesIncomplete\x124\n" +
+	"\arefused\x18\b \x03(\v2\x1a.berth.v1.SimulationResultR\arefusedb\x06proto3"
 
 var (
 	file_berth_v1_simulation_proto_rawDescOnce sync.Once
@@ -1208,7 +1369,7 @@ func file_berth_v1_simulation_proto_rawDescGZIP() []byte {
 	return file_berth_v1_simulation_proto_rawDescData
 }
 
-var file_berth_v1_simulation_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_berth_v1_simulation_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_berth_v1_simulation_proto_goTypes = []any{
 	(*SimulateRequest)(nil),           // 0: berth.v1.SimulateRequest
 	(*SimulationStep)(nil),            // 1: berth.v1.SimulationStep
@@ -1218,61 +1379,65 @@ var file_berth_v1_simulation_proto_goTypes = []any{
 	(*ClusterChange)(nil),             // 5: berth.v1.ClusterChange
 	(*CandidateCount)(nil),            // 6: berth.v1.CandidateCount
 	(*SimulationResult)(nil),          // 7: berth.v1.SimulationResult
-	(*AddedCandidates)(nil),           // 8: berth.v1.AddedCandidates
-	(*SimulateResponse)(nil),          // 9: berth.v1.SimulateResponse
-	nil,                               // 10: berth.v1.AddCandidates.CapacityEntry
-	nil,                               // 11: berth.v1.ResizeCandidate.CapacityEntry
-	(*ReadOptions)(nil),               // 12: berth.v1.ReadOptions
-	(*structpb.Struct)(nil),           // 13: google.protobuf.Struct
-	(*Item)(nil),                      // 14: berth.v1.Item
-	(*ObjectKey)(nil),                 // 15: berth.v1.ObjectKey
-	(*InlineGroup)(nil),               // 16: berth.v1.InlineGroup
-	(*Diagnosis)(nil),                 // 17: berth.v1.Diagnosis
-	(*PlanGroupResponse)(nil),         // 18: berth.v1.PlanGroupResponse
-	(*PreviewPreemptionResponse)(nil), // 19: berth.v1.PreviewPreemptionResponse
-	(*Verdict)(nil),                   // 20: berth.v1.Verdict
-	(*Cause)(nil),                     // 21: berth.v1.Cause
-	(*Snapshot)(nil),                  // 22: berth.v1.Snapshot
-	(*Remedy)(nil),                    // 23: berth.v1.Remedy
+	(*Rollout)(nil),                   // 8: berth.v1.Rollout
+	(*AddedCandidates)(nil),           // 9: berth.v1.AddedCandidates
+	(*SimulateResponse)(nil),          // 10: berth.v1.SimulateResponse
+	nil,                               // 11: berth.v1.AddCandidates.CapacityEntry
+	nil,                               // 12: berth.v1.ResizeCandidate.CapacityEntry
+	(*ReadOptions)(nil),               // 13: berth.v1.ReadOptions
+	(*structpb.Struct)(nil),           // 14: google.protobuf.Struct
+	(*Item)(nil),                      // 15: berth.v1.Item
+	(*ObjectKey)(nil),                 // 16: berth.v1.ObjectKey
+	(*InlineGroup)(nil),               // 17: berth.v1.InlineGroup
+	(*Diagnosis)(nil),                 // 18: berth.v1.Diagnosis
+	(*PlanGroupResponse)(nil),         // 19: berth.v1.PlanGroupResponse
+	(*PreviewPreemptionResponse)(nil), // 20: berth.v1.PreviewPreemptionResponse
+	(*Verdict)(nil),                   // 21: berth.v1.Verdict
+	(*Cause)(nil),                     // 22: berth.v1.Cause
+	(*Snapshot)(nil),                  // 23: berth.v1.Snapshot
+	(*Remedy)(nil),                    // 24: berth.v1.Remedy
 }
 var file_berth_v1_simulation_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.SimulateRequest.steps:type_name -> berth.v1.SimulationStep
 	5,  // 1: berth.v1.SimulateRequest.changes:type_name -> berth.v1.ClusterChange
-	12, // 2: berth.v1.SimulateRequest.read:type_name -> berth.v1.ReadOptions
-	13, // 3: berth.v1.SimulateRequest.objects:type_name -> google.protobuf.Struct
-	14, // 4: berth.v1.SimulationStep.item:type_name -> berth.v1.Item
-	15, // 5: berth.v1.SimulationStep.pod_group:type_name -> berth.v1.ObjectKey
-	15, // 6: berth.v1.SimulationStep.composite_pod_group:type_name -> berth.v1.ObjectKey
-	16, // 7: berth.v1.SimulationStep.inline_group:type_name -> berth.v1.InlineGroup
+	13, // 2: berth.v1.SimulateRequest.read:type_name -> berth.v1.ReadOptions
+	14, // 3: berth.v1.SimulateRequest.objects:type_name -> google.protobuf.Struct
+	15, // 4: berth.v1.SimulationStep.item:type_name -> berth.v1.Item
+	16, // 5: berth.v1.SimulationStep.pod_group:type_name -> berth.v1.ObjectKey
+	16, // 6: berth.v1.SimulationStep.composite_pod_group:type_name -> berth.v1.ObjectKey
+	17, // 7: berth.v1.SimulationStep.inline_group:type_name -> berth.v1.InlineGroup
 	2,  // 8: berth.v1.AddCandidates.like:type_name -> berth.v1.CandidateKey
-	10, // 9: berth.v1.AddCandidates.capacity:type_name -> berth.v1.AddCandidates.CapacityEntry
+	11, // 9: berth.v1.AddCandidates.capacity:type_name -> berth.v1.AddCandidates.CapacityEntry
 	2,  // 10: berth.v1.ResizeCandidate.candidate:type_name -> berth.v1.CandidateKey
-	11, // 11: berth.v1.ResizeCandidate.capacity:type_name -> berth.v1.ResizeCandidate.CapacityEntry
+	12, // 11: berth.v1.ResizeCandidate.capacity:type_name -> berth.v1.ResizeCandidate.CapacityEntry
 	3,  // 12: berth.v1.ClusterChange.add:type_name -> berth.v1.AddCandidates
 	4,  // 13: berth.v1.ClusterChange.resize:type_name -> berth.v1.ResizeCandidate
 	2,  // 14: berth.v1.ClusterChange.cordon:type_name -> berth.v1.CandidateKey
 	2,  // 15: berth.v1.ClusterChange.without_candidate:type_name -> berth.v1.CandidateKey
-	14, // 16: berth.v1.ClusterChange.without_item:type_name -> berth.v1.Item
-	15, // 17: berth.v1.ClusterChange.without_pod_group:type_name -> berth.v1.ObjectKey
-	15, // 18: berth.v1.ClusterChange.without_composite_pod_group:type_name -> berth.v1.ObjectKey
+	15, // 16: berth.v1.ClusterChange.without_item:type_name -> berth.v1.Item
+	16, // 17: berth.v1.ClusterChange.without_pod_group:type_name -> berth.v1.ObjectKey
+	16, // 18: berth.v1.ClusterChange.without_composite_pod_group:type_name -> berth.v1.ObjectKey
 	2,  // 19: berth.v1.ClusterChange.drain:type_name -> berth.v1.CandidateKey
 	6,  // 20: berth.v1.SimulationResult.placements:type_name -> berth.v1.CandidateCount
-	17, // 21: berth.v1.SimulationResult.diagnosis:type_name -> berth.v1.Diagnosis
-	18, // 22: berth.v1.SimulationResult.group:type_name -> berth.v1.PlanGroupResponse
-	19, // 23: berth.v1.SimulationResult.preemption:type_name -> berth.v1.PreviewPreemptionResponse
-	20, // 24: berth.v1.SimulationResult.verdict:type_name -> berth.v1.Verdict
-	21, // 25: berth.v1.SimulationResult.cause:type_name -> berth.v1.Cause
-	22, // 26: berth.v1.SimulateResponse.snapshot:type_name -> berth.v1.Snapshot
-	7,  // 27: berth.v1.SimulateResponse.results:type_name -> berth.v1.SimulationResult
-	7,  // 28: berth.v1.SimulateResponse.evicted:type_name -> berth.v1.SimulationResult
-	8,  // 29: berth.v1.SimulateResponse.added:type_name -> berth.v1.AddedCandidates
-	20, // 30: berth.v1.SimulateResponse.verdict:type_name -> berth.v1.Verdict
-	23, // 31: berth.v1.SimulateResponse.remedies:type_name -> berth.v1.Remedy
-	32, // [32:32] is the sub-list for method output_type
-	32, // [32:32] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	18, // 21: berth.v1.SimulationResult.diagnosis:type_name -> berth.v1.Diagnosis
+	19, // 22: berth.v1.SimulationResult.group:type_name -> berth.v1.PlanGroupResponse
+	20, // 23: berth.v1.SimulationResult.preemption:type_name -> berth.v1.PreviewPreemptionResponse
+	21, // 24: berth.v1.SimulationResult.verdict:type_name -> berth.v1.Verdict
+	22, // 25: berth.v1.SimulationResult.cause:type_name -> berth.v1.Cause
+	8,  // 26: berth.v1.SimulationResult.rollout:type_name -> berth.v1.Rollout
+	21, // 27: berth.v1.Rollout.verdict:type_name -> berth.v1.Verdict
+	23, // 28: berth.v1.SimulateResponse.snapshot:type_name -> berth.v1.Snapshot
+	7,  // 29: berth.v1.SimulateResponse.results:type_name -> berth.v1.SimulationResult
+	7,  // 30: berth.v1.SimulateResponse.evicted:type_name -> berth.v1.SimulationResult
+	9,  // 31: berth.v1.SimulateResponse.added:type_name -> berth.v1.AddedCandidates
+	21, // 32: berth.v1.SimulateResponse.verdict:type_name -> berth.v1.Verdict
+	24, // 33: berth.v1.SimulateResponse.remedies:type_name -> berth.v1.Remedy
+	7,  // 34: berth.v1.SimulateResponse.refused:type_name -> berth.v1.SimulationResult
+	35, // [35:35] is the sub-list for method output_type
+	35, // [35:35] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_simulation_proto_init() }
@@ -1305,7 +1470,7 @@ func file_berth_v1_simulation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_simulation_proto_rawDesc), len(file_berth_v1_simulation_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

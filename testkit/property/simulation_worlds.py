@@ -11,7 +11,7 @@ import berth
 from berth import whatif
 from berth.v1.simulation_pb2 import ClusterChange
 from berth_server.objects.timestamps import format_time, instant
-from testkit.builders import NOW, Json, pod, run
+from testkit.builders import NOW, Json, metadata, pod, run
 from testkit.group_objects import RACK, composite, pod_group
 from testkit.members import KINDS
 from testkit.oracle.pods import random_pods, worlds
@@ -56,6 +56,11 @@ def of_pods(rng: Random) -> Scenario:
     for _ in range(3):
         shape = random_pods.pod(rng, "shape", world.claims)
         shape["spec"]["schedulerName"] = OURS
+        if overhead := shape["spec"].get("overhead"):  # an API server accepts only that of a RuntimeClass
+            shape["spec"]["runtimeClassName"] = name = f"class-{len(found.steps)}"
+            found.objects.append(
+                {"kind": "RuntimeClass", "metadata": metadata(name, "", name, 1), "overhead": {"podFixed": overhead}}
+            )
         found.steps.append((partial(_named, shape), rng.choice((None, 2, 4))))
     return found
 

@@ -32,6 +32,8 @@ _FIELD: Final = re.compile(
     r"|objects\[(?P<object>\d+)\])(?:\.manifest)?\.?(?P<path>.*)"
 )
 """The path of a request's field that is, or is inside, a manifest."""
+_CREATES: Final = {"TrainJob": "JobSet"}
+"""The kind that a Pod names as its owner, if the object creates one of that kind under its own name."""
 _Key = tuple[str, str, str]
 """The kind, namespace and name of a group."""
 
@@ -49,6 +51,7 @@ class Origin:
     translated: bool = False
     exclusive: bool = False
     """Whether its replicas each want a topology domain of their own."""
+    autoscaled: bool = False
     caveats: list[str] = field(default_factory=list)
 
     @property
@@ -144,8 +147,17 @@ class Application:
 
     def steps(self, count: int | Literal["max"] | None = None) -> list[SimulationStep]:
         """Return the steps of all workloads, in order. `count` is that of `whatif.step`."""
-        parts = ([each.manifest for each in part] for workload in self.workloads for part in workload.parts)
-        return [whatif.step(items.inline_group(*each) if is_tree(each) else each[0], count) for each in parts]
+        steps = []
+        for workload in self.workloads:
+            for part in workload.parts:
+                manifests = [entry.manifest for entry in part]
+                step = whatif.step(items.inline_group(*manifests) if is_tree(manifests) else manifests[0], count)
+                if workload.translated and workload.owner is not None:
+                    source = workload.owner.source
+                    step.owner = f"{_CREATES.get(source.kind, source.kind)}/{source.name}"
+                step.autoscaled = part[0].origin.autoscaled
+                steps.append(step)
+        return steps
 
     def without_gangs(self) -> "Application":
         """Drop the PodGroups that stand in for other kinds of gangs, for a cluster without the PodGroup API."""

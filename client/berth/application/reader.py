@@ -165,6 +165,7 @@ class _Reader:
             if own == (each.namespace, target.get("kind"), target.get("name")):
                 least = Scope(each.source.body, (), each).number("spec.minReplicas", 1)
                 replicas = get(entry.manifest, "spec", "replicas")
+                entry.origin.autoscaled = replicas != 0
                 if entry.origin.translated:
                     entry.origin.caveats.append("its HorizontalPodAutoscaler")
                 elif replicas is None or (type(replicas) is int and 0 < replicas < least):

@@ -44,6 +44,7 @@ class Scenario:
     without: Sequence[CandidateSpec | Named] = ()
     preempt: bool = False
     remedies: bool = False
+    update: bool = False
     warns: bool = True
     """Whether to print warnings about invalid manifests. False for a second question about the same input."""
 
@@ -52,6 +53,8 @@ class Scenario:
         workloads = self.application.workloads
         if self.count and self.copies:
             raise click.UsageError("give --count or --copies, not both")
+        if self.update and (self.count or self.copies or self.preempt):
+            raise click.UsageError("--update cannot be used with --count, --copies or --preempt")
         if self.count and (title := next((each.title for each in workloads if each.translated), "")):
             if self.names or len(workloads) > 1:
                 raise click.UsageError(f"--count cannot copy {title} separately; use --copies for the whole input")
@@ -108,12 +111,18 @@ class Scenario:
             copies=self.copies,
             preempt=self.preempt,
             remedies=self.remedies,
+            update=self.update,
             profile=profile,
         )
         if self.warns and not automatic:
             warn_of_invalid_fields(application, [result.verdict for result in answer.results[len(named) :]])
         return SimulationReport(
-            application, answer, counting=self.count == "max", copies=bool(self.copies), preempts=self.preempt
+            application,
+            answer,
+            counting=self.count == "max",
+            copies=bool(self.copies),
+            preempts=self.preempt,
+            adds=not (self.update or self.count),
         )
 
     async def _changes(self, client: Client, pool_namespace: str, automatic: int) -> list[pb.ClusterChange]:

@@ -17,6 +17,7 @@ _EXAMPLES = """\b
 Examples:
   berth simulate -f job.yaml --exit-code         exit with 3 if it does not fit
   berth simulate -f app/ --add nodes=auto        find how many more Nodes it needs
+  berth simulate -f app/ --update                check an upgrade and its rollout
   berth simulate train-7 --add pods=2:gpu=8      add two Runtime Pods with 8 GPUs
   berth simulate -f web.yaml --add node/n1=3 --drain node/n2 --without group/old
 """
@@ -65,6 +66,7 @@ def _count(value: str) -> int | Literal["max"]:
     metavar="KIND/NAME",
     help="Remove a run, pod, group, node or candidate.",
 )
+@click.option("--update", is_flag=True, help="Replace the Pods of workloads that exist, by their strategy.")
 @click.option("--preempt", is_flag=True, help="Evict lower priorities to make things fit.")
 @options.profile_option
 @options.output("text", "wide", "json", "yaml", default="text")

@@ -24,7 +24,8 @@ class SimulationReport:
     """The response to a simulation of an application, after any objects that were named.
 
     `counting` is true for `--count max`. `copies` is true if the whole input was repeated. `conclusion` is the result
-    of a search for the number of Nodes to add. `preempts` is true if the placements rely on evictions.
+    of a search for the number of Nodes to add. `preempts` is true if the placements rely on evictions. `adds` is
+    true if a workload that exists is placed beside its running Pods, although nobody asked for more copies.
     """
 
     application: Application
@@ -33,6 +34,7 @@ class SimulationReport:
     copies: bool = False
     conclusion: str = ""
     preempts: bool = False
+    adds: bool = False
 
     @property
     def verdict(self) -> Verdict:
@@ -73,6 +75,7 @@ class SimulationReport:
             {"title": each.title, "fits": each.fits, "itemsRequested": each.items_requested}
             | {"itemsPlaced": each.items_placed}
             | ({"caveats": found} if (found := _caveats(each)) else {})
+            | ({"rolloutCompletes": each.rollout.completes} if each.HasField("rollout") else {})
             | ({"failingPodSets": [_pod_set_data(pod_set) for pod_set in failing]} if failing else {})
             for each, failing in self._with_failing_sets()
         ]
@@ -83,6 +86,7 @@ class SimulationReport:
     def lines(self, *, wide: bool = False, remedies: bool = False) -> list[str]:
         """Return the details of each workload, a table if there are several, and the verdict."""
         results, found = self.results(), ["The last copy that was tried:"] if self.copies else []
+        found += [f"{each.title}: {each.message}" for each in self.answer.refused]
         for lines in self.details(wide=wide, remedies=remedies):
             found += lines
         found += ["{} {}/{}: left out, and may create Pods".format(*each.name) for each in self.application.left_out]
@@ -114,10 +118,17 @@ class SimulationReport:
             line += "" if self.counting else f" ({placed} of {wanted} {noun})"
         if self.preempts and (victims := sum(each.preemption.victim_count for each in results)):
             line += f", after {group_text.counted(victims, 'eviction')}"
+        if stuck := sum(map(simulation_text.is_stuck, results)):
+            line += f", but {group_text.counted(stuck, 'rollout')} would get stuck"
         if uncertain := sum(bool(_caveats(each)) for each in results):
             line += f", {uncertain} with caveats"
+        if refused := len(self.answer.refused):
+            line += f", {group_text.counted(refused, 'object')} refused"
         if left_out := len(self.application.left_out):
             line += f", {group_text.counted(left_out, 'object')} left out"
+        if self.adds and (existing := sum(each.existing for each in results)):
+            running = f"{group_text.counted(existing, 'Pod')} that already run{'s' * (existing == 1)}"
+            line += f"; counted in addition to {running}, see simulate --update"
         return f"{line}; {self.conclusion}" if self.conclusion else line
 
 
@@ -130,6 +141,7 @@ def _merged(workload: Workload, results: Sequence[pb.SimulationResult]) -> pb.Si
         merged.kind, merged.namespace, merged.name = workload.name
     if len(results) > 1:
         merged.requested = merged.items_requested = min(sum(each.items_requested for each in results), 2**31 - 1)
+        merged.existing = sum(each.existing for each in results)
         merged.placed = merged.items_placed = sum(each.items_placed for each in results)
         places = Counter[str]()
         for each in results:
@@ -181,11 +193,12 @@ def is_runs(result: pb.SimulationResult) -> bool:
 
 
 def _table(results: Sequence[pb.SimulationResult]) -> Iterator[str]:
-    rows = [
-        [*_kind_and_name(each), f"{each.items_placed}/{each.items_requested}", "yes" if each.fits else "no"]
-        for each in results
-    ]
+    rows = [[*_kind_and_name(each), f"{each.items_placed}/{each.items_requested}", _fits(each)] for each in results]
     return Table(["KIND", "NAME", "PLACED", "FITS"], rows).lines()
+
+
+def _fits(result: pb.SimulationResult) -> str:
+    return "rollout stuck" if simulation_text.is_stuck(result) else "yes" if result.fits else "no"
 
 
 def _kind_and_name(result: pb.SimulationResult) -> tuple[str, str]:

@@ -20,11 +20,32 @@ def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False) ->
     else:
         yield verdict
     yield from indented(_details(result, wide=wide))
+    if result.HasField("rollout"):
+        yield from indented(_rollout(result))
     if preemption_text.is_relevant(result.preemption):
         yield from indented(preemption_text.summary(result.preemption, wide=wide))
     yield from indented(map(caveat, result.caveats))
     if remedies and result.would_fit_if and not result.HasField("cause"):  # those of Pods follow the last step
         yield from indented([Line("It would fit with:", "remedy"), *bullets(result.would_fit_if)])
+
+
+def is_stuck(result: pb.SimulationResult) -> bool:
+    """Whether the result of an update would fit, but its rollout cannot get there."""
+    return result.fits and result.HasField("rollout") and not result.rollout.completes
+
+
+def _rollout(result: pb.SimulationResult) -> Iterator[str]:
+    rollout, limits = result.rollout, ""
+    if rollout.max_surge or rollout.max_unavailable:
+        limits = f" (maxSurge {rollout.max_surge}, maxUnavailable {rollout.max_unavailable})"
+    if not rollout.replaces_pods:
+        yield "The update replaces no running Pod"
+    elif rollout.completes:
+        yield f"The rollout completes{limits}"
+    else:
+        yield f"The rollout gets stuck with {rollout.updated} of {result.requested} updated{limits}"
+    if is_stuck(result):
+        yield from indented([rollout.verdict.message])
 
 
 def _verdict(result: pb.SimulationResult) -> str:

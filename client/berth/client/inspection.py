@@ -76,6 +76,7 @@ class InspectionCalls(Transport):
         copies: int | Literal["max"] | None = None,
         preempt: bool = False,
         remedies: bool = False,
+        update: bool = False,
         profile: str = "",
         max_view_age: DurationLike | None = None,
         any_replica: bool = False,
@@ -87,6 +88,7 @@ class InspectionCalls(Transport):
         `copies` repeats all steps. A list of manifests is read as `berth.application` reads it, which needs PyYAML; its
         warnings are added to the caveats of its results. With `preempt`, a copy that does not fit evicts items of lower
         priority. With `remedies`, the answer has the cause for Pods that do not fit, and changes with which all would.
+        With `update`, a workload that exists replaces its Pods by its strategy.
         """
         flat, applied, caveats = _flattened(steps)
         request = simulation_pb.SimulateRequest(
@@ -96,6 +98,7 @@ class InspectionCalls(Transport):
             fill_copies=copies == "max",
             preempt=preempt,
             remedies=remedies,
+            update=update,
             objects=[to_item(each).manifest for each in (*objects, *applied)],
             read=read_options(profile, max_view_age, any_replica=any_replica),
         )

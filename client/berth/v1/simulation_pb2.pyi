@@ -36,6 +36,7 @@ class SimulateRequest(_message.Message):
     FILL_COPIES_FIELD_NUMBER: _builtins.int
     PREEMPT_FIELD_NUMBER: _builtins.int
     REMEDIES_FIELD_NUMBER: _builtins.int
+    UPDATE_FIELD_NUMBER: _builtins.int
     copies: _builtins.int
     """Place all steps this many times, as copies of one application. DaemonSets are placed once."""
     fill_copies: _builtins.bool
@@ -47,6 +48,10 @@ class SimulateRequest(_message.Message):
     remedies: _builtins.bool
     """If Pods do not fit, find their cause, and changes with which every step fits. This simulates each change, so it
     takes longer. It has no effect with `copies`, `fill_copies` or `preempt`.
+    """
+    update: _builtins.bool
+    """Treat the manifests as a new release: a workload that exists replaces its Pods by its strategy. Otherwise its Pods
+    are placed in addition. Cannot be combined with `preempt`, or with any kind of copies.
     """
     @_builtins.property
     def steps(self) -> _containers.RepeatedCompositeFieldContainer[Global___SimulationStep]:
@@ -77,10 +82,11 @@ class SimulateRequest(_message.Message):
         fill_copies: _builtins.bool = ...,
         preempt: _builtins.bool = ...,
         remedies: _builtins.bool = ...,
+        update: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "copies", b"copies", "fill_copies", b"fill_copies", "objects", b"objects", "preempt", b"preempt", "read", b"read", "remedies", b"remedies", "steps", b"steps"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "copies", b"copies", "fill_copies", b"fill_copies", "objects", b"objects", "preempt", b"preempt", "read", b"read", "remedies", b"remedies", "steps", b"steps", "update", b"update"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -98,12 +104,20 @@ class SimulationStep(_message.Message):
     INLINE_GROUP_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
     FILL_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    AUTOSCALED_FIELD_NUMBER: _builtins.int
     count: _builtins.int
     """The number of new copies of the item or inline group, at most 50000. If 0, the step places the object itself, or as
     many copies as its manifest's replicas or parallelism. A DaemonSet ignores `count` and `fill`.
     """
     fill: _builtins.bool
     """Place copies until one does not fit. Cannot be combined with `count`."""
+    owner: _builtins.str
+    """The `Kind/name` of the custom object that the step stands in for, such as `RayCluster/train`. It finds the Pods
+    that the object has already.
+    """
+    autoscaled: _builtins.bool
+    """With `update`, keep the number of Pods that run if that is higher, as an autoscaler would."""
     @_builtins.property
     def item(self) -> _resources_pb2.Item: ...
     @_builtins.property
@@ -121,10 +135,12 @@ class SimulationStep(_message.Message):
         inline_group: _group_service_pb2.InlineGroup | None = ...,
         count: _builtins.int = ...,
         fill: _builtins.bool = ...,
+        owner: _builtins.str = ...,
+        autoscaled: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "inline_group", b"inline_group", "item", b"item", "pod_group", b"pod_group", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["composite_pod_group", b"composite_pod_group", "count", b"count", "fill", b"fill", "inline_group", b"inline_group", "item", b"item", "pod_group", b"pod_group", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["autoscaled", b"autoscaled", "composite_pod_group", b"composite_pod_group", "count", b"count", "fill", b"fill", "inline_group", b"inline_group", "item", b"item", "owner", b"owner", "pod_group", b"pod_group", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["item", "pod_group", "composite_pod_group", "inline_group"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
@@ -380,6 +396,8 @@ class SimulationResult(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     CAUSE_FIELD_NUMBER: _builtins.int
     MISSING_KINDS_FIELD_NUMBER: _builtins.int
+    EXISTING_FIELD_NUMBER: _builtins.int
+    ROLLOUT_FIELD_NUMBER: _builtins.int
     title: _builtins.str
     """A human-readable name for the step, such as `Run data/train`."""
     fits: _builtins.bool
@@ -403,6 +421,8 @@ class SimulationResult(_message.Message):
     """The parts of `title`: the kind of the item, of its controller or of the root group, its namespace and its name."""
     namespace: _builtins.str
     name: _builtins.str
+    existing: _builtins.int
+    """The number of running Pods that the workload has already. Without `update`, they use capacity too."""
     @_builtins.property
     def placements(self) -> _containers.RepeatedCompositeFieldContainer[Global___CandidateCount]:
         """In name order. Empty for callers who may not list candidates."""
@@ -439,6 +459,10 @@ class SimulationResult(_message.Message):
     def missing_kinds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The kinds of the objects that `caveats` call missing."""
 
+    @_builtins.property
+    def rollout(self) -> Global___Rollout:
+        """With `update`, set for a workload of a built-in kind that has such Pods. `fits` is about the end of the rollout."""
+
     def __init__(
         self,
         *,
@@ -463,14 +487,58 @@ class SimulationResult(_message.Message):
         name: _builtins.str = ...,
         cause: _resources_pb2.Cause | None = ...,
         missing_kinds: _abc.Iterable[_builtins.str] | None = ...,
+        existing: _builtins.int = ...,
+        rollout: Global___Rollout | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "diagnosis", b"diagnosis", "group", b"group", "preemption", b"preemption", "verdict", b"verdict"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "diagnosis", b"diagnosis", "group", b"group", "preemption", b"preemption", "rollout", b"rollout", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "caveats", b"caveats", "diagnosis", b"diagnosis", "fits", b"fits", "group", b"group", "items_placed", b"items_placed", "items_requested", b"items_requested", "kind", b"kind", "message", b"message", "missing_kinds", b"missing_kinds", "name", b"name", "namespace", b"namespace", "per_node", b"per_node", "placed", b"placed", "placements", b"placements", "preemption", b"preemption", "reason", b"reason", "requested", b"requested", "title", b"title", "verdict", b"verdict", "would_fit_if", b"would_fit_if"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "caveats", b"caveats", "diagnosis", b"diagnosis", "existing", b"existing", "fits", b"fits", "group", b"group", "items_placed", b"items_placed", "items_requested", b"items_requested", "kind", b"kind", "message", b"message", "missing_kinds", b"missing_kinds", "name", b"name", "namespace", b"namespace", "per_node", b"per_node", "placed", b"placed", "placements", b"placements", "preemption", b"preemption", "reason", b"reason", "requested", b"requested", "rollout", b"rollout", "title", b"title", "verdict", b"verdict", "would_fit_if", b"would_fit_if"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SimulationResult: _TypeAlias = SimulationResult  # noqa: Y015
+
+@_typing.final
+class Rollout(_message.Message):
+    """How far a controller gets with replacing its Pods. A Pod counts as available once it is placed."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    COMPLETES_FIELD_NUMBER: _builtins.int
+    REPLACES_PODS_FIELD_NUMBER: _builtins.int
+    UPDATED_FIELD_NUMBER: _builtins.int
+    MAX_SURGE_FIELD_NUMBER: _builtins.int
+    MAX_UNAVAILABLE_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
+    completes: _builtins.bool
+    replaces_pods: _builtins.bool
+    """False if no running Pod is replaced, as when the template of a Deployment has not changed."""
+    updated: _builtins.int
+    """The number of Pods that are as the manifest wants them when the rollout ends or gets stuck."""
+    max_surge: _builtins.int
+    """The limits of a rolling update, as numbers of Pods. Both are 0 for other strategies."""
+    max_unavailable: _builtins.int
+    @_builtins.property
+    def verdict(self) -> _resources_pb2.Verdict:
+        """If it gets stuck, the verdict on the Pod that it waits for."""
+
+    def __init__(
+        self,
+        *,
+        completes: _builtins.bool = ...,
+        replaces_pods: _builtins.bool = ...,
+        updated: _builtins.int = ...,
+        max_surge: _builtins.int = ...,
+        max_unavailable: _builtins.int = ...,
+        verdict: _resources_pb2.Verdict | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["verdict", b"verdict"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["completes", b"completes", "max_surge", b"max_surge", "max_unavailable", b"max_unavailable", "replaces_pods", b"replaces_pods", "updated", b"updated", "verdict", b"verdict"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Rollout: _TypeAlias = Rollout  # noqa: Y015
 
 @_typing.final
 class AddedCandidates(_message.Message):
@@ -516,8 +584,9 @@ class SimulateResponse(_message.Message):
     VERDICT_FIELD_NUMBER: _builtins.int
     REMEDIES_FIELD_NUMBER: _builtins.int
     REMEDIES_INCOMPLETE_FIELD_NUMBER: _builtins.int
+    REFUSED_FIELD_NUMBER: _builtins.int
     fits: _builtins.bool
-    """True if every step and every evicted item fits. With `fill_copies`, one copy is enough."""
+    """True if every step and every evicted item fits, and every rollout completes. With `fill_copies`, one copy is enough."""
     copies: _builtins.int
     """With `copies` or `fill_copies`, the number of whole copies that fit."""
     remedies_incomplete: _builtins.bool
@@ -546,6 +615,12 @@ class SimulateResponse(_message.Message):
     def remedies(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Remedy]:
         """With `remedies`, up to 3 changes, the least harmful first. A change to Pods applies to the steps that do not fit."""
 
+    @_builtins.property
+    def refused(self) -> _containers.RepeatedCompositeFieldContainer[Global___SimulationResult]:
+        """One for each of `objects` that the API server would refuse, such as a claim above a quota. It is not applied, and
+        `fits` is false.
+        """
+
     def __init__(
         self,
         *,
@@ -558,10 +633,11 @@ class SimulateResponse(_message.Message):
         verdict: _resources_pb2.Verdict | None = ...,
         remedies: _abc.Iterable[_resources_pb2.Remedy] | None = ...,
         remedies_incomplete: _builtins.bool = ...,
+        refused: _abc.Iterable[Global___SimulationResult] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["added", b"added", "copies", b"copies", "evicted", b"evicted", "fits", b"fits", "remedies", b"remedies", "remedies_incomplete", b"remedies_incomplete", "results", b"results", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["added", b"added", "copies", b"copies", "evicted", b"evicted", "fits", b"fits", "refused", b"refused", "remedies", b"remedies", "remedies_incomplete", b"remedies_incomplete", "results", b"results", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -12,6 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import CandidateRef
 
 
@@ -46,6 +47,10 @@ class HypotheticalItem:
     """Set if copies differ, as the Pods of a StatefulSet do. Returns the n-th copy, followed by its claims."""
     has_claims: bool = False
     """Whether `numbered` returns claims."""
+    source: str = ""
+    """The `Kind/name` of the Pod or controller that the manifest has, or "" if it cannot have Pods already."""
+    created: tuple[Admitted, ...] = ()
+    """The admission of the claims that a simulation has created for this copy."""
 
 
 ItemRef = ExistingItem | HypotheticalItem

@@ -7,6 +7,7 @@ An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import Enum
 from typing import Final, NamedTuple
 
 from berth_server.api.group_results import PlanGroupResult
@@ -23,6 +24,40 @@ MAX_PLACED: Final = 50_000
 """The maximum number of items that one simulation places."""
 
 
+class Strategy(Enum):
+    """How a controller replaces its Pods. The values are those of its manifest."""
+
+    ROLLING = "RollingUpdate"
+    RECREATE = "Recreate"
+    ON_DELETE = "OnDelete"
+
+
+@dataclass(frozen=True, slots=True)
+class Share:
+    """A number of Pods, or a percentage of them."""
+
+    amount: int
+    is_percent: bool = False
+
+    def of(self, pods: int, *, round_up: bool) -> int:
+        """Return the number of Pods, which is at most `pods`."""
+        return min((self.amount * pods + 99 * round_up) // 100 if self.is_percent else self.amount, pods)
+
+
+@dataclass(frozen=True, slots=True)
+class Update:
+    """How the Pods of a manifest replace those that run."""
+
+    strategy: Strategy
+    max_surge: Share = Share(0)
+    max_unavailable: Share = Share(0)
+    by_ordinal: bool = False
+    partition: int = 0
+    """The number of ordinals that are not replaced."""
+    template: bytes = b""
+    """The Pod template of a Deployment, as JSON. If it is the one that runs, nothing is replaced."""
+
+
 @dataclass(frozen=True, slots=True)
 class Step:
     """One item or group to place."""
@@ -35,6 +70,12 @@ class Step:
     """Whether to place as many copies as fit."""
     per_candidate: bool = False
     """Whether to place one copy on each candidate that the item selects, as for a DaemonSet."""
+    owner: str = ""
+    """The `Kind/name` of the custom object that the step stands in for."""
+    update: Update | None = None
+    """Set for the manifest of an item or a controller, if the request is an update."""
+    autoscaled: bool = False
+    """Whether an update keeps the number of Pods that run, if that is higher."""
 
     @property
     def manifest_field(self) -> str:
@@ -127,6 +168,8 @@ class SimulateRequest:
     """Whether to evict items of lower priority for a copy that does not fit."""
     remedies: bool = False
     """Whether to search for changes with which every step fits."""
+    update: bool = False
+    """Whether a workload that exists replaces its Pods."""
 
     @property
     def repeats(self) -> bool:
@@ -158,6 +201,18 @@ class StepName(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
+class RolloutResult:
+    """How far a controller gets with replacing its Pods."""
+
+    completes: bool
+    replaces_pods: bool
+    updated: int
+    max_surge: int
+    max_unavailable: int
+    verdict: Verdict
+
+
+@dataclass(frozen=True, slots=True)
 class StepResult:
     """The result of one step."""
 
@@ -181,6 +236,9 @@ class StepResult:
     """What could not be predicted about the creation of the items. Scheduling caveats are in the diagnosis."""
     preemption: PreviewResult | None = None
     cause: Cause | None = None
+    existing: int = 0
+    """The number of running Pods that the workload has already."""
+    rollout: RolloutResult | None = None
 
     @property
     def fits(self) -> bool:
@@ -190,6 +248,8 @@ class StepResult:
     @property
     def verdict(self) -> Verdict:
         """The verdict on the step. A `fill` step always ends with a copy that does not fit."""
+        if self.fits and self.rollout is not None and not self.rollout.completes:
+            return self.rollout.verdict
         return FITS if self.fits and self.last.is_negative else self.last
 
     @property
@@ -221,9 +281,11 @@ class SimulateResult:
     """How many times all steps fitted, if the request repeats them."""
     remedies: Sequence[Remedy] = ()
     remedies_incomplete: bool = False
+    refused: Sequence[StepResult] = ()
+    """The related objects of the request that the API server would refuse."""
 
     @property
     def verdict(self) -> Verdict:
         """The worst verdict of all steps. With `fill`, the last round fails even if the simulation fits."""
-        verdict = worst(result.verdict for result in (*self.results, *self.evicted))
+        verdict = worst(result.verdict for result in (*self.refused, *self.results, *self.evicted))
         return FITS if self.fits and verdict.is_negative else verdict

@@ -358,6 +358,10 @@ class KindSimulation(Protocol):
             terminating=False,
         )
 
+    def up_to_date(self, items: Sequence[Item], template: bytes, related: Mapping[RelatedKey, Related]) -> set[str]:
+        """Return the UIDs of the items that are known to come from this template of a controller."""
+        return set()
+
     def is_daemon(self, item: Item) -> bool:
         """Whether a placed item belongs to its candidate: a drain leaves it there, and a replica gets one too."""
         return False

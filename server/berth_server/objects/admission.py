@@ -1,6 +1,7 @@
 """What the API server would do with a manifest that was never submitted, as predicted by a `Kind`."""
 
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
 from fractions import Fraction
 from typing import Final
 
@@ -23,18 +24,22 @@ class MissingObject(str):  # noqa: SLOT000 -- a subclass of str cannot have slot
 
 @dataclass(frozen=True, slots=True)
 class Charge:
-    """What one item counts against one limit of a ResourceQuota. Amounts are in the units of `Item.requests`."""
+    """What one object counts against one limit of a ResourceQuota. Amounts are in the units of `Item.requests`."""
 
     quota: str
     """The quota's `namespace/name`."""
     limit: str
     """The key in `spec.hard`, such as `requests.cpu`."""
+    kind: str
+    """The kind of item in whose units the amounts are."""
     resource: str
     """The resource that `limit` counts, such as `cpu`."""
     amount: int | Fraction
     hard: int | Fraction
     used: int | Fraction | None
     """The usage that the cluster reports, or None if it is to be summed from the requests in the namespace."""
+    entry: str = ""
+    """The entry of `spec.resourceClaims` whose claim is counted. A member shares the claims that its group has."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,3 +53,16 @@ class Admitted:
     caveats: tuple[str, ...] = ()
     """The parts of admission that could not be predicted."""
     charges: tuple[Charge, ...] = ()
+    pinned_to: str = ""
+    """The candidate that the manifest of a new item is assigned to. The item only asks for it."""
+
+    def of_part(self, title: str) -> "Admitted":
+        """Return the result with the object's title in its refusal, for `with_parts`."""
+        return replace(self, refusal=f"{title}: {self.refusal}") if self.refusal else self
+
+    def with_parts(self, parts: Iterable["Admitted"]) -> "Admitted":
+        """Add the refusals and charges of objects that are created for this one, such as its claims."""
+        whole = self
+        for part in parts:
+            whole = replace(whole, refusal=whole.refusal or part.refusal, charges=whole.charges + part.charges)
+        return whole

@@ -4,11 +4,12 @@ They are neither items (Pods and Runs) nor the candidates that items are placed 
 emits an event when one changes. Only the plugins that depend on an object interpret it.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from berth_server.objects.advice import MissingReplicas
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.sensitive import OMITTED
 
 RelatedKey = tuple[str, str, str, str]
 """(kind of the affected items, the object's own kind, namespace, name)."""
@@ -48,6 +49,8 @@ class Related:
     """The object's content, as translated by the adapter for items of the kind `near.kind`."""
     missing_replicas: MissingReplicas | None = None
     """For a controller that has not created all its items. No decision reads it."""
+    revision: str = field(default="", kw_only=True, compare=False, metadata=OMITTED)
+    """A digest of the template of a controller. Only simulations read it."""
 
     @property
     def key(self) -> RelatedKey:

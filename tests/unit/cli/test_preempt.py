@@ -10,7 +10,7 @@ from berth.v1 import preemption_pb2 as pb
 from testkit.markdown import ROOT
 from tests.unit.cli.asking import berth
 
-CONTAINER = {"name": "main", "image": "main", "resources": {"requests": {"nvidia.com/gpu": 2}}}
+CONTAINER = {"name": "main", "image": "main", "resources": {"limits": {"nvidia.com/gpu": 2}}}
 
 
 def ask(line, text=None):

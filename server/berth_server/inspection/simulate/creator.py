@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from berth_server.api.requests import HypotheticalItem, InlineGroup, InlineObject
-from berth_server.inspection.simulate.overlay import apply_objects
+from berth_server.inspection.simulate.overlay import create_missing
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
@@ -27,6 +27,13 @@ class Creator:
             return replace(self._reader.hypothetical(what, field, is_copy=is_copy), uid="")
         return self._reader.hypothetical(self._next_replica(what, field), field, is_copy=True)
 
+    def replica(self, what: HypotheticalItem, field: str, index: int) -> Item:
+        """Create one particular copy, also if an item of that name runs."""
+        assert what.numbered is not None
+        manifest, *claims = what.numbered(index)
+        created = create_missing(self._reader, claims, field)
+        return self._reader.hypothetical(replace(manifest, created=created), field, is_copy=True)
+
     def tree(self, inline: InlineGroup) -> InlineGroup:
         """Create the claims for the next copy of a tree. Return the tree with a manifest for each Pod that has some."""
         objects: list[InlineObject] = []
@@ -44,6 +51,6 @@ class Creator:
         while True:
             manifest, *claims = what.numbered(self._ordinals[field])
             self._ordinals[field] += 1
-            apply_objects(self._reader, claims, field)
+            created = create_missing(self._reader, claims, field)
             if not self._is_running(self._reader.translate(manifest, field)):
-                return manifest
+                return replace(manifest, created=created)

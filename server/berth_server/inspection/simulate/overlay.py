@@ -1,35 +1,65 @@
-"""Lays the manifests of related objects, such as claims and classes, over the fork of a simulation."""
+"""Lays the manifests of related objects, such as claims and classes, over the fork of a simulation.
 
-from collections.abc import Iterable
+An object that no kind of item follows as a related object is ignored. Bad input raises PlacementError INVALID_FIELD.
+"""
+
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
 from berth_server.api.requests import HypotheticalItem
-from berth_server.objects.admission import APPLIED
+from berth_server.api.simulation import Step, StepName, StepResult
+from berth_server.framework.kind import Kind
+from berth_server.objects.admission import APPLIED, Admitted
 from berth_server.objects.followed import Role
 from berth_server.objects.related import Related
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.steps import ShortSteps
+from berth_server.placement.cycle.admission import Admission
 
 
-def apply_objects(reader: Reader, objects: Iterable[HypotheticalItem], field: str) -> None:
-    """Apply manifests to the reader's state, as `kubectl apply` would. Raises PlacementError INVALID_FIELD.
-
-    An object that no kind of item follows as a related object is ignored.
-    """
-    state = reader.state
-    for what in objects:
-        for kind, role in reader.kinds.followers(what.kind) if what.kind in reader.kinds.followed else ():
-            if role is not Role.RELATED:
+async def apply_objects(
+    reader: Reader, objects: Sequence[HypotheticalItem], admission: Admission, pause: ShortSteps
+) -> list[StepResult]:
+    """Apply a request's objects, as `kubectl apply` would. Return a result for each one that would be refused."""
+    state, followed, refused = reader.state, reader.kinds.followed, []
+    known = [(f"objects[{index}]", what) for index, what in enumerate(objects) if what.kind in followed]
+    # The admission of a claim reads classes, LimitRanges and quotas, wherever they are in the request.
+    known.sort(key=lambda pair: pair[1].kind.endswith("Claim"))
+    async for field, what in pause.each(known):
+        for kind, admitted, new in _admitted(reader, what, field):
+            if refusal := admission.refusal((), [admitted]):
+                refused.append(StepResult(Step(field, what), StepName(new.kind, new.namespace, new.name), last=refusal))
                 continue
-            manifest = kind.simulation.admit(what.kind, what.manifest, state.related).manifest
-            resource = reader.decode(HypotheticalItem(what.kind, manifest), field)
-            namespace = what.namespace if reader.kinds.followed[what.kind].api.namespaced else ""
-            uid = f"{APPLIED}{what.kind}/{namespace}/{resource.metadata.name}"
-            metadata = msgspec.structs.replace(resource.metadata, namespace=namespace, uid=uid, resource_version="")
-            new = kind.decoding.translate(
-                msgspec.structs.replace(resource, metadata=metadata), monotonic=0.0, before=None
-            )
-            if isinstance(new, Related):
-                before = state.related.get(new.key)
-                state.put_related(new if before is None else kind.simulation.applied(new, before))
+            admission.charge((), [admitted])
+            before = state.related.get(new.key)
+            state.put_related(new if before is None else kind.simulation.applied(new, before))
     state.take_events()
+    return refused
+
+
+def create_missing(reader: Reader, objects: Sequence[HypotheticalItem], field: str) -> tuple[Admitted, ...]:
+    """Create the objects that do not exist, as a controller would. Return their admission."""
+    state, created = reader.state, []
+    for what in objects:
+        for _, admitted, new in _admitted(reader, what, field):
+            if new.key not in state.related:
+                state.put_related(new)
+                created.append(admitted.of_part(f"{new.kind} {new.name}"))
+    state.take_events()
+    return tuple(created)
+
+
+def _admitted(reader: Reader, what: HypotheticalItem, field: str) -> Iterator[tuple[Kind, Admitted, Related]]:
+    """Yield what each kind of item that follows the object makes of it."""
+    for kind, role in reader.kinds.followers(what.kind) if what.kind in reader.kinds.followed else ():
+        if role is not Role.RELATED:
+            continue
+        admitted = kind.simulation.admit(what.kind, what.manifest, reader.state.related)
+        resource = reader.decode(HypotheticalItem(what.kind, admitted.manifest), field)
+        namespace = what.namespace if reader.kinds.followed[what.kind].api.namespaced else ""
+        uid = f"{APPLIED}{what.kind}/{namespace}/{resource.metadata.name}"
+        metadata = msgspec.structs.replace(resource.metadata, namespace=namespace, uid=uid, resource_version="")
+        new = kind.decoding.translate(msgspec.structs.replace(resource, metadata=metadata), monotonic=0.0, before=None)
+        if isinstance(new, Related):
+            yield kind, admitted, new

@@ -11,6 +11,7 @@ from itertools import count
 import numpy as np
 
 from berth_server.api.requests import HypotheticalItem
+from berth_server.api.results import Diagnosis
 from berth_server.api.simulation import Step, StepName, StepResult
 from berth_server.api.verdict import FITS, Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
@@ -66,10 +67,40 @@ class Placer:
         # A refusal is left to the loop over copies, because a DaemonSet that selects no Node creates nothing.
         if obstacle is not None and obstacle.code is not VerdictCode.REFUSED:
             return replace(result, last=obstacle)
+        return await self._placed(await self.begun(result, item), item, None if step.copies or item.uid else subject)
+
+    async def begun(self, result: StepResult, item: Item) -> StepResult:
+        """Prepare for placing copies of an item, and add its caveats to the result."""
         await self._reader.warm_up(item)
-        caveats = tuple(kind.eligibility.caveats(item, fork.view(item)))
-        result = replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats))
-        return await self._placed(result, item, None if step.copies or item.uid else subject)
+        caveats = tuple(self._reader.kind(item).eligibility.caveats(item, self._fork.view(item)))
+        of_admission = () if item.admitted is None else item.admitted.caveats
+        return replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats), caveats=of_admission)
+
+    async def try_one(self, item: Item, row: int | None = None) -> str | Verdict:
+        """Place a new item, on `row` if that is given. Return the candidate's name, or why it does not fit.
+
+        Raises LimitReachedError and CustomPluginError.
+        """
+        await self._budget.check()
+        evaluation = self._evaluation(item)
+        if obstacle := evaluation.obstacle():
+            return obstacle
+        if row is None:
+            if (verdict := evaluation.by_filters()).is_negative:
+                return verdict
+            row = evaluation.row
+        elif evaluation.codes[row]:
+            return unschedulable(evaluation.kind, _diagnose_rows(evaluation, [row]))
+        name = evaluation.cycle.view.columns.names[row]
+        self._place(_on(evaluation.cycle, row))
+        return name
+
+    def explained(self, result: StepResult, item: Item, rows: Sequence[int] = ()) -> StepResult:
+        """Add why an item fits on none of the `rows`, or else nowhere."""
+        evaluation = self._evaluation(item)
+        if obstacle := evaluation.obstacle():
+            return replace(result, last=obstacle)
+        return self._rejected_on(result, evaluation, rows) if rows else self._rejected(result, item)
 
     async def place_daemon(self, daemon: Item, candidates: Sequence[str]) -> None:
         """Put a copy of a DaemonSet's item on each added candidate, with the volumes and devices that it can get."""
@@ -102,7 +133,7 @@ class Placer:
         placements = Counter[str]()
         try:
             if result.step.per_candidate:
-                rows = self._daemon_rows(result.step, item)
+                rows = self.daemon_rows(result.step, item)
                 result = replace(result, step=replace(result.step, count=len(rows)), items=len(rows))
                 result = await self._on_each(result, item, rows, placements)
             else:
@@ -120,7 +151,7 @@ class Placer:
         step, verdict = result.step, FITS
         for number in count() if step.fill else range(step.requested):
             if number:
-                item = self._next(step, item)
+                item = self.next_copy(step, item)
             await self._budget.check()
             evaluation = self._evaluation(item)
             if obstacle := evaluation.obstacle():
@@ -150,8 +181,8 @@ class Placer:
         would_fit_if = hints(self._fork, kind, cycle)
         return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis, would_fit_if=would_fit_if)
 
-    def _daemon_rows(self, step: Step, item: Item) -> Sequence[int]:
-        """The controller selects candidates before admission adds the selector and tolerations of a RuntimeClass."""
+    def daemon_rows(self, step: Step, item: Item) -> Sequence[int]:
+        """Return the rows that a DaemonSet selects, which it does before admission applies a RuntimeClass."""
         if isinstance(step.what, HypotheticalItem):
             item = self._reader.translate(step.what, step.manifest_field)
         return self._reader.kind(item).simulation.daemon_candidates(item, self._fork.view(item))
@@ -171,16 +202,20 @@ class Placer:
                 continue
             placements[evaluation.cycle.view.columns.names[row]] = 1
             self._place(_on(evaluation.cycle, row))
-            item = self._next(result.step, item)
+            item = self.next_copy(result.step, item)
         evaluation = self._evaluation(item)
         if not failed:
             return replace(result, last=evaluation.if_unjudged() or FITS)
-        kind, cycle, failed_rows = evaluation.kind, evaluation.cycle, np.array(failed)
-        diagnosis = diagnose_rows(cycle, failed_rows, evaluation.codes[failed_rows], kind)
-        diagnosis = replace(diagnosis, caveats=tuple(kind.eligibility.caveats(item, cycle.view)))
+        return self._rejected_on(result, evaluation, failed)
+
+    def _rejected_on(self, result: StepResult, evaluation: Evaluation, rows: Sequence[int]) -> StepResult:
+        kind = evaluation.kind
+        caveats = tuple(kind.eligibility.caveats(evaluation.item, evaluation.cycle.view))
+        diagnosis = replace(_diagnose_rows(evaluation, rows), caveats=caveats)
         return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis)
 
-    def _next(self, step: Step, item: Item) -> Item:
+    def next_copy(self, step: Step, item: Item) -> Item:
+        """Return the copy that follows `item`."""
         if isinstance(step.what, HypotheticalItem) and step.what.numbered is not None:
             return self._creator.item(step.what, step.manifest_field)
         return item
@@ -194,6 +229,11 @@ class Placer:
             self._fork.place_copy(presence_of(placed.item), placed.candidate, placed.assumed)
         self._creator.admission.charge([placed.item])
         self._budget.placed += 1
+
+
+def _diagnose_rows(evaluation: Evaluation, rows: Sequence[int]) -> Diagnosis:
+    indexes = np.array(rows)
+    return diagnose_rows(evaluation.cycle, indexes, evaluation.codes[indexes], evaluation.kind)
 
 
 def _on(cycle: Cycle, row: int) -> Placed:

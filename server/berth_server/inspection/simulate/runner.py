@@ -4,16 +4,18 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
-from berth_server.api.requests import ExistingItem, InlineGroup, ReadOptions
+from berth_server.api.requests import ExistingItem, HypotheticalItem, InlineGroup, ReadOptions
 from berth_server.api.results import SnapshotInfo
 from berth_server.api.simulation import SimulateRequest, SimulateResult, Step, StepName, StepResult
 from berth_server.groups.model.assembly import IncompleteTree
 from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.changes import Editor
 from berth_server.inspection.simulate.creator import Creator
+from berth_server.inspection.simulate.overlay import apply_objects
 from berth_server.inspection.simulate.placer import Placer
 from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.inspection.simulate.tree_placer import TreePlacer
+from berth_server.inspection.simulate.updater import Updater
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -44,33 +46,63 @@ class Runner:
         self._preemptor = preemptor = None if planner is None else Preemptor(planner, reader, fork, engines, budget)
         self._items = Placer(reader, fork, engines, creator, budget, preemptor)
         self._trees = TreePlacer(reader, fork, engines, creator, budget, snapshot, read, preemptor)
+        self._updater = Updater(reader, fork, creator, self._items, budget)
+        self._reader = reader
+        self._admission = creator.admission
+        self._refused: list[StepResult] = []
         self._snapshot = snapshot
         self._budget = budget
+
+    async def apply(self, objects: Sequence[HypotheticalItem]) -> None:
+        """Apply the related objects of the request. Call it before the changes and `run`."""
+        self._refused = await apply_objects(self._reader, objects, self._admission, self._budget.pause)
 
     async def run(
         self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], editor: Editor
     ) -> SimulateResult:
         """Place everything. With `request.copies` or `fill`, repeat the steps that are not DaemonSets."""
+        updater = self._updater
+        updater.name_workloads([] if request.repeats else [step for step, _ in steps])
         for daemon, candidates in editor.daemons:
-            await self._items.place_daemon(daemon, candidates)
-        results = {step.field: await self._step(step, subject) for step, subject in steps if step.per_candidate}
+            if not (request.update and updater.owns(daemon)):
+                await self._items.place_daemon(daemon, candidates)
+        daemon_sets = [] if request.update else [pair for pair in steps if pair[0].per_candidate]
+        results = {step.field: await self._step(step, subject) for step, subject in daemon_sets}
         moved = await self._evicted(editor.evicted)
-        others, copies = [each for each in steps if not each[0].per_candidate], 0
-        while True:
-            self._trees.forget_results()
-            last = [await self._step(step, subject) for step, subject in others]
-            fits = all(each.fits for each in last)
-            copies += fits
-            if not fits or copies == request.rounds or not any(each.items_placed for each in last):
-                break
-        results |= {each.step.field: each for each in last}
-        ordered = [results[step.field] for step, _ in steps]
-        lasting = all(each.fits for each in (*moved, *ordered) if each.step.per_candidate or not each.step.field)
-        fits = lasting and (copies > 0 if request.fill else fits)
+        await updater.find_existing(updates=request.update)
+        if request.update:
+            subjects = {step.field: subject for step, subject in steps}
+            ordered = await updater.update(
+                [step for step, _ in steps], lambda step: self._step(step, subjects[step.field])
+            )
+            fits, copies = all(each.fits and not each.verdict.is_negative for each in ordered), 0
+        else:
+            last, copies = await self._rounds(request, [pair for pair in steps if not pair[0].per_candidate])
+            fits = all(each.fits for each in results.values()) and (
+                copies > 0 if request.fill else all(each.fits for each in last)
+            )
+            results |= {each.step.field: each for each in last}
+            ordered = [updater.with_existing(results[step.field]) for step, _ in steps]
+        fits = fits and all(each.fits for each in moved) and not self._refused
         if (preemptor := self._preemptor) is not None:
             ordered = [preemptor.described(each, self._snapshot) for each in ordered]
             moved = [preemptor.described(each, self._snapshot) for each in moved]
-        return SimulateResult(self._snapshot, ordered, fits, moved, copies=copies if request.repeats else 0)
+        return SimulateResult(
+            self._snapshot, ordered, fits, moved, copies=copies if request.repeats else 0, refused=self._refused
+        )
+
+    async def _rounds(
+        self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]]
+    ) -> tuple[list[StepResult], int]:
+        """Place the steps as often as the request asks. Return the last results, and how many rounds fitted."""
+        copies = 0
+        while True:
+            self._trees.forget_results()
+            last = [await self._step(step, subject) for step, subject in steps]
+            fits = all(each.fits for each in last)
+            copies += fits
+            if not fits or copies == request.rounds or not any(each.items_placed for each in last):
+                return last, copies
 
     async def _step(self, step: Step, subject: Subject) -> StepResult:
         await self._budget.pause()

@@ -26,7 +26,6 @@ from berth_server.groups.model.assembly import IncompleteTree, members_below
 from berth_server.groups.model.objects import follows
 from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.changes import Editor
-from berth_server.inspection.simulate.overlay import apply_objects
 from berth_server.inspection.simulate.runner import Runner, Subject
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.followed import Role
@@ -98,19 +97,12 @@ class Simulator:
                 namespaces = set(_namespaces([*subjects, *targets]))
                 async for _ in pause.each(fork.copy_from(self._reader.state, namespaces, only)):
                     pass
-                await self._apply_objects(reader, request, pause)
+                await runner.apply(request.objects)
                 pools = {pool async for pool in pause.each(self._pools(subjects))}
                 editor = Editor(reader.kinds, fork, pause, pools, request.changes)
                 for change, target in zip(request.changes, targets, strict=True):
                     await editor.apply(change, target)
                 yield Simulation(fork, reader, steps, request, runner, editor)
-
-    async def _apply_objects(self, reader: Reader, request: SimulateRequest, pause: ShortSteps) -> None:
-        """Apply cluster-scoped objects first, because the admission of a claim looks for the default class."""
-        followed = reader.kinds.followed
-        known = [(index, each) for index, each in enumerate(request.objects) if each.kind in followed]
-        async for index, each in pause.each(sorted(known, key=lambda pair: followed[pair[1].kind].api.namespaced)):
-            apply_objects(reader, [each], f"objects[{index}]")
 
     async def _resolved(self, step: Step, read: ReadOptions) -> tuple[Step, Subject]:
         """Look up the subject of a step. For a group member, the subject is its whole tree."""

@@ -108,7 +108,7 @@ class TreePlacer:
                 if not outcome.placed:
                     break
                 await self._keep(ready, outcome, as_copy=step.copies)
-                self._creator.admission.charge(draft.new_members)
+                self._creator.admission.charge(draft.new_members, draft.new_groups)
                 placements.update(fork.candidates[member.candidate].name for member in outcome.placed)
         except LimitReachedError as error:
             verdict = limit_reached(str(error))

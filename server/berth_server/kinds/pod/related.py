@@ -10,7 +10,8 @@ from berth_server.kinds.pod.devices.stored import device_related_of
 from berth_server.kinds.pod.model.controllers import Job, missing_of_job, missing_replicas
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import Namespace
-from berth_server.kinds.pod.model.pod_selectors import Replicating, Selecting
+from berth_server.kinds.pod.model.pod_selectors import ReplicaSet, Replicating, Selecting
+from berth_server.kinds.pod.model.revisions import revision_of
 from berth_server.kinds.pod.volumes.facts import storage_value
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import ForeignGroup, declaration_of_group
@@ -53,7 +54,14 @@ def related_of(resource: Resource) -> Related | None:
             value = storage_value(resource)
     if value is None:
         return device_related_of(resource)
-    return Related(NODES, *identity, value, missing_replicas(resource) if isinstance(resource, Replicating) else None)
+    missing = missing_replicas(resource) if isinstance(resource, Replicating) else None
+    return Related(NODES, *identity, value, missing, revision=_revision(resource))
+
+
+def _revision(resource: Resource) -> str:
+    """Most ReplicaSets are history and have no Pods, so their digest is not worth its time."""
+    spec = resource.spec if isinstance(resource, ReplicaSet) else None
+    return revision_of(spec.template) if spec is not None and spec.replicas != 0 else ""
 
 
 def namespace_labels(view: View, namespace: str) -> Mapping[str, str]:

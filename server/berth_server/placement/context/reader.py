@@ -143,7 +143,7 @@ class Reader:
         """
         self.decode(ref, field)  # admission relies on the shape that decoding checks
         kind = self.kinds[ref.kind]
-        admitted = kind.simulation.admit(ref.kind, ref.manifest, self.state.related)
+        admitted = kind.simulation.admit(ref.kind, ref.manifest, self.state.related).with_parts(ref.created)
         item = self.translate(replace(ref, manifest=admitted.manifest), field)
         stored = self.state.items.get(item.uid)
         # Access was checked only for the manifest's namespace, so drop a UID that belongs to an item elsewhere.
@@ -153,9 +153,10 @@ class Reader:
             # Nothing runs there yet: the manifest only asks for that candidate.
             is_valid = kind.eligibility.fault(item) is None
             pinned = replace(ref, manifest=kind.simulation.pinned(admitted.manifest))
+            admitted = replace(admitted, pinned_to=item.assigned_name)
             item = replace(self.translate(pinned, field), uid=item.uid) if is_valid else kind.simulation.recreated(item)
         if stored is not None:
-            admitted = replace(admitted, charges=())  # its quotas count it already
+            admitted = replace(admitted, refusal="", charges=())  # it was admitted, and its quotas count it already
         # The manifest's resourceVersion did not come from this view, so ignore it.
         return self.amend(replace(item, version=0, admitted=admitted), field)
 

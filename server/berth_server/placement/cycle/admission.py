@@ -1,6 +1,6 @@
 """Predicts whether the API server would refuse items that exist only as manifests, also because of a quota."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from fractions import Fraction
 from math import ceil
 from typing import Final
@@ -23,30 +23,51 @@ class Admission:
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
         self._used: dict[_Limit, int | Fraction] = {}
+        self._estimated: dict[_Limit, int | Fraction] = {}
+        """By how much `release` may have lowered the usage too far."""
+        self.is_in_doubt = False
+        """Whether an estimate of `release` may have decided a check."""
 
-    def refusal(self, items: Iterable[Item], groups: Iterable[Admitted] = ()) -> Verdict | None:
+    def refusal(self, items: Iterable[Item], others: Sequence[Admitted] = ()) -> Verdict | None:
         """Return why the API server would refuse one of the objects if all were created, or None if it would not."""
         new = [item for item in items if item.admitted is not None]
-        for admitted in (*groups, *(item.admitted for item in new)):
+        for admitted in (*others, *(item.admitted for item in new)):
             if admitted is not None and admitted.refusal:
                 return Verdict(VerdictCode.REFUSED, FORBIDDEN, f"the API server would refuse it: {admitted.refusal}")
+        charges = list(_charges(new, others))
         asked: dict[_Limit, int | Fraction] = {}
-        for _, charge in _charges(new):
+        for charge in charges:
             asked[_limit(charge)] = asked.get(_limit(charge), 0) + charge.amount
-        for item, charge in _charges(new):
-            if self._usage(charge) + asked[_limit(charge)] > charge.hard:
-                return self._exceeded(item, charge, asked[_limit(charge)])
+        for charge in charges:
+            total, estimated = self._usage(charge) + asked[_limit(charge)], self._estimated.get(_limit(charge))
+            self.is_in_doubt |= estimated is not None and total + estimated > charge.hard
+            if total > charge.hard:
+                return self._exceeded(charge, asked[_limit(charge)])
         return None
 
-    def charge(self, items: Iterable[Item]) -> None:
-        """Count the items as created."""
-        for _, charge in _charges(items):
+    def charge(self, items: Iterable[Item], others: Sequence[Admitted] = ()) -> None:
+        """Count the objects as created."""
+        for charge in _charges(items, others):
             self._used[_limit(charge)] = self._usage(charge) + charge.amount
 
-    def _exceeded(self, item: Item, charge: Charge, asked: int | Fraction) -> Verdict:
-        kind = self._reader.kind(item)
+    def release(self, old: Item, successors: Sequence[Item]) -> None:
+        """Take an item of the cluster out of the quotas that cover its successors. Call it before it is removed.
+
+        The state has only the requests of an item. Its limits and devices are estimated from those of a successor.
+        """
+        covering = {_limit(charge): (new, charge) for new in successors for charge in _charges([new], ())}
+        for limit, (new, charge) in covering.items():
+            amount: int | Fraction
+            amount = requested = dict(old.requests).get(charge.resource, 0)
+            if charge.entry or charge.limit.startswith("limits."):
+                of_new = dict(new.requests).get(charge.resource, 0)
+                amount = charge.amount * Fraction(requested, of_new) if requested and of_new else charge.amount
+                self._estimated[limit] = self._estimated.get(limit, 0) + amount - requested
+            self._used[limit] = max(self._usage(charge) - amount, 0)
+
+    def _exceeded(self, charge: Charge, asked: int | Fraction) -> Verdict:
         amounts = asked, max(charge.hard - self._usage(charge), 0), charge.hard
-        needs, free, hard = (of_item(kind.name, charge.resource, ceil(amount)) for amount in amounts)
+        needs, free, hard = (of_item(charge.kind, charge.resource, ceil(amount)) for amount in amounts)
         message = f"ResourceQuota {charge.quota} would refuse it: {charge.limit}: needs {needs}, free {free} of {hard}"
         return Verdict(VerdictCode.REFUSED, EXCEEDED_QUOTA, message)
 
@@ -70,8 +91,13 @@ def refusal_message(title: str, verdict: Verdict) -> str:
     return f"{title}: {verdict.message}."
 
 
-def _charges(items: Iterable[Item]) -> Iterator[tuple[Item, Charge]]:
-    return ((item, charge) for item in items if item.admitted is not None for charge in item.admitted.charges)
+def _charges(items: Iterable[Item], others: Sequence[Admitted]) -> Iterator[Charge]:
+    for admitted in others:
+        yield from admitted.charges
+    for item in items:
+        shared = () if item.draft_group is None else [entry.name for entry in item.draft_group.claims]
+        if item.admitted is not None:
+            yield from (charge for charge in item.admitted.charges if charge.entry not in shared)
 
 
 def _limit(charge: Charge) -> _Limit:

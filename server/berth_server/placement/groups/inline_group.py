@@ -171,7 +171,7 @@ def _member(reader: Reader, given: InlineObject) -> Item:
         link = "spec.schedulingGroup.podGroupName of a Pod, or the annotation berth.dev/pod-group-name of a Run"
         raise invalid_field(given.field, f"{item.title} names no PodGroup: set {link}")
     # `item` only asks for the candidate that its manifest names, but no scheduler would count it toward its group.
-    if name := reader.translate(given.what, given.field).assigned_name:
+    if name := item.assigned_name or (item.admitted and item.admitted.pinned_to):
         raise invalid_field(given.field, f"{item.title} is assigned to {name}: remove the assignment")
     return item
 

@@ -55,6 +55,8 @@ def as_item(whole: dict[str, Any], field: str, check: Violations) -> Hypothetica
         return as_object(whole, RUN)
     pod = pod_of(whole, field, check) if kind in TEMPLATES else whole
     item = as_object(template.with_unmade_claims(pod, whole), POD)
+    if kind not in ("CronJob", "PodTemplate"):  # the next Job of a CronJob replaces no other
+        item = replace(item, source=f"{kind}/{whole['metadata']['name']}")
     if not template.is_numbered(pod, whole):
         return item
 

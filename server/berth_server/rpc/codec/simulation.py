@@ -3,8 +3,6 @@
 from collections.abc import Mapping
 from typing import Final
 
-from google.protobuf.struct_pb2 import Struct
-
 from berth.v1 import simulation_pb2 as pb
 from berth_server.api.requests import ExistingItem, GroupRef, HypotheticalItem, InlineGroup, ItemRef
 from berth_server.api.simulation import (
@@ -23,7 +21,8 @@ from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.inline_group import checked_tree, inline_group, of_template
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json, as_object
-from berth_server.rpc.codec.template import TEMPLATES
+from berth_server.rpc.codec.strategy import update_of
+from berth_server.rpc.codec.template import JSON, TEMPLATES, at
 from berth_server.rpc.codec.violations import Violations
 
 MAX_STEPS: Final = 1000
@@ -32,6 +31,7 @@ MAX_OBJECTS: Final = 5000
 MAX_ADDED: Final = 5000
 MAX_RESOURCES: Final = 16
 """The most distinct resource names in all changes. Each name costs memory for every candidate in the changed pool."""
+_SCALED: Final = ("Deployment", "StatefulSet", "ReplicaSet", "ReplicationController")
 _GROUPS: Final = {"pod_group": POD_GROUP, "composite_pod_group": COMPOSITE_POD_GROUP}
 
 
@@ -48,12 +48,15 @@ def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) ->
             check.add(field, f"must have {least} to {most} entries, not {size}")
     if not 0 <= request.copies <= MAX_PLACED or (request.copies and request.fill_copies):
         check.add("copies", f"must be 0 to {MAX_PLACED}, and 0 with fill_copies")
+    repeats = request.copies or request.fill_copies or any(each.count or each.fill for each in request.steps)
+    if request.update and (repeats or request.preempt):
+        check.add("update", "cannot be combined with preempt, or with copies of a step or of all steps")
     check.passed(None)
     if sum(each.add.count for each in request.changes) > MAX_ADDED:
         check.add("changes", f"must add at most {MAX_ADDED} candidates")
     if len({name for each in request.changes for name in (*each.add.capacity, *each.resize.capacity)}) > MAX_RESOURCES:
         check.add("changes", f"must name at most {MAX_RESOURCES} resources")
-    steps = [_step(each, f"steps[{index}]", check) for index, each in enumerate(request.steps)]
+    steps = [_step(each, f"steps[{index}]", check, updates=request.update) for index, each in enumerate(request.steps)]
     changes = [_change(each, f"changes[{index}]", check) for index, each in enumerate(request.changes)]
     read = parts.read_options(request.read, deadline, check)
     wholes = [as_json(each, f"objects[{index}]", check) for index, each in enumerate(request.objects)]
@@ -61,33 +64,45 @@ def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) ->
     valid = [each for each in changes if each is not None]
     return check.passed(
         SimulateRequest(
-            steps, valid, read, objects, request.copies, request.fill_copies, request.preempt, request.remedies
+            steps,
+            valid,
+            read,
+            objects,
+            request.copies,
+            request.fill_copies,
+            request.preempt,
+            request.remedies,
+            request.update,
         )
     )
 
 
-def _step(step: pb.SimulationStep, field: str, check: Violations) -> Step:
+def _step(step: pb.SimulationStep, field: str, check: Violations, *, updates: bool) -> Step:
     if not 0 <= step.count <= MAX_PLACED or (step.count and step.fill):
         check.add(f"{field}.count", f"must be 0 to {MAX_PLACED}, and 0 with fill")
     which, replicas = step.WhichOneof("what") or "item", None
     what: ItemRef | GroupRef | InlineGroup
+    update, autoscaled = None, step.autoscaled
     if which in _GROUPS:
         what = parts.group_ref(_GROUPS[which], getattr(step, which), f"{field}.{which}", check)
     elif which == "inline_group":
         what = inline_group(step.inline_group, f"{field}.{which}", check)
     elif step.item.HasField("manifest"):
-        what, replicas = _created(step.item.manifest, f"{field}.item.manifest", check)
+        whole = as_json(step.item.manifest, f"{field}.item.manifest", check)
+        what, replicas = _created(whole, f"{field}.item.manifest", check)
+        update = update_of(whole, f"{field}.item.manifest", check) if updates else None
+        # Applying a manifest without `replicas` leaves the number as it is.
+        autoscaled |= whole.get("kind") in _SCALED and at(whole, "spec").get("replicas") is None
     else:
         what = parts.item_ref(step.item, f"{field}.item", check)
     given = step.item.manifest.fields
     if "kind" in given and given["kind"].string_value == "DaemonSet":
-        return Step(field, what, 1, per_candidate=True)
-    return Step(field, what, step.count or replicas, step.fill)
+        return Step(field, what, 1, per_candidate=True, update=update)
+    return Step(field, what, step.count or replicas, step.fill, owner=step.owner, update=update, autoscaled=autoscaled)
 
 
-def _created(manifest: Struct, field: str, check: Violations) -> tuple[HypotheticalItem | InlineGroup, int | None]:
+def _created(whole: JSON, field: str, check: Violations) -> tuple[HypotheticalItem | InlineGroup, int | None]:
     """Return the item or group that applying a manifest would create, and its replica count if it has one."""
-    whole = as_json(manifest, field, check)
     whole.pop("status", None)
     kind = str(whole.get("kind"))
     if kind not in (RUN, POD, *TEMPLATES):

@@ -11,6 +11,7 @@ from testkit.pods import node_json, pod_json
 from tests.unit.inspection.simulate.test_simulator import stage
 
 CPU = {"resources": {"requests": {"cpu": "1"}}}
+CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
 
 
 def workload(kind="Deployment", container=None, **spec):
@@ -57,7 +58,7 @@ def pod_level(resources, *containers, **spec):
 
 
 ONE, TWO, LIMIT = {"requests": {"cpu": "1"}}, {"requests": {"cpu": "2"}}, {"limits": {"cpu": "1"}}
-PAGES = {"limits": {"hugepages-2Mi": "2Mi"}, "requests": {"hugepages-2Mi": "0"}}
+PAGES = {"limits": {"hugepages-2Mi": "2Mi"}, "requests": {"cpu": "0"}}
 INIT = {"name": "i", **CPU}
 BELOW = "the Pod's cpu request of 1 is below the 2 of its containers"
 
@@ -81,9 +82,9 @@ BELOW = "the Pod's cpu request of 1 is below the 2 of its containers"
         ),
         pytest.param(pod_level(LIMIT, *[LIMIT | {"requests": {"cpu": "0.5"}}] * 2), [], "", id="overcommitted-limits"),
         pytest.param(
-            pod_level(PAGES, PAGES, PAGES),
+            pod_level(PAGES | {"requests": {"hugepages-2Mi": "2Mi"}}, PAGES, PAGES),
             [],
-            "the Pod's hugepages-2Mi limit of 2Mi is below the 4Mi of its containers",
+            "the Pod's hugepages-2Mi request of 2Mi is below the 4Mi of its containers",
             id="huge-pages",
         ),
     ],
@@ -115,7 +116,7 @@ async def test_a_runtime_class_does_not_narrow_the_nodes_of_a_daemon_set():
 
 def stateful_set():
     """Each of its two Pods has a claim named data-w-N."""
-    spec = {"replicas": 2, "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": {}}]}
+    spec = {"replicas": 2, "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": CLAIM}]}
     return workload("StatefulSet") | {"spec": workload()["spec"] | spec}
 
 
@@ -141,7 +142,7 @@ async def test_a_stateful_set_uses_the_claims_that_exist():
 async def test_a_stateful_set_creates_the_claims_that_are_missing():
     storage = {"kind": "StorageClass", "metadata": {"name": "c"}, "provisioner": "p"}
     manifest = stateful_set()
-    manifest["spec"]["volumeClaimTemplates"][0]["spec"] = {"storageClassName": "c"}
+    manifest["spec"]["volumeClaimTemplates"][0]["spec"] = CLAIM | {"storageClassName": "c"}
     (result,) = (await ask(manifest, objects=[storage | {"volumeBindingMode": "WaitForFirstConsumer"}])).results
     assert (result.placed, result.reason) == (2, "")
 

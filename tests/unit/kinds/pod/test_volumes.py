@@ -278,7 +278,10 @@ async def test_an_older_cluster_role_keeps_binding_pods_with_csi_volumes():
 
 
 def test_a_claim_from_a_manifest_is_not_refused_for_being_unbound(tmp_path):
-    (tmp_path / "app").write_text(json.dumps(claim("")) + json.dumps(pod_json(volumes=DATA)))
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    (tmp_path / "app").write_text(
+        json.dumps(merge_patch(claim(""), {"spec": spec})) + json.dumps(pod_json(volumes=DATA))
+    )
     said = berth("simulate", "-f", str(tmp_path / "app"), "--cluster", "-", text=json.dumps(node_json()))
     assert UNBOUND in said.stdout
     assert "ClaimUnbound" not in said.stdout

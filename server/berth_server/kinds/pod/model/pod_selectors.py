@@ -66,10 +66,11 @@ class ServiceResource(Selecting, frozen=True):
 
 
 class ReplicatingSpec(SelectingSpec, frozen=True, rename="camel"):
-    """The fields of a controller's `spec` that say how many Pods it wants."""
+    """The fields of a controller's `spec` that say which Pods it wants."""
 
     replicas: int | None = None
     pod_management_policy: str | None = None
+    template: Any = None
 
 
 class ControllerCondition(msgspec.Struct, frozen=True):

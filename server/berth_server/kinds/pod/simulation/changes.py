@@ -1,6 +1,6 @@
 """The Nodes and related objects that a simulation adds or changes. Pure."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from math import ceil
 from typing import Final
@@ -15,6 +15,7 @@ from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.node import NodeFacts, facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import amounts, is_counted
+from berth_server.kinds.pod.model.revisions import revision_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import (
     CONTROL_PLANE_KEYS,
@@ -23,12 +24,11 @@ from berth_server.kinds.pod.model.taints import (
 )
 from berth_server.kinds.pod.plugins.nodes import selected, tolerated
 from berth_server.kinds.pod.related import NAMESPACE
-from berth_server.kinds.pod.simulation.admission.chain import admit, admit_group
+from berth_server.kinds.pod.simulation.admission.chain import admit, admit_group, admit_related
 from berth_server.kinds.pod.simulation.admission.policies import ResourceQuota, with_usage
-from berth_server.kinds.pod.simulation.admission.values import at, entries, fill
+from berth_server.kinds.pod.simulation.admission.values import at, entries
 from berth_server.kinds.pod.volumes.capacity import replica_reports
-from berth_server.kinds.pod.volumes.facts import CLAIM, CSI_NODE, UNSUBMITTED, default_class
-from berth_server.kinds.pod.volumes.objects import StorageClass
+from berth_server.kinds.pod.volumes.facts import CSI_NODE
 from berth_server.kinds.pod.volumes.templates import with_new_claims
 from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import Candidate
@@ -52,7 +52,7 @@ class PodSimulation(KindSimulation):
     def admit(self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
         if resource in (POD_GROUP, COMPOSITE_POD_GROUP):
             return admit_group(manifest, related)
-        return admit(manifest, related) if resource == POD else _admit_related(resource, manifest, related)
+        return admit(manifest, related) if resource == POD else admit_related(resource, manifest, related)
 
     @override
     def pinned(self, manifest: bytes) -> bytes:
@@ -88,6 +88,17 @@ class PodSimulation(KindSimulation):
     @override
     def recreated(self, item: Item) -> Item:
         return with_new_claims(super().recreated(item))
+
+    @override
+    def up_to_date(self, items: Sequence[Item], template: bytes, related: Mapping[RelatedKey, Related]) -> set[str]:
+        """A Pod has the template of its ReplicaSet."""
+        revision, current = revision_of(msgspec.json.decode(template or b"null")), set()
+        for item in items if revision else ():
+            controller = needs_of(item).controller
+            stored = controller and related.get((POD, controller.kind, item.namespace, controller.name))
+            if stored and stored.revision == revision:
+                current.add(item.uid)
+        return current
 
     @override
     def is_daemon(self, item: Item) -> bool:
@@ -144,20 +155,3 @@ class PodSimulation(KindSimulation):
     def units(self, resource: str, quantity: str) -> int | None:
         amount = amounts({resource: quantity}, "", Faults()).get(resource)
         return ceil(amount) if amount is not None and is_counted(resource) else None
-
-
-def _admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
-    """A Namespace gets a label with its name.
-
-    A claim gets the default StorageClass if it names none. It is also marked, because no controller has seen it.
-    """
-    content = msgspec.json.decode(manifest)
-    if resource == NAMESPACE:
-        fill(content, ("metadata", "labels"), {"kubernetes.io/metadata.name": content["metadata"]["name"]})
-    elif resource == CLAIM:
-        fill(content, ("metadata", "annotations"), {UNSUBMITTED: ""})
-        if default := default_class(
-            {each.name: each.value for each in related.values() if each.kind == StorageClass.kind}
-        ):
-            fill(content, ("spec",), {"storageClassName": default})
-    return Admitted(msgspec.json.encode(content))

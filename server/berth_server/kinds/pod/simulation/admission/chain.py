@@ -1,11 +1,11 @@
 """Runs the API server's defaults and admission plugins on the manifest of a Pod, in the API server's order."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.simulation.admission import defaults, limits, quotas
+from berth_server.kinds.pod.model.objects import POD, Namespace
+from berth_server.kinds.pod.simulation.admission import claims, defaults, limits, quotas, validation
 from berth_server.kinds.pod.simulation.admission.policies import (
     JSON,
     LimitRange,
@@ -15,7 +15,7 @@ from berth_server.kinds.pod.simulation.admission.policies import (
     ResourceQuota,
     RuntimeClass,
 )
-from berth_server.kinds.pod.simulation.admission.values import at, entries, fill
+from berth_server.kinds.pod.simulation.admission.values import at, entries, fill, parsed
 from berth_server.objects.admission import Admitted, MissingObject
 from berth_server.objects.priority_classes import SYSTEM_CLASSES, PriorityClasses
 from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
@@ -31,14 +31,17 @@ def admit(manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
     ranges = chain.policies(LimitRange, namespace)
     defaults.default_containers(spec)
     limits.apply_defaults(spec, ranges)
+    chain.check_priority()
     chain.set_priority()
     defaults.default_tolerations(spec)
     chain.set_runtime()
     defaults.default_pod_resources(spec)
     covering = quotas.covering(spec, chain.policies(ResourceQuota, namespace))
-    refusals = [*chain.refusals, *limits.violations(spec, ranges), *quotas.violations(spec, covering)]
+    refusals = [*chain.refusals, *validation.violations(spec), *limits.violations(spec, ranges)]
+    refusals += quotas.violations(spec, covering)
     charges = tuple(quotas.charges(spec, namespace, covering))
-    return Admitted(msgspec.json.encode(pod), next(iter(refusals), ""), tuple(chain.caveats), charges)
+    admitted = Admitted(msgspec.json.encode(pod), next(iter(refusals), ""), tuple(chain.caveats), charges)
+    return admitted.with_parts(chain.claims(namespace))
 
 
 def admit_group(manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
@@ -53,7 +56,19 @@ def admit_group(manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admit
         # The cluster may not store the default policy on groups, and all groups of a tree must agree.
         resolved["preemptionPolicy"] = group["spec"].get("preemptionPolicy")
     data = msgspec.json.encode(group | {"spec": resolved})
-    return Admitted(data, next(iter(chain.refusals), ""), tuple(chain.caveats))
+    admitted = Admitted(data, next(iter(chain.refusals), ""), tuple(chain.caveats))
+    return admitted.with_parts(chain.claims(at(group, "metadata").get("namespace", "")))
+
+
+def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+    """Admit a claim, or give a Namespace the label with its name."""
+    content = msgspec.json.decode(manifest)
+    if resource in claims.KINDS:
+        admission = claims.ClaimAdmission(related, Policies(related.values()), content["metadata"]["namespace"])
+        return admission.admit(resource, content)
+    if resource == Namespace.kind:
+        fill(content, ("metadata", "labels"), {"kubernetes.io/metadata.name": content["metadata"]["name"]})
+    return Admitted(msgspec.json.encode(content))
 
 
 class _Chain:
@@ -71,6 +86,26 @@ class _Chain:
             self.caveats.append(f"{struct.kind} (cannot list {struct.kind.lower()}s)")
         return self._policies.of(struct, namespace)
 
+    def claims(self, namespace: str) -> Iterator[Admitted]:
+        return claims.ClaimAdmission(self._related, self._policies, namespace).of_templates(self._spec)
+
+    def check_priority(self) -> None:
+        """A Pod may state its priority and its policy only if they are those of its class."""
+        spec, known = self._spec, self._policies.of(PriorityClass)
+        classes, is_certain = PriorityClasses(known), not SYSTEM_CLASSES.keys().isdisjoint(known)
+        name = spec.get("priorityClassName") or classes.default
+        if not isinstance(name, str):
+            if is_certain and (spec.get("priority") or spec.get("preemptionPolicy") == "Never"):
+                self.refusals.append(
+                    "the priority and preemptionPolicy come from a class; set priorityClassName instead"
+                )
+        elif fields := classes.fields(name):
+            for field, value in ({"preemptionPolicy": "PreemptLowerPriority"} | fields).items():
+                if spec.get(field) not in (None, "", value):
+                    self.refusals.append(f"spec.{field} must be {value}, as in PriorityClass {name}, or absent")
+        elif is_certain:
+            self._missing(PriorityClass, name, is_certain=True)
+
     def set_priority(self) -> None:
         known = self._policies.of(PriorityClass)
         classes = PriorityClasses(known)
@@ -84,6 +119,7 @@ class _Chain:
     def set_runtime(self) -> None:
         spec, name = self._spec, self._spec.get("runtimeClassName")
         if not name or not isinstance(name, str):
+            self._check_overhead({})
             return
         classes = self._policies.of(RuntimeClass)
         if name not in classes:
@@ -94,8 +130,14 @@ class _Chain:
             if at(spec, "nodeSelector").get(key, value) != value:
                 self.refusals.append(f"RuntimeClass {name} needs {key}={value}, which conflicts with the nodeSelector")
         fill(spec, ("nodeSelector",), at(scheduling, "nodeSelector"))
-        fill(spec, ("overhead",), at(classes[name], "overhead", "podFixed"))
+        overhead = at(classes[name], "overhead", "podFixed")
+        self._check_overhead(overhead)
+        fill(spec, ("overhead",), overhead)
         defaults.add_tolerations(spec, entries(scheduling.get("tolerations")))
+
+    def _check_overhead(self, of_class: JSON) -> None:
+        if at(self._spec, "overhead") and parsed(self._spec["overhead"]) != parsed(of_class):
+            self.refusals.append("spec.overhead must be that of the Pod's RuntimeClass, or absent")
 
     def _missing(self, struct: type[PolicyResource], name: str, *, is_certain: bool) -> None:
         """Report a missing class. That is not certain if the cluster comes from files that leave out the kind."""

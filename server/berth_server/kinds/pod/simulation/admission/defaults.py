@@ -1,13 +1,10 @@
 """The API server's defaults for a Pod, as far as they affect placement. Each function changes `spec` in place."""
 
-from math import ceil
 from typing import Any, Final
 
-from berth.amounts import of_item
-from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import CPU, MEMORY, Amounts
 from berth_server.kinds.pod.simulation.admission.policies import JSON
-from berth_server.kinds.pod.simulation.admission.values import at, containers, entries, fill, of_containers
+from berth_server.kinds.pod.simulation.admission.values import at, containers, entries, fill, of_containers, written
 
 _GRACE_SECONDS: Final = 300
 _TOLERATED: Final = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
@@ -60,4 +57,4 @@ def add_tolerations(spec: JSON, more: list[JSON]) -> None:
 
 
 def _written(amounts: Amounts) -> JSON:
-    return {name: of_item(POD, name, ceil(amount)) for name, amount in amounts.items()}
+    return {name: written(name, amount) for name, amount in amounts.items()}

@@ -1,20 +1,17 @@
-"""The LimitRanger admission plugin, and the API server's own checks of requests against limits."""
+"""The LimitRanger admission plugin."""
 
 from collections.abc import Iterator, Mapping
-from math import ceil
 
-from berth.amounts import of_item
-from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.requests import CPU, MILLI, Amount, Amounts
+from berth_server.kinds.pod.model.requests import CPU, MILLI, Amounts
 from berth_server.kinds.pod.simulation.admission.policies import JSON
 from berth_server.kinds.pod.simulation.admission.values import (
     at,
     containers,
     entries,
     fill,
-    of_containers,
     of_pod,
     parsed,
+    written,
 )
 
 
@@ -35,60 +32,41 @@ def apply_defaults(spec: JSON, ranges: Mapping[str, JSON]) -> None:
 
 
 def violations(spec: JSON, ranges: Mapping[str, JSON]) -> Iterator[str]:
-    """Yield the reasons for which the API server would refuse the Pod's resources."""
-    own = [
-        (
-            f"container {each.get('name')}",
-            parsed(at(each, "resources", "requests")),
-            parsed(at(each, "resources", "limits")),
-        )
-        for each in containers(spec)
-    ]
-    level = parsed(at(spec, "resources", "requests")), parsed(at(spec, "resources", "limits"))
-    for who, requests, limits in (*own, ("the Pod", *level)):
-        for name, limit in limits.items():
-            if requests.get(name, 0) > limit:
-                yield f"{who} requests {_shown(name, requests[name])} {name}, above its limit of {_shown(name, limit)}"
-    if any(level):
-        yield from _below_containers(spec, *level)
-    whole = [("the Pod", of_pod(spec, "requests"), of_pod(spec, "limits"))]
+    """Yield the reasons for which the LimitRanges would refuse a Pod."""
+    for name, rule in _rules(ranges, "Container"):
+        for container in containers(spec):
+            requests, limits = (parsed(at(container, "resources", field)) for field in ("requests", "limits"))
+            for problem in _outside(rule, requests, limits):
+                yield f"LimitRange {name}: container {container.get('name')} {problem}"
+    for name, rule in _rules(ranges, "Pod"):
+        for problem in _outside(rule, of_pod(spec, "requests"), of_pod(spec, "limits")):
+            yield f"LimitRange {name}: the Pod {problem}"
+
+
+def claim_violations(requests: Amounts, ranges: Mapping[str, JSON]) -> Iterator[str]:
+    """Yield the reasons for which the LimitRanges would refuse a PersistentVolumeClaim."""
+    for name, rule in _rules(ranges, "PersistentVolumeClaim"):
+        for resource, least in parsed(rule.get("min")).items():
+            if resource not in requests or requests[resource] < least:
+                yield f"LimitRange {name}: a claim must request at least {written(resource, least)} {resource}"
+        for resource, most in parsed(rule.get("max")).items():
+            if resource not in requests or requests[resource] > most:
+                yield f"LimitRange {name}: a claim must request at most {written(resource, most)} {resource}"
+
+
+def _rules(ranges: Mapping[str, JSON], kind: str) -> Iterator[tuple[str, JSON]]:
     for name, content in ranges.items():
-        for rule in entries(at(content, "spec").get("limits")):
-            kind = rule.get("type")
-            for who, requests, limits in own if kind == "Container" else whole if kind == "Pod" else ():
-                yield from (f"LimitRange {name}: {who} {each}" for each in _outside(rule, requests, limits))
-
-
-def _below_containers(spec: JSON, requests: Amounts, limits: Amounts) -> Iterator[str]:
-    """Compare Pod-level resources with the sum for all containers, or with each limit that can be overcommitted."""
-    pages = {name: each for name, each in of_containers(spec, "limits").items() if name.startswith("hugepages-")}
-    needs = [
-        ("request", requests, "its containers", of_containers(spec, "requests")),
-        ("limit", limits, "its containers", pages),
-        *(
-            ("limit", limits, f"container {each.get('name')}", parsed(at(each, "resources", "limits")))
-            for each in entries(spec.get("containers"))
-        ),
-    ]
-    for field, given, who, needed in needs:
-        for name, need in needed.items():
-            if given.get(name, need) < need:
-                has, wanted = _shown(name, given[name]), _shown(name, need)
-                yield f"the Pod's {name} {field} of {has} is below the {wanted} of {who}"
+        yield from ((name, rule) for rule in entries(at(content, "spec").get("limits")) if rule.get("type") == kind)
 
 
 def _outside(rule: JSON, requests: Amounts, limits: Amounts) -> Iterator[str]:
     for name, least in parsed(rule.get("min")).items():
         if name not in requests or min(requests[name], limits.get(name, least)) < least:
-            yield f"must request at least {_shown(name, least)} {name}"
+            yield f"must request at least {written(name, least)} {name}"
     for name, most in parsed(rule.get("max")).items():
         if name not in limits or max(limits[name], requests.get(name, 0)) > most:
-            yield f"must have a {name} limit of at most {_shown(name, most)}"
+            yield f"must have a {name} limit of at most {written(name, most)}"
     for name, ratio in parsed(rule.get("maxLimitRequestRatio")).items():
         scale = MILLI if name == CPU else 1  # `parsed` reads cpu in millicores, but a ratio has no unit
         if not requests.get(name) or not limits.get(name) or limits[name] * scale > requests[name] * ratio:
             yield f"must have a {name} limit of at most {float(ratio / scale):g} times its request"
-
-
-def _shown(name: str, amount: Amount) -> str:
-    return of_item(POD, name, ceil(amount))

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, added
 from berth_server.kinds.pod.simulation.admission.policies import JSON
 from berth_server.kinds.pod.simulation.admission.values import at, containers, entries, of_pod, parsed
@@ -14,23 +15,30 @@ _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 
 def covering(spec: JSON, quotas: Mapping[str, JSON]) -> dict[str, JSON]:
     """Return the quotas whose scopes all match the Pod."""
+    return {name: quota for name, quota in quotas.items() if all(_in_scope(spec, scope) for scope in _scopes(quota))}
 
-    def scopes(quota: JSON) -> list[JSON]:
-        plain = at(quota, "spec").get("scopes")
-        named = [{"scopeName": each, "operator": "Exists"} for each in plain] if isinstance(plain, list) else []
-        return [*named, *entries(at(quota, "spec", "scopeSelector").get("matchExpressions"))]
 
-    return {name: quota for name, quota in quotas.items() if all(_in_scope(spec, each) for each in scopes(quota))}
+def covers_claim(quota: JSON, attributes_class: str) -> bool:
+    """Whether the scopes of a quota all match a claim."""
+    return all(
+        scope.get("scopeName") == "VolumeAttributesClass" and _selects(scope, attributes_class)
+        for scope in _scopes(quota)
+    )
+
+
+def _scopes(quota: JSON) -> list[JSON]:
+    plain = at(quota, "spec").get("scopes")
+    named = [{"scopeName": name, "operator": "Exists"} for name in plain] if isinstance(plain, list) else []
+    return [*named, *entries(at(quota, "spec", "scopeSelector").get("matchExpressions"))]
 
 
 def violations(spec: JSON, quotas: Mapping[str, JSON]) -> Iterator[str]:
-    """Yield a reason for each container that lacks a cpu or memory value which a quota limits."""
-    if at(spec, "resources", "requests") or at(spec, "resources", "limits"):
-        return
+    """Yield a reason for each cpu or memory value that a quota limits, and that a container and the Pod both lack."""
     for name, quota in quotas.items():
         for limit in at(quota, "spec", "hard"):
             field, resource = _counted(limit)
-            for each in containers(spec) if resource in (CPU, MEMORY) else ():
+            is_required = resource in (CPU, MEMORY) and resource not in at(spec, "resources", field)
+            for each in containers(spec) if is_required else ():
                 if resource not in at(each, "resources", field):
                     yield f"ResourceQuota {name}: container {each.get('name')} must set resources.{field}.{resource}"
 
@@ -52,13 +60,15 @@ def charges(spec: JSON, namespace: str, quotas: Mapping[str, JSON]) -> Iterator[
             if used is None and (field == "limits" or at(quota, "spec").keys() & {"scopes", "scopeSelector"}):
                 used = 0
             if hard is not None and (amount := totals[field].get(resource)):
-                yield Charge(f"{namespace}/{name}", limit, resource, amount, hard, used)
+                yield Charge(f"{namespace}/{name}", limit, POD, resource, amount, hard, used)
 
 
 def _counted(limit: str) -> tuple[str, str]:
     """Return the field and the resource that a key of `spec.hard` counts. The resource is "" if Pods do not count."""
     field, _, resource = limit.partition(".")
-    if field == "requests" or (field == "limits" and resource in (CPU, MEMORY, EPHEMERAL_STORAGE)):
+    if (field == "requests" and resource != "storage") or (
+        field == "limits" and resource in (CPU, MEMORY, EPHEMERAL_STORAGE)
+    ):
         return field, resource
     if limit in (CPU, MEMORY, EPHEMERAL_STORAGE) or limit.startswith("hugepages-"):
         return "requests", limit

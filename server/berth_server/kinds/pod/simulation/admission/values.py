@@ -1,9 +1,12 @@
 """Tolerant access to the JSON of a manifest, and sums of its resources."""
 
 from collections.abc import Iterator
+from math import ceil
 from typing import Any
 
-from berth_server.kinds.pod.model.requests import Amounts, added, amounts, largest
+from berth.amounts import of_item
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.requests import Amount, Amounts, added, amounts, largest
 from berth_server.kinds.pod.simulation.admission.policies import JSON
 from berth_server.objects.faults import Faults
 
@@ -42,6 +45,11 @@ def fill(parent: JSON, path: tuple[str, ...], defaults: JSON) -> None:
 def parsed(quantities: Any) -> Amounts:
     """Parse a ResourceList, leaving out malformed quantities."""
     return amounts(quantities, "", Faults())
+
+
+def written(resource: str, amount: Amount) -> str:
+    """Format an amount as a quantity."""
+    return of_item(POD, resource, ceil(amount))
 
 
 def of_containers(spec: JSON, field: str) -> Amounts:

@@ -1,0 +1,153 @@
+"""The admission of volume claims and device claims: their validation, LimitRanges, and what quotas count of them."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import Any, Final
+
+import msgspec
+
+from berth_server.kinds.pod.devices.objects import DeviceClaim, ExactRequest
+from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceClaimTemplate, StoredClaim
+from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
+from berth_server.kinds.pod.simulation.admission import limits, quotas
+from berth_server.kinds.pod.simulation.admission.policies import JSON, LimitRange, Policies, ResourceQuota
+from berth_server.kinds.pod.simulation.admission.values import at, entries, fill, parsed
+from berth_server.kinds.pod.volumes.facts import CLAIM, UNSUBMITTED, ClaimFacts, claim_facts, default_class
+from berth_server.kinds.pod.volumes.objects import StorageClass
+from berth_server.objects.admission import APPLIED, Admitted, Charge
+from berth_server.objects.related import Related, RelatedKey
+
+KINDS: Final = (CLAIM, ResourceClaim.kind)
+_ALL_DEVICES: Final = 32
+"""What a quota counts for the allocation mode All: the most devices that a claim can get."""
+
+
+class ClaimAdmission:
+    """Admits the claims of one namespace. It needs no shape of a manifest: decoding reports a wrong one."""
+
+    def __init__(self, related: Mapping[RelatedKey, Related], policies: Policies, namespace: str) -> None:
+        self._related = related
+        self._policies = policies
+        self._namespace = namespace
+
+    def admit(self, kind: str, claim: JSON) -> Admitted:
+        """Admit the manifest of a claim. If the claim exists, only its growth counts."""
+        refusals: list[str] = []
+        if kind == CLAIM:
+            self._set_defaults(claim)
+        manifest = msgspec.json.encode(claim)
+        try:
+            if kind == CLAIM:
+                facts = claim_facts(msgspec.json.decode(manifest, type=PersistentVolumeClaim))
+                usage, attributes_class = _of_volume(facts), facts.request.attributes_class
+                refusals += self._violations(at(claim, "spec"))
+            else:
+                usage = _of_devices(msgspec.json.decode(manifest, type=ResourceClaim).spec.devices)
+                attributes_class = ""
+        except msgspec.ValidationError:
+            return Admitted(manifest)
+        before = self._related.get((POD, kind, self._namespace, claim["metadata"]["name"]))
+        if before is not None:
+            had = _usage(before)
+            grows = had and usage["requests.storage"] > had["requests.storage"]
+            if not grows:
+                return Admitted(manifest)
+            # The class of a claim cannot change, whatever the default is now.
+            usage = Counter(
+                {
+                    key: usage["requests.storage"] - had["requests.storage"]
+                    for key in had
+                    if key.endswith("requests.storage")
+                }
+            )
+        return Admitted(manifest, next(iter(refusals), ""), charges=tuple(self._charges(usage, attributes_class)))
+
+    def of_templates(self, spec: JSON) -> Iterator[Admitted]:
+        """Admit the claims that controllers would create for the spec of a Pod or a PodGroup."""
+        for volume in entries(spec.get("volumes")):
+            if template := at(volume, "persistentVolumeClaim", "template"):
+                claim = {"metadata": at(template, "metadata") | {"name": ""}, "spec": dict(at(template, "spec"))}
+                yield self.admit(CLAIM, claim).of_part(f"the claim of volume {volume.get('name')}")
+        for entry in entries(spec.get("resourceClaims")):
+            key = POD, ResourceClaimTemplate.kind, self._namespace, str(entry.get("resourceClaimTemplateName"))
+            if key in self._related:
+                devices = msgspec.json.decode(self._related[key].value.json, type=DeviceClaim)
+                charges = (
+                    replace(charge, entry=str(entry.get("name"))) for charge in self._charges(_of_devices(devices))
+                )
+                yield Admitted(b"", charges=tuple(charges))
+
+    def _set_defaults(self, claim: JSON) -> None:
+        """Also mark the claim, because no controller has seen it."""
+        claim["metadata"]["annotations"] = at(claim, "metadata", "annotations") | {UNSUBMITTED: ""}
+        classes = {each.name: each.value for each in self._related.values() if each.kind == StorageClass.kind}
+        if default := default_class(classes):
+            fill(claim, ("spec",), {"storageClassName": default})
+
+    def _violations(self, spec: JSON) -> Iterator[str]:
+        requests, modes = parsed(at(spec, "resources", "requests")), spec.get("accessModes")
+        if not requests.get("storage"):
+            yield "resources.requests.storage must be a size above 0, such as 1Gi"
+        if not modes:
+            yield "accessModes must have a mode, such as ReadWriteOnce"
+        elif (
+            isinstance(modes, list)
+            and "ReadWriteOncePod" in modes
+            and any(mode != "ReadWriteOncePod" for mode in modes)
+        ):
+            yield "ReadWriteOncePod must be the only access mode"
+        yield from limits.claim_violations(requests, self._policies.of(LimitRange, self._namespace))
+
+    def _charges(self, usage: Counter[str], attributes_class: str = "") -> Iterator[Charge]:
+        for name, quota in self._policies.of(ResourceQuota, self._namespace).items():
+            if not quotas.covers_claim(quota, attributes_class):
+                continue
+            for limit, hard in parsed(at(quota, "spec", "hard")).items():
+                if usage[limit]:
+                    used: Any = parsed(at(quota, "status", "used")).get(limit)
+                    used = self._used(limit, quota) if used is None else used
+                    yield Charge(f"{self._namespace}/{name}", limit, POD, limit, usage[limit], hard, used)
+
+    def _used(self, limit: str, quota: JSON) -> int:
+        """Sum the claims of the cluster, for a quota that has no status yet."""
+        claims = (each for each in self._related.values() if each.kind in KINDS and each.namespace == self._namespace)
+        return sum(
+            _usage(claim)[limit]
+            for claim in claims
+            if not claim.uid.startswith(APPLIED) and quotas.covers_claim(quota, _attributes_class(claim))
+        )
+
+
+def _attributes_class(claim: Related) -> str:
+    return claim.value.request.attributes_class if isinstance(claim.value, ClaimFacts) else ""
+
+
+def _usage(claim: Related) -> Counter[str]:
+    if claim.kind == ResourceClaim.kind:
+        return _of_devices(msgspec.json.decode(claim.value.json, type=StoredClaim).devices)
+    # A dump of format 1 has only the name of the claim's volume.
+    return _of_volume(claim.value) if isinstance(claim.value, ClaimFacts) else Counter()
+
+
+def _of_volume(claim: ClaimFacts) -> Counter[str]:
+    """Return the usage by key of a quota's `spec.hard`."""
+    usage = Counter({"count/persistentvolumeclaims": 1})
+    for prefix in ("", f"{claim.storage_class}.storageclass.storage.k8s.io/"):
+        usage.update({f"{prefix}persistentvolumeclaims": 1, f"{prefix}requests.storage": claim.request.size})
+    return usage
+
+
+def _of_devices(claim: DeviceClaim) -> Counter[str]:
+    """Return the usage by key of a quota's `spec.hard`. Of alternatives, the largest of each class counts."""
+    usage = Counter({"count/resourceclaims.resource.k8s.io": 1})
+    for request in claim.requests or ():
+        largest = Counter[str]()
+        for option in [request.exactly] if request.exactly else request.first_available or ():
+            largest |= Counter({f"{option.device_class_name}.deviceclass.resource.k8s.io/devices": _count(option)})
+        usage += largest
+    return usage
+
+
+def _count(request: ExactRequest) -> int:
+    return _ALL_DEVICES if request.allocation_mode == "All" else request.count or 1

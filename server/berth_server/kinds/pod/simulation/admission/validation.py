@@ -1,0 +1,153 @@
+"""The API server's validation of a Pod, as far as it concerns resources and placement and `spec` does not check it."""
+
+import re
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any, Final
+
+from berth.amounts import is_extended
+from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, Amount
+from berth_server.kinds.pod.simulation.admission.policies import JSON
+from berth_server.kinds.pod.simulation.admission.values import at, containers, entries, of_containers, parsed, written
+from berth_server.objects.faults import shown
+from berth_server.objects.quantity import parse_quantity
+
+_PAGES: Final = "hugepages-"
+_SWAP: Final = "swap"
+"""A feature gate decides whether it is allowed."""
+_DNS_LABEL: Final = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
+_NAME: Final = r"[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?"
+_KEY: Final = re.compile(rf"(?:(?=[^/]{{1,253}}/){_DNS_LABEL}(?:\.{_DNS_LABEL})*/)?{_NAME}")
+_VALUE: Final = re.compile(rf"(?:{_NAME})?")
+_MAX_DEPTH: Final = 10
+
+
+def violations(spec: JSON) -> Iterator[str]:
+    """Yield the reasons for which the API server would refuse a Pod that has its defaults."""
+    claims = [claim.get("name") for claim in entries(spec.get("resourceClaims"))]
+    for container in containers(spec):
+        who, resources = f"container {container.get('name')}", at(container, "resources")
+        for name in (*at(resources, "limits"), *at(resources, "requests")):
+            if not (name in (CPU, MEMORY, EPHEMERAL_STORAGE, _SWAP) or name.startswith(_PAGES) or _is_qualified(name)):
+                yield f"{who} asks for {name}, which is no resource; write cpu, memory or a name such as nvidia.com/gpu"
+        yield from (f"{who} {problem}" for problem in _of_amounts(resources))
+        for claim in entries(resources.get("claims")):
+            if claim.get("name") not in claims:
+                yield f"{who} uses the claim {claim.get('name')}, which is not in spec.resourceClaims"
+    yield from _of_pod_level(spec)
+    yield from _of_ports(spec)
+    yield from _of_constraints(spec)
+    for field in ("affinity", "topologySpreadConstraints", "nodeSelector"):
+        for key, values in _labels({field: spec.get(field)}, _MAX_DEPTH):
+            yield from (f"spec.{field}: {problem}" for problem in _of_label(key, values))
+
+
+def _is_qualified(name: str) -> bool:
+    return "/" in name and not name.startswith("requests.") and _KEY.fullmatch(name) is not None
+
+
+def _of_amounts(resources: JSON) -> Iterator[str]:
+    requests, limits = parsed(resources.get("requests")), parsed(resources.get("limits"))
+    for name, amount in (*limits.items(), *requests.items()):
+        if is_extended(name) and amount % 1:
+            yield f"asks for {float(amount):g} {name}, which must be a whole number"
+        if name.startswith(_PAGES) and not _is_whole_pages(name, amount):
+            yield f"asks for {written(name, amount)} {name}, which is not a whole number of pages"
+    for name, request in requests.items():
+        if request > limits.get(name, request):
+            yield f"requests {written(name, request)} {name}, above its limit of {written(name, limits[name])}"
+        elif (is_extended(name) or name.startswith(_PAGES)) and limits.get(name) != request:
+            yield f"must have a {name} limit that equals its request of {written(name, request)}"
+    names = requests.keys() | limits.keys()
+    if any(name.startswith(_PAGES) for name in names) and names.isdisjoint((CPU, MEMORY)):
+        yield "asks for huge pages, and so must also ask for cpu or memory"
+
+
+def _is_whole_pages(name: str, amount: Amount) -> bool:
+    size = parse_quantity(name.removeprefix(_PAGES))
+    return size is not None and size > 0 and not amount % size
+
+
+def _of_pod_level(spec: JSON) -> Iterator[str]:
+    resources = at(spec, "resources")
+    if not resources:
+        return
+    requests, limits = parsed(resources.get("requests")), parsed(resources.get("limits"))
+    for name in (*limits, *requests):
+        if name not in (CPU, MEMORY, _SWAP) and not name.startswith(_PAGES):
+            yield f"spec.resources has {name}, which only a container can ask for"
+    if resources.get("claims"):
+        yield "spec.resources has claims, which only a container can use"
+    if at(spec, "os").get("name") == "windows":
+        yield "a Windows Pod must not set spec.resources"
+    # Limits are compared one by one, because they can be overcommitted. Those of huge pages equal their requests.
+    needs = [
+        ("request", requests, "its containers", of_containers(spec, "requests")),
+        *(
+            ("limit", limits, f"container {container.get('name')}", parsed(at(container, "resources", "limits")))
+            for container in containers(spec)
+        ),
+    ]
+    yield from (f"the Pod {problem}" for problem in _of_amounts(resources))
+    for field, given, who, needed in needs:
+        for name, need in needed.items():
+            if given.get(name, need) < need:
+                has, wanted = written(name, given[name]), written(name, need)
+                yield f"the Pod's {name} {field} of {has} is below the {wanted} of {who}"
+
+
+def _of_ports(spec: JSON) -> Iterator[str]:
+    ports = [port for container in entries(spec.get("containers")) for port in entries(container.get("ports"))]
+    on_host = [port for port in ports if port.get("hostPort")]
+    for port in on_host if spec.get("hostNetwork") is True else ():
+        if port["hostPort"] != port.get("containerPort"):
+            yield f"with hostNetwork, hostPort {port['hostPort']} must equal its containerPort"
+    uses = Counter(
+        (f"{port['hostPort']}/{port.get('protocol') or 'TCP'}", str(port.get("hostIP") or "")) for port in on_host
+    )
+    yield from (f"hostPort {port} is given twice" for (port, _), count in uses.items() if count > 1)
+
+
+def _of_constraints(spec: JSON) -> Iterator[str]:
+    if spec.get("nodeName") and spec.get("schedulingGates"):
+        yield "a Pod with schedulingGates must not set nodeName"
+    for toleration in entries(spec.get("tolerations")):
+        if toleration.get("operator") == "Exists" and toleration.get("value"):
+            yield "a toleration with the operator Exists must have no value"
+        if toleration.get("tolerationSeconds") is not None and toleration.get("effect") != "NoExecute":
+            yield "a toleration with tolerationSeconds must have the effect NoExecute"
+    spreads = entries(spec.get("topologySpreadConstraints"))
+    if len({(str(spread.get("topologyKey")), str(spread.get("whenUnsatisfiable"))) for spread in spreads}) < len(
+        spreads
+    ):
+        yield "two topologySpreadConstraints have the same topologyKey and whenUnsatisfiable"
+    for spread in spreads:
+        if spread.get("minDomains") is not None and spread.get("whenUnsatisfiable") != "DoNotSchedule":
+            yield "a topology spread constraint with minDomains must be DoNotSchedule"
+        if spread.get("matchLabelKeys") and spread.get("labelSelector") is None:
+            yield "a topology spread constraint with matchLabelKeys must have a labelSelector"
+    for claim in entries(spec.get("resourceClaims")):
+        if bool(claim.get("resourceClaimName")) == bool(claim.get("resourceClaimTemplateName")):
+            yield f"the claim {claim.get('name')} must set one of resourceClaimName and resourceClaimTemplateName"
+
+
+def _labels(part: Any, depth: int) -> Iterator[tuple[Any, Any]]:
+    """Yield the key and the values of each label that a selector in this part of the spec names."""
+    for mapping in entries(part if isinstance(part, list) else [part]) if depth else ():
+        for field, value in mapping.items():
+            if field in ("nodeSelector", "matchLabels"):
+                yield from ((key, [label]) for key, label in at(value).items())
+            elif field == "matchExpressions":
+                # The bounds of Gt and Lt are numbers, which may have a sign.
+                terms = (term for term in entries(value) if term.get("operator") not in ("Gt", "Lt"))
+                yield from ((term.get("key"), term.get("values")) for term in terms)
+            elif not field.startswith("preferred"):
+                yield from _labels(value, depth - 1)
+
+
+def _of_label(key: Any, values: Any) -> Iterator[str]:
+    if key and isinstance(key, str) and not _KEY.fullmatch(key):
+        yield f"{shown(key)} is not the key of a label, such as example.com/zone"
+    for value in values if isinstance(values, list) else ():
+        if isinstance(value, str) and not _VALUE.fullmatch(value):
+            yield f"{shown(value)} is not the value of a label, which has up to 63 letters, digits, dots and hyphens"

@@ -1,0 +1,167 @@
+"""An update replaces the Pods of a workload by its strategy. `tests/cluster/test_rollouts.py` has real controllers."""
+
+import json
+
+import pytest
+
+from berth.application.values import put
+from berth_server.api.errors import PlacementError
+from berth_server.kinds.pod.model.revisions import revision_of
+from testkit.pods import node_json, pod_json
+from tests.unit.cli.asking import Cluster
+from tests.unit.inspection.simulate.test_creation import ask, policy
+
+LABELS = {"app": "w"}
+NO_DOWNTIME = {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
+
+
+def template(cpu, image="new", **resources):
+    container = {"name": "c", "image": image, "resources": {"requests": {"cpu": cpu}, **resources}}
+    return {"metadata": {"labels": LABELS}, "spec": {"containers": [container]}}
+
+
+def release(kind="Deployment", cpu="3", name="w", **spec):
+    spec = {"replicas": 2, "selector": {"matchLabels": LABELS}, "template": template(cpu), **spec}
+    return {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name, "namespace": "ns"}, "spec": spec}
+
+
+def running(kind="Deployment", cpu="3", name="w", nodes=("n1", "n2")):
+    """Return one Pod on each Node."""
+    controller = {"kind": "ReplicaSet", "name": f"{name}-old"} if kind == "Deployment" else {"kind": kind, "name": name}
+    owners = [{"apiVersion": "apps/v1", "controller": True, **controller}]
+    labels = LABELS | {"pod-template-hash": "old"}
+    pods = (pod_json(f"{name}-{index}", cpu=cpu, on=node, labels=labels) for index, node in enumerate(nodes))
+    return [put(pod, ("metadata", "ownerReferences"), owners) for pod in pods]
+
+
+def replica_set(image):
+    return release("ReplicaSet", name="w-old", template=template("3", image))
+
+
+def quota(limit, hard, used):
+    stored = policy("ResourceQuota", spec={"hard": {limit: hard}}, status={"used": {limit: used}})
+    return put(stored, ("metadata", "namespace"), "ns")
+
+
+STATEFUL, DAEMONS = running("StatefulSet"), running("DaemonSet")
+CASES = {
+    # The manifest, the cluster, then whether the result fits, whether the rollout completes, and how far it gets.
+    "no-capacity-for-the-surge": (release(), running(), (True, False, 0)),
+    "capacity-for-the-surge": (release(cpu="1"), running(), (True, True, 2)),
+    "one-unavailable": (release(strategy={"rollingUpdate": {"maxUnavailable": "50%"}}), running(), (True, True, 2)),
+    "both-round-to-0": (release(strategy={"rollingUpdate": {"maxSurge": 0}}), running(), (True, True, 2)),
+    "recreate": (release(strategy={"type": "Recreate"}), running(), (True, True, 2)),
+    "fewer-replicas": (release(replicas=1), running(), (True, True, 1)),
+    "more-replicas": (release(replicas=3, strategy={"type": "Recreate"}), running(), (False, False, 2)),
+    "replicas-are-left-alone": (release(cpu="1", replicas=None), running(), (True, True, 2)),
+    "unchanged": (release(), [*running(), replica_set("new")], (True, True, 2)),
+    "new-image": (release(), [*running(), replica_set("old")], (True, False, 0)),
+    "quota-has-no-surge": (release(cpu="1"), [*running(), quota("pods", "2", "2")], (True, False, 0)),
+    "quota-is-freed": (release(cpu="1"), [*running(), quota("requests.cpu", "7", "6")], (True, True, 2)),
+    "stateful": (release("StatefulSet", "4"), STATEFUL, (True, True, 2)),
+    "stateful-too-large": (release("StatefulSet", "5"), STATEFUL, (False, False, 0)),
+    "partition": (
+        release("StatefulSet", "5", updateStrategy={"rollingUpdate": {"partition": 2}}),
+        STATEFUL,
+        (True, True, 2),
+    ),
+    "daemons": (release("DaemonSet", "4"), DAEMONS, (True, True, 2)),
+    "daemons-surge": (release("DaemonSet", updateStrategy=NO_DOWNTIME), DAEMONS, (True, False, 0)),
+    "daemons-on-a-full-node": (release("DaemonSet", "4"), [*DAEMONS, pod_json(on="n2")], (False, False, 1)),
+}
+
+
+@pytest.mark.parametrize(("manifest", "cluster", "want"), CASES.values(), ids=CASES)
+async def test_rollouts(manifest, cluster, want):
+    answer = await ask(manifest, cluster=cluster, update=True)
+    (result,) = answer.results
+    assert (result.fits, result.rollout.completes, result.rollout.updated) == want
+    assert (answer.fits, result.existing, result.caveats) == (want[1], 2, [])
+
+
+async def test_a_rollout_goes_on_once_another_has_freed_capacity():
+    cluster = [*running(cpu="2"), *running(cpu="2", name="v")]
+    answer = await ask(release(cpu="2"), release(name="v", replicas=0), cluster=cluster, update=True)
+    assert answer.fits
+
+
+async def test_a_new_workload_takes_the_capacity_for_the_surge():
+    answer = await ask(release(cpu="2"), release(cpu="2", name="new"), cluster=running(cpu="2"), update=True)
+    assert [result.fits for result in answer.results] == [True, True]
+    assert not answer.fits
+
+
+@pytest.mark.parametrize(
+    ("manifest", "cluster", "want"),
+    [
+        pytest.param(release("StatefulSet", "9", updateStrategy={"type": "OnDelete"}), STATEFUL, 1, id="on-delete"),
+        pytest.param(
+            release(template=template("1", limits={"cpu": "2"})),
+            [*running(cpu="1"), quota("limits.cpu", "6", "4")],
+            1,
+            id="the-old-limits-decide",
+        ),
+        pytest.param(
+            release(template=template("1", limits={"cpu": "2"})),
+            [*running(cpu="1"), quota("limits.cpu", "9", "4")],
+            0,
+            id="the-old-limits-do-not-matter",
+        ),
+    ],
+)
+async def test_caveats(manifest, cluster, want):
+    answer = await ask(manifest, cluster=cluster, update=True)
+    assert (answer.fits, len(answer.results[0].caveats)) == (True, want)
+
+
+@pytest.mark.parametrize(
+    ("kind", "field", "rolling"),
+    [
+        ("Deployment", "strategy", {"maxSurge": 0, "maxUnavailable": "0%"}),
+        ("Deployment", "strategy", {"maxUnavailable": "one"}),
+        ("DaemonSet", "updateStrategy", {"maxSurge": 1}),
+    ],
+)
+async def test_an_invalid_strategy(kind, field, rolling):
+    with pytest.raises(PlacementError, match=rf"spec\.{field}\.rollingUpdate\.maxUnavailable"):
+        await ask(release(kind, **{field: {"rollingUpdate": rolling}}), update=True)
+
+
+RAY = release() | {
+    "apiVersion": "ray.io/v1",
+    "kind": "RayCluster",
+    "spec": {"headGroupSpec": {"template": template("3")}},
+}
+
+
+@pytest.mark.parametrize(
+    ("manifest", "flags", "want"),
+    [
+        (release(), [], ("(0 of 2 Pods); counted in addition to 2 Pods that already run, see simulate --update", 3)),
+        (release(), ["--count", "1"], ("(0 of 1 Pod)", 3)),
+        (release(), ["--update"], ("(2 of 2 Pods), but 1 rollout would get stuck", 3)),
+        (release(), ["--update", "--add", "nodes=auto"], ("(2 of 2 Pods); add 1 like n1", 0)),
+        (RAY, ["--update"], ("(1 of 1 Pod), 1 with caveats", 0)),
+    ],
+)
+def test_the_verdict(tmp_path, manifest, flags, want):
+    cluster = Cluster(tmp_path, node_json("n1", cpu="4"), node_json("n2", cpu="4"), *running(manifest["kind"]))
+    result = cluster.ask("simulate", "-f", "-", "--exit-code", *flags, text=json.dumps(manifest))
+    assert (result.stdout.splitlines()[-1].partition(" fits ")[2], result.exit_code) == want
+
+
+@pytest.mark.parametrize(
+    ("container", "spec", "want_same"),
+    [
+        ({"imagePullPolicy": "Always", "env": [], "resources": {"requests": {"cpu": "1000m"}}}, {}, True),
+        ({}, {"restartPolicy": "Always", "dnsPolicy": "ClusterFirst", "securityContext": {}}, True),
+        ({"imagePullPolicy": "IfNotPresent"}, {}, False),
+        ({"restartPolicy": "Always"}, {}, False),
+        ({"args": [""]}, {}, False),
+        ({}, {"terminationGracePeriodSeconds": 0}, False),
+    ],
+)
+def test_a_revision_ignores_only_defaults(container, spec, want_same):
+    other = template("1")
+    other["spec"] = {"containers": [other["spec"]["containers"][0] | container], **spec}
+    assert (revision_of(other) == revision_of(template("1"))) == want_same
