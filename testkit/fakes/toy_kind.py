@@ -12,12 +12,12 @@ from berth_server.framework.kind import (
     KindDecoding,
     KindEligibility,
     KindPreemption,
-    KindSimulation,
     KindWrites,
     Messages,
     Seen,
     Share,
 )
+from berth_server.framework.simulation import KindSimulation
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.followed import Api, Followed, Role

@@ -32,6 +32,7 @@ _FIELD: Final = re.compile(
     r"|objects\[(?P<object>\d+)\])(?:\.manifest)?\.?(?P<path>.*)"
 )
 """The path of a request's field that is, or is inside, a manifest."""
+_NO_GANGS: Final = "its gang and topology, because the server does not watch PodGroups"
 _CREATES: Final = {"TrainJob": "JobSet"}
 """The kind that a Pod names as its owner, if the object creates one of that kind under its own name."""
 _Key = tuple[str, str, str]
@@ -108,6 +109,11 @@ class Workload:
         return "" if self.name is None else "{} {}/{}".format(*self.name)
 
     @property
+    def has_mixed_gang(self) -> bool:
+        """Whether one of its steps has several Pod sets."""
+        return any(len({entry.pod_set for entry in part} - {""}) > 1 for part in self.parts)
+
+    @property
     def caveats(self) -> list[str]:
         """What the manifests ask for that the steps do not express."""
         return list(dict.fromkeys(each for part in self.parts for entry in part for each in entry.origin.caveats))
@@ -159,7 +165,7 @@ class Application:
                 steps.append(step)
         return steps
 
-    def without_gangs(self) -> "Application":
+    def without_gangs(self, *, with_caveat: bool = True) -> "Application":
         """Drop the PodGroups that stand in for other kinds of gangs, for a cluster without the PodGroup API."""
         made = {_own(each.manifest) for each in self.entries if each.origin.translated} - {None}
         entries = []
@@ -167,7 +173,7 @@ class Application:
             if _parent(each.manifest) in made:
                 path = (*TEMPLATES[each.manifest["kind"]], "spec")
                 spec = {key: value for key, value in mapping(each.manifest, *path).items() if key != "schedulingGroup"}
-                each.origin.caveats.append("its gang and topology, because the server does not watch PodGroups")
+                each.origin.caveats += [_NO_GANGS] * with_caveat
                 entries.append(replace(each, manifest=put(each.manifest, path, spec)))
             elif _own(each.manifest) not in made:
                 entries.append(each)

@@ -21,7 +21,7 @@ from berth.client import Client
 from berth.errors import InvalidArgumentError
 from berth.v1 import simulation_pb2 as pb
 from berth.v1.group_service_pb2 import PlanGroupRequest
-from berth.v1.resources_pb2 import Item
+from berth.v1.resources_pb2 import VERDICT_CODE_UNSCHEDULABLE, Item
 
 _GROUPS: Final = {"PodGroup": items.pod_group, "CompositePodGroup": items.composite_pod_group}
 _MAX_ADDED: Final = 5000
@@ -85,14 +85,29 @@ class Scenario:
             raise located(application, error, len(self.names)) from None
         if self.warns and not report.answer.fits:
             await self._note_taints(client, profile, report)
+            report = replace(report, without_gang=await self._without_gangs(client, profile, report))
         return report
+
+    async def _without_gangs(
+        self, client: Client, profile: str, report: SimulationReport
+    ) -> dict[str, SimulationReport]:
+        """Place the Pod sets of each failing gang one by one, because a gang's search stops at the first that fails."""
+        reports: dict[str, SimulationReport] = {}
+        if self.update or self.copies or not all(change.count for change in self.add):
+            return reports
+        for workload, result in zip(self.application.workloads, report.results()[len(self.names) :], strict=False):
+            if workload.has_mixed_gang and result.verdict.code == VERDICT_CODE_UNSCHEDULABLE:
+                own = replace(self.application, entries=[entry for part in workload.parts for entry in part])
+                alone = replace(self, application=own.without_gangs(with_caveat=False), names=(), remedies=False)
+                reports[workload.title] = await alone._once(client, profile, 0)  # noqa: SLF001
+        return reports
 
     async def _note_taints(self, client: Client, profile: str, report: SimulationReport) -> None:
         """Add a caveat to each workload that only the taints of its extended resources keep from fitting."""
         tolerating = self.application.tolerating_extended_resources()
         if tolerating.entries == list(self.application.entries):
             return
-        again = await replace(self, application=tolerating, warns=False)._once(client, profile, 0)  # noqa: SLF001
+        again = await replace(self, application=tolerating, warns=False, remedies=False)._once(client, profile, 0)  # noqa: SLF001
         pairs = list(zip(report.results(), again.results(), strict=False))[len(self.names) :]
         for workload, (before, after) in zip(self.application.workloads, pairs, strict=False):
             if after.fits and not before.fits:

@@ -1,8 +1,8 @@
 """Sums up a simulation by workload, as text and as JSON. It must not call a server or print."""
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any, Final
 
@@ -16,7 +16,7 @@ from berth.v1 import simulation_pb2 as pb
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.resources_pb2 import Verdict
 
-_EXPLANATION: Final = ("diagnosis", "group", "reason", "would_fit_if")
+_EXPLANATION: Final = ("diagnosis", "group", "reason", "would_fit_if", "cause")
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +35,8 @@ class SimulationReport:
     conclusion: str = ""
     preempts: bool = False
     adds: bool = False
+    without_gang: Mapping[str, "SimulationReport"] = field(default_factory=dict)
+    """By the title of a gang that does not fit, the report on its Pod sets alone."""
 
     @property
     def verdict(self) -> Verdict:
@@ -52,14 +54,18 @@ class SimulationReport:
         yield from ((result, []) for result in named)
         for workload in workloads:
             steps = list(islice(left, len(workload.parts)))
-            yield _merged(workload, steps), list(_failing_sets(workload, steps))
+            failing = list(_failing_sets(workload, steps))
+            if alone := self.without_gang.get(workload.title):
+                failing = list(_failing_sets(alone.application.workloads[0], alone.answer.results)) or failing
+            yield _merged(workload, steps), failing
         yield from ((result, []) for result in self.answer.evicted)
 
     def details(self, *, wide: bool = False, remedies: bool = False) -> Iterator[list[str]]:
         """Yield the lines of each of `results`."""
         for result, failing in self._with_failing_sets():
-            for field in _EXPLANATION if failing else ():
-                result.ClearField(field)  # each Pod set has its own
+            # Each Pod set has its own explanation. That of a gang also says how many members it lacks.
+            for name in _EXPLANATION if failing and result.title not in self.without_gang else ():
+                result.ClearField(name)
             lines = list(simulation_text.lines(result, wide=wide, remedies=remedies))
             for pod_set in failing:
                 lines += indented(simulation_text.lines(pod_set, wide=wide, remedies=remedies))
@@ -165,8 +171,8 @@ def _failing_sets(workload: Workload, results: Sequence[pb.SimulationResult]) ->
         if not all(step.fits for step in steps):
             failing = _merged(Workload([]), steps)
             failing.title, failing.name = f"Pod set {name}", name
-            for field in ("placements", "caveats", "preemption"):
-                failing.ClearField(field)  # the workload has them
+            for shared in ("placements", "caveats", "preemption"):
+                failing.ClearField(shared)  # the workload has them
             yield failing
 
 

@@ -33,7 +33,7 @@ class Strategy(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Share:
+class IntOrPercent:
     """A number of Pods, or a percentage of them."""
 
     amount: int
@@ -45,12 +45,12 @@ class Share:
 
 
 @dataclass(frozen=True, slots=True)
-class Update:
+class UpdatePolicy:
     """How the Pods of a manifest replace those that run."""
 
     strategy: Strategy
-    max_surge: Share = Share(0)
-    max_unavailable: Share = Share(0)
+    max_surge: IntOrPercent = IntOrPercent(0)
+    max_unavailable: IntOrPercent = IntOrPercent(0)
     by_ordinal: bool = False
     partition: int = 0
     """The number of ordinals that are not replaced."""
@@ -72,7 +72,7 @@ class Step:
     """Whether to place one copy on each candidate that the item selects, as for a DaemonSet."""
     owner: str = ""
     """The `Kind/name` of the custom object that the step stands in for."""
-    update: Update | None = None
+    update: UpdatePolicy | None = None
     """Set for the manifest of an item or a controller, if the request is an update."""
     autoscaled: bool = False
     """Whether an update keeps the number of Pods that run, if that is higher."""

@@ -177,10 +177,12 @@ def test_ray_is_a_gang_under_a_batch_scheduler(path, value):
     assert group["spec"]["schedulingPolicy"] == {"gang": {"minCount": 5}}
 
 
-def test_each_failing_pod_set_is_named(cluster):
+@pytest.mark.parametrize("minimum", [None, 6], ids=["loose", "gang"])
+def test_each_failing_pod_set_is_named(cluster, minimum):
     manifest = put(
         mpi(replicas=5), ("spec", "mpiReplicaSpecs", "Launcher", "template", "spec", "nodeSelector", "a"), "b"
     )
+    manifest = put(manifest, ("spec", "runPolicy", "schedulingPolicy", "minAvailable"), minimum)
     lines = ask(cluster, "simulate", manifest).stdout.splitlines()
     assert [line for line in lines if "Pod set" in line] == [
         "  Pod set launcher: does not fit",

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 
 from typing_extensions import override
 
-from berth_server.api.simulation import RolloutResult, Step, StepResult, Update
+from berth_server.api.simulation import RolloutResult, Step, StepResult, UpdatePolicy
 from berth_server.api.verdict import FITS, Verdict
 from berth_server.inspection.simulate.placer import Placer
 from berth_server.objects.item import Item
@@ -92,7 +92,7 @@ class AnyOrder(Rollout):
         self._next = first
         self._old: list[Item] = []
 
-    def start(self, update: Update, current: Sequence[Item], old: Sequence[Item]) -> None:
+    def start(self, update: UpdatePolicy, current: Sequence[Item], old: Sequence[Item]) -> None:
         """`current` are running Pods that need no replacement."""
         self.max_surge = update.max_surge.of(self.wanted, round_up=True)
         # If both limits are rounded to 0, the controller allows one unavailable Pod.
@@ -135,7 +135,7 @@ class AnyOrder(Rollout):
 
 
 @dataclass(slots=True)
-class Slot:
+class Replacement:
     """One ordinal of a StatefulSet, or one Node of a DaemonSet."""
 
     new: Item
@@ -149,9 +149,9 @@ class Slot:
 class BySlot(Rollout):
     """Pods that each replace one particular Pod."""
 
-    _slots: Sequence[Slot] = ()
+    _slots: Sequence[Replacement] = ()
 
-    def start(self, update: Update, slots: Sequence[Slot]) -> None:
+    def start(self, update: UpdatePolicy, slots: Sequence[Replacement]) -> None:
         """`slots` are in the order in which the controller replaces them."""
         self.max_surge = update.max_surge.of(self.wanted, round_up=True)
         self.max_unavailable = update.max_unavailable.of(self.wanted, round_up=not update.by_ordinal)
@@ -184,7 +184,7 @@ class BySlot(Rollout):
         self._slots = left
         return has_changed
 
-    def _vacate(self, slot: Slot) -> None:
+    def _vacate(self, slot: Replacement) -> None:
         if slot.old is not None:
             self._remove(slot.old)
         slot.old, slot.is_begun = None, True

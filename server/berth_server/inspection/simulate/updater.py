@@ -6,13 +6,13 @@ from functools import partial
 from typing import Final
 
 from berth_server.api.requests import HypotheticalItem, InlineGroup
-from berth_server.api.simulation import MAX_PLACED, RolloutResult, Step, StepName, StepResult, Strategy, Update
+from berth_server.api.simulation import MAX_PLACED, RolloutResult, Step, StepName, StepResult, Strategy, UpdatePolicy
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.inspection.simulate.budget import LimitReachedError, SimulationLimits, limit_reached
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.placer import Placer
-from berth_server.inspection.simulate.rollouts import AnyOrder, BySlot, Rollout, Slot
+from berth_server.inspection.simulate.rollouts import AnyOrder, BySlot, Replacement, Rollout
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item, Stage
 from berth_server.placement.context.reader import Reader
@@ -147,7 +147,7 @@ class Updater:
             rollout.remove_old()
         return result, rollout
 
-    async def _by_slot(self, step: Step, update: Update, workload: _Workload, wanted: int) -> Rollout:
+    async def _by_slot(self, step: Step, update: UpdatePolicy, workload: _Workload, wanted: int) -> Rollout:
         assert isinstance(step.what, HypotheticalItem)
         template, running, slots = workload.templates[0], workload.running, []
         keeps_all = update.strategy is Strategy.ON_DELETE
@@ -155,12 +155,12 @@ class Updater:
             by_node, names = {item.assigned_name: item for item in running}, self._fork.view(template).columns.names
             async for row in self._budget.pause.each(self._placer.daemon_rows(step, template)):
                 new = self._placer.next_copy(step, replace(template, uid=""))
-                slots.append(Slot(new, by_node.get(names[row]), row, is_kept=keeps_all))
+                slots.append(Replacement(new, by_node.get(names[row]), row, is_kept=keeps_all))
         else:
             by_name = {item.name: item for item in running}
             async for index in self._budget.pause.each(reversed(range(min(wanted, MAX_PLACED + 1)))):
                 new = self._creator.replica(step.what, step.manifest_field, index)
-                slots.append(Slot(new, by_name.get(new.name), is_kept=keeps_all or index < update.partition))
+                slots.append(Replacement(new, by_name.get(new.name), is_kept=keeps_all or index < update.partition))
         in_slots = {slot.old.uid for slot in slots if slot.old is not None}
         await self._remove_all(workload, [item for item in running if item.uid not in in_slots])
         rollout = BySlot(

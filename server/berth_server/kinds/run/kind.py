@@ -5,7 +5,8 @@ from dataclasses import replace
 
 from typing_extensions import override
 
-from berth_server.framework.kind import Kind, KindDecoding, KindPreemption, KindSimulation, Seen
+from berth_server.framework.kind import Kind, KindDecoding, KindPreemption, Seen
+from berth_server.framework.simulation import KindSimulation
 from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.kinds.run.item import item_of

@@ -9,7 +9,7 @@ import msgspec
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.kind import KindSimulation
+from berth_server.framework.simulation import KindSimulation
 from berth_server.kinds.pod.devices.stored import replica_slices
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.node import NodeFacts, facts_of

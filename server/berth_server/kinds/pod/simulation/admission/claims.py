@@ -43,7 +43,8 @@ class ClaimAdmission:
                 usage, attributes_class = _of_volume(facts), facts.request.attributes_class
                 refusals += self._violations(at(claim, "spec"))
             else:
-                usage = _of_devices(msgspec.json.decode(manifest, type=ResourceClaim).spec.devices)
+                decoded = msgspec.json.decode(manifest, type=ResourceClaim)
+                usage = _of_devices(decoded.spec.devices.current(translate=decoded.may_be_v1beta1))
                 attributes_class = ""
         except msgspec.ValidationError:
             return Admitted(manifest)
