@@ -19,6 +19,7 @@ from testkit.volumes import COMPLETED, HOSTNAME, free_volume, mounts, waiting_cl
 NAME: Final = "name"
 """The label by which a test selects one Pod."""
 GANG: Final = "g"
+_REFUSED: Final = {"initContainers": [{"name": "i", "resources": {"limits": {"gpu": "1"}}}]}
 _INVALID: Final = {"tolerations": [{"key": "a", "operator": "Exist"}]}
 
 
@@ -154,5 +155,5 @@ def _pending(rng: Random, name: str, nodes: list[str], related: list[Json]) -> J
 
 def _manifest(rng: Random, name: str, nodes: list[str], related: list[Json]) -> Json:
     spec = _pod(name, **_needs(rng, name, related))["spec"]
-    spec |= rng.choice([{}, {}, {"nodeName": rng.choice(nodes)}])
+    spec |= rng.choice([{}, {}, {}, {"nodeName": rng.choice(nodes)}, _REFUSED])
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": "ns"}, "spec": spec}

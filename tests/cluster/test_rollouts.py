@@ -113,7 +113,7 @@ async def test_predicted_rollouts(binaries, tmp_path_factory):
         (result,) = (await harness.inspector.simulate(simulate_question(request, deadline=None))).results
         predicted[name] = result.rollout.completes
     await harness.service.stop()
-    assert predicted == real
+    assert predicted == real, [name for name in real if predicted[name] != real[name]]
     assert len({(CASES[name][0], completes) for name, completes in real.items()}) == 6
 
 

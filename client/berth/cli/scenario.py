@@ -25,7 +25,7 @@ from berth.v1.resources_pb2 import VERDICT_CODE_UNSCHEDULABLE, Item
 
 _GROUPS: Final = {"PodGroup": items.pod_group, "CompositePodGroup": items.composite_pod_group}
 _MAX_ADDED: Final = 5000
-_TAINT_CAVEAT: Final = f"ExtendedResourceToleration, with which it fits; if the cluster has this plugin, add {TOLERATE}"
+TAINT_CAVEAT: Final = f"ExtendedResourceToleration, with which it fits; if the cluster has this plugin, add {TOLERATE}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,10 @@ class Scenario:
                 return await replace(self, application=loose).ask(client, profile)
             raise located(application, error, len(self.names)) from None
         if self.warns and not report.answer.fits:
-            await self._note_taints(client, profile, report)
+            results, would_fit = report.results()[len(self.names) :], await self.fit_if_tolerating(client, profile)
+            for workload, result, fits in zip(application.workloads, results, would_fit, strict=False):
+                if fits and not result.fits:
+                    workload.parts[0][0].origin.caveats.append(TAINT_CAVEAT)
             report = replace(report, without_gang=await self._without_gangs(client, profile, report))
         return report
 
@@ -102,16 +105,17 @@ class Scenario:
                 reports[workload.title] = await alone._once(client, profile, 0)  # noqa: SLF001
         return reports
 
-    async def _note_taints(self, client: Client, profile: str, report: SimulationReport) -> None:
-        """Add a caveat to each workload that only the taints of its extended resources keep from fitting."""
+    async def fit_if_tolerating(self, client: Client, profile: str) -> list[bool]:
+        """Return for each workload whether it fits if it tolerates the taints of its extended resources.
+
+        The list is empty if no workload has such resources.
+        """
         tolerating = self.application.tolerating_extended_resources()
         if tolerating.entries == list(self.application.entries):
-            return
-        again = await replace(self, application=tolerating, warns=False, remedies=False)._once(client, profile, 0)  # noqa: SLF001
-        pairs = list(zip(report.results(), again.results(), strict=False))[len(self.names) :]
-        for workload, (before, after) in zip(self.application.workloads, pairs, strict=False):
-            if after.fits and not before.fits:
-                workload.parts[0][0].origin.caveats.append(_TAINT_CAVEAT)
+            return []
+        scenario = replace(self, application=tolerating, warns=False, remedies=False)
+        report = await scenario._once(client, profile, 0)  # noqa: SLF001
+        return [result.fits for result in report.results()[len(self.names) :]]
 
     async def _once(self, client: Client, profile: str, automatic: int) -> SimulationReport:
         application = self.application

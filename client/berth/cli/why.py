@@ -1,7 +1,7 @@
 """`berth why`: prints the server's explanation of a pending item or group, or of everything that is pending."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import chain
 from typing import TYPE_CHECKING
 
@@ -135,10 +135,11 @@ class _Question:
 def _of_files(session: Session, application: "Application", profile: str) -> "Explanation":
     """Explain one Pod, Run or tree in full. Simulate anything larger, and keep the JSON fields of its first Pod."""
     from berth.cli.explanation import Explanation, explained  # noqa: PLC0415 - imports gRPC
+    from berth.cli.item_text import caveat  # noqa: PLC0415 - imports protobuf
     from berth.cli.previews import add_previews  # noqa: PLC0415 - imports gRPC
-    from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
+    from berth.cli.scenario import TAINT_CAVEAT, Scenario  # noqa: PLC0415 - imports gRPC
     from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
-    from berth.v1.resources_pb2 import VERDICT_CODE_REFUSED  # noqa: PLC0415 - imports protobuf
+    from berth.v1.resources_pb2 import VERDICT_CODE_REFUSED, VERDICT_CODE_UNSCHEDULABLE  # noqa: PLC0415 - imports protobuf
 
     found = single_items(application) if len(application.workloads) == 1 else None
     single = (tree_of(found) or found[0]) if found else None
@@ -153,6 +154,9 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
             # An explanation is about the scheduler. A refusal by the API server is shown as a simulation shows it.
             if first.verdict.code != VERDICT_CODE_REFUSED:
                 inputs.warn_of_invalid_fields(application, [first.verdict])
+                is_unschedulable = first.verdict.code == VERDICT_CODE_UNSCHEDULABLE
+                if is_unschedulable and any(await Scenario(session, application).fit_if_tolerating(client, profile)):
+                    return replace(first, lines=[*first.lines, caveat(TAINT_CAVEAT)])
                 return first
         report = await Scenario(session, application, remedies=True).ask(client, profile)
         if not report.answer.fits:

@@ -202,5 +202,6 @@ def test_the_toleration_of_extended_resources_is_offered_where_it_helps(tmp_path
     node = node_json(taints=[{"key": taint, "effect": "NoSchedule"}])
     cluster = Cluster(tmp_path, put(node, ("status", "allocatable", GPU), "8"))
     manifest = made("apps/v1", kind, {"template": {"spec": {"containers": [{"name": "c", "resources": GPUS}]}}})
-    assert ("add --tolerate-extended-resources" in ask(cluster, "simulate", manifest).stdout) == want
+    for verb in ("simulate", "why"):
+        assert ("add --tolerate-extended-resources" in ask(cluster, verb, manifest).stdout) == want
     assert ("(1 of 1 Pod)\n" in ask(cluster, "simulate --tolerate-extended-resources", manifest).stdout) == want

@@ -159,6 +159,8 @@ class Updater:
         else:
             by_name = {item.name: item for item in running}
             async for index in self._budget.pause.each(reversed(range(min(wanted, MAX_PLACED + 1)))):
+                if self._budget.limit():
+                    break  # `_advance` reports it
                 new = self._creator.replica(step.what, step.manifest_field, index)
                 slots.append(Replacement(new, by_name.get(new.name), is_kept=keeps_all or index < update.partition))
         in_slots = {slot.old.uid for slot in slots if slot.old is not None}
@@ -172,6 +174,7 @@ class Updater:
     async def _advance(self, rollouts: Sequence[Rollout]) -> Verdict | None:
         """Advance the rollouts until none can go on. Return a verdict only if that had to be broken off."""
         try:
+            await self._budget.check()
             has_changed = True
             while has_changed:
                 has_changed = False

@@ -128,9 +128,9 @@ class Unpacker:
         named = {"apiVersion": api_version, "kind": kind.removesuffix("List")}
         if self.scheme.is_needed(self.scheme.store_name(named)):
             return True
-        # A file may end in the middle of the word.
+        # A file may end in the middle of the word, or have it in another case.
         lists = ("List", *(f"{name}List" for name in self.scheme.followed))
-        is_cut = any(name.startswith(kind) for name in lists) and kind not in self.scheme.followed
+        is_cut = any(name.lower().startswith(kind.lower()) for name in lists) and kind not in self.scheme.followed
         return is_cut or bool(self.misspelling(named))
 
     def _unpack(self, where: str, value: Any, implied: JSON) -> Iterator[ManifestObject]:

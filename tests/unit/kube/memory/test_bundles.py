@@ -141,6 +141,7 @@ NEEDED = {
     "truncated-list": f"apiVersion: v1\nitems:\n{as_item(DISK)}",
     "truncated-after-its-kind": f"apiVersion: v1\nkind: List\nitems:\n{as_item(DISK)}",
     "truncated-in-its-kind": "apiVersion: v1\nitems: []\nkind: PodL",
+    "misspelled-list": json.dumps(listed("Pod", thing("p")) | {"kind": "podlist"}),
     "truncated-documents": f"{NODE}---\n{DISK}",
     "no-separator": DISK + POD,
     "class": redacted("scheduling.k8s.io/v1", "PriorityClass"),

@@ -19,6 +19,7 @@ from berth_server.objects.admission import APPLIED, Admitted, Charge
 from berth_server.objects.related import Related, RelatedKey
 
 KINDS: Final = (CLAIM, ResourceClaim.kind)
+_STORAGE: Final = "requests.storage"
 _ALL_DEVICES: Final = 32
 """What a quota counts for the allocation mode All: the most devices that a claim can get."""
 
@@ -51,17 +52,11 @@ class ClaimAdmission:
         before = self._related.get((POD, kind, self._namespace, claim["metadata"]["name"]))
         if before is not None:
             had = _usage(before)
-            grows = had and usage["requests.storage"] > had["requests.storage"]
-            if not grows:
+            growth = usage[_STORAGE] - had[_STORAGE]
+            if not had or growth <= 0:
                 return Admitted(manifest)
             # The class of a claim cannot change, whatever the default is now.
-            usage = Counter(
-                {
-                    key: usage["requests.storage"] - had["requests.storage"]
-                    for key in had
-                    if key.endswith("requests.storage")
-                }
-            )
+            usage = Counter({key: growth for key in had if key.endswith(_STORAGE)})
         return Admitted(manifest, next(iter(refusals), ""), charges=tuple(self._charges(usage, attributes_class)))
 
     def of_templates(self, spec: JSON) -> Iterator[Admitted]:
