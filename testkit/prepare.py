@@ -65,7 +65,8 @@ def main() -> int | str:
     if absent := sorted({step.needs for step in plan if not shutil.which(step.needs)}):
         return (
             f"Cannot continue without {' and '.join(absent)}. Install what is missing, or put the programs above "
-            f"on the PATH and Kubernetes into {ASSETS[RELEASE]} and {ASSETS[OLDEST]} (see docs/tasks/testing.md)."
+            f"on the PATH and Kubernetes into {ASSETS[RELEASE]} and {ASSETS[OLDEST]} "
+            "(see docs/contributing/testing.md)."
         )
     command = [os.environ.get("MAKE", "make"), "--no-print-directory", *(step.target for step in plan)]
     return subprocess.run(command, cwd=Path(__file__).parents[1], check=False).returncode

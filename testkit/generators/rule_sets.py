@@ -1,4 +1,4 @@
-"""Writes docs/reference/workload-rule-sets.md: where Kubernetes releases and rule sets give different answers.
+"""Writes docs/generated/workload-rule-sets.md: where Kubernetes releases and rule sets give different answers.
 
 Run `python -m testkit.generators.rule_sets` after changing the rules, and review the diff.
 """
@@ -12,7 +12,7 @@ from typing import Any
 from berth.workload import NEWEST, RELEASES, SERVER, Answer, Release, Rules
 from testkit.workload_corpus import NOT_JUDGED, CorpusCase, cases, replay
 
-FILE = Path(__file__).parents[2] / "docs" / "reference" / "workload-rule-sets.md"
+FILE = Path(__file__).parents[2] / "docs" / "generated" / "workload-rule-sets.md"
 OLDER = RELEASES["1.37"]
 
 WHY = {

@@ -13,7 +13,7 @@ from testkit.generators import feature_gates
 from testkit.markdown import ROOT
 
 TABLE: Final = Path(__file__).with_suffix(".yaml")
-PAGE: Final = ROOT / "docs" / "reference" / "scheduler-rules.md"
+PAGE: Final = ROOT / "docs" / "generated" / "scheduler-rules.md"
 _SECTIONS: Final = yaml.safe_load(TABLE.read_text())
 SCHEMAS: Final = tuple(name for name in _SECTIONS if name != "plugins")
 """Types of core/v1 and resource/v1."""

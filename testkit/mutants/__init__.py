@@ -1,1 +1,1 @@
-"""One-line defects that the state machine must find. See docs/tasks/testing.md."""
+"""One-line defects that the state machine must find. See docs/contributing/testing.md."""

@@ -54,5 +54,5 @@ def read(patch: Path) -> Mutant:
     """Read a patch. Raises PatchError."""
     found = _FORMAT.fullmatch(patch.read_text(encoding="utf-8"))
     if found is None:
-        raise PatchError(f"{patch.name} must be a sentence and a diff of one line: see docs/tasks/testing.md")
+        raise PatchError(f"{patch.name} must be a sentence and a diff of one line: see docs/contributing/testing.md")
     return Mutant(patch.stem, **found.groupdict())

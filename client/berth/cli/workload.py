@@ -83,7 +83,7 @@ def workload() -> None:
     multiple=True,
     type=click.Choice(_RULES),
     metavar="RULE",
-    help="Disable one rule that `--rules documented` adds; can be repeated. docs/reference/workload-rule-sets.md"
+    help="Disable one rule that `--rules documented` adds; can be repeated. docs/generated/workload-rule-sets.md"
     f" describes the rules: {', '.join(_RULES)}.",
 )
 def lint(

@@ -43,7 +43,7 @@ RECORDS = DOCS / "adr"
 LONGEST_LINE = 120
 OF_PODS = {"OtherScheduler", "SchedulingGated", "NotJudged"}
 """The ineligibility reasons that apply to Pods but not to Runs."""
-GENERATED = DOCS / "reference" / "workload-rule-sets.md"
+GENERATED = DOCS / "generated" / "workload-rule-sets.md"
 """Exempt from the line limit because it has one-line JSON requests. test_rule_sets.py checks its content."""
 
 
