@@ -12,21 +12,24 @@ from typing import Final
 
 import uvloop
 
-from benchmarks.peers import devices, extender, pods, preemption, report, timing, volumes
+from benchmarks.peers import busy, devices, extender, pods, preemption, report, timing, volumes
 from benchmarks.peers.case import Case, World
 from benchmarks.peers.timing import Result
 from testkit.cluster.binaries import MISSING, find, require
 from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.processes import CRDS, Cluster, running
 
-CASES: Final = {case.key: case for module in (pods, volumes, devices, extender, preemption) for case in module.CASES}
+NODES: Final = 5000
 
 
 def main() -> int:
     """Run the selected cases."""
     parser = argparse.ArgumentParser(prog="make bench-peers")
-    parser.add_argument("--only", choices=CASES, action="append", help="run this case alone; repeatable")
+    parser.add_argument(
+        "--only", choices=[case.key for case in _cases(NODES)], action="append", help="run this case alone; repeatable"
+    )
     parser.add_argument("--rounds", type=int, default=3, help="report the median of this many rounds")
+    parser.add_argument("--nodes", type=int, default=NODES, help="the Nodes of the cases with lone Pods")
     parser.add_argument("--scale", type=float, default=1, help="multiply the number of Pods by this")
     parser.add_argument("--chart", type=Path, help="write an SVG chart of the rates to this file")
     args = parser.parse_args()
@@ -35,14 +38,24 @@ def main() -> int:
         return 1
     print(report.HEADER, flush=True)
     rows = []
-    for key in args.only or CASES:
-        rows.append(_compare(CASES[key], args.scale, args.rounds))
-        print(report.line(rows[-1]), flush=True)
+    for case in _cases(args.nodes):
+        if not args.only or case.key in args.only:
+            rows.append(_compare(case, args.scale, args.rounds))
+            print(report.line(rows[-1]), flush=True)
     if not args.only:
         print(f"\nA bare loop binds {_bare_rate(args.scale, args.rounds):,.0f} Pods/s.")
     if args.chart:
-        args.chart.write_text(report.chart([row for row in rows if row.case in pods.CASES]))
+        charted = {case.key for case in (*pods.lone_cases(args.nodes), *pods.GANG_CASES, *preemption.CASES)}
+        args.chart.write_text(report.chart([row for row in rows if row.case.key in charted]))
     return 0
+
+
+def _cases(node_count: int) -> Iterator[Case]:
+    yield from pods.lone_cases(node_count)
+    yield from busy.cases(node_count)
+    yield from pods.GANG_CASES
+    for module in (preemption, volumes, devices, extender):
+        yield from module.CASES
 
 
 def _compare(case: Case, scale: float, rounds: int) -> report.Row:
@@ -60,7 +73,7 @@ def _compare(case: Case, scale: float, rounds: int) -> report.Row:
 
 
 def _bare_rate(scale: float, rounds: int) -> float:
-    world = pods.PLAIN.world(scale)
+    world = pods.plain(1)(scale)
     rates = []
     with _saved(world) as cluster:
         for _ in range(rounds):

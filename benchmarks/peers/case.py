@@ -1,6 +1,6 @@
 """What a case of the comparison consists of, and builders for its objects."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -12,7 +12,6 @@ NAMESPACE: Final = "default"
 HOST: Final = "kubernetes.io/hostname"
 ZONE: Final = "topology.kubernetes.io/zone"
 RACK: Final = "example.com/rack"
-NODES: Final = 1000
 CAPACITY: Final = {"cpu": "32", "memory": "128Gi", "pods": "110"}
 
 
@@ -24,6 +23,8 @@ class World:
     """Everything but the timed Pods. An object with a `status` gets it by a second write."""
     pods: Sequence[JSON]
     """The Pods whose binding is timed. They name no scheduler, and have a priority below 1,000,000."""
+    running: Iterable[JSON] = ()
+    """Pods that have a Node. They are written straight to etcd, because there may be very many."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,8 @@ class Case:
     """Runs the controllers that the case needs, while a scheduler is timed."""
     check: Callable[[Mapping[str, str]], None] = lambda _: None
     """Asserts that a result is valid. It gets the Node's name for each timed Pod's name."""
+    times_start_up: bool = False
+    """Whether the clock starts with the scheduler's process, and not with its first binding."""
 
 
 def scaled(count: int, scale: float) -> int:
@@ -53,7 +56,7 @@ def scaled(count: int, scale: float) -> int:
     return max(1, round(count * scale))
 
 
-def nodes(count: int = NODES, capacity: Mapping[str, str] = CAPACITY) -> list[JSON]:
+def nodes(count: int, capacity: Mapping[str, str] = CAPACITY) -> list[JSON]:
     """Return Nodes named `zZONE-rRACK-NUMBER`, in 50 racks and 10 zones."""
 
     def node(number: int) -> JSON:

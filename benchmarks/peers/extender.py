@@ -16,7 +16,7 @@ import uvloop
 import yaml
 
 from benchmarks.peers.case import Case
-from benchmarks.peers.pods import PLAIN
+from benchmarks.peers.pods import plain
 from benchmarks.peers.schedulers import berth, kube_scheduler
 from testkit.cluster.api import admin
 from testkit.cluster.binaries import require
@@ -49,7 +49,14 @@ def _until_ready(url: str) -> None:
 
 
 CASES: Final = (
-    Case("extender", "2,000 plain Pods, kube-scheduler with the extender", PLAIN.world, 0.6, None, ours=extended),
+    Case(
+        "extender",
+        "2,000 plain Pods on 1,000 Nodes, kube-scheduler with the extender",
+        plain(1000),
+        0.6,
+        None,
+        ours=extended,
+    ),
 )
 
 

@@ -1,10 +1,18 @@
-"""The cases with plain Pods, spreading, anti-affinity and gangs. All have 1,000 Nodes."""
+"""The cases that differ in the spec of their Pods: lone Pods, and gangs."""
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final
 
 from benchmarks.peers.case import HOST, RACK, ZONE, Case, World, gang, nodes, pod, scaled
 from testkit.cluster.api import JSON
+
+GANG_NODES: Final = 1000
+"""On more Nodes, kube-scheduler needs minutes for each round with topology."""
+_DAEMON_TOLERATIONS: Final = [
+    {"key": f"node.kubernetes.io/{key}", "operator": "Exists"}
+    for key in ("not-ready", "unreachable", "disk-pressure", "memory-pressure", "pid-pressure", "unschedulable")
+]
 
 Rule = Callable[[JSON], JSON]
 """Returns fields of a Pod's spec, given a selector of the Pods of its app."""
@@ -26,12 +34,31 @@ def _preferably_apart(selector: JSON) -> JSON:
     return {"affinity": {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": terms}}}
 
 
-def _different(scale: float) -> World:
+def _different(node_count: int, scale: float) -> World:
     requests = ({"cpu": f"{100 + number}m", "memory": f"{64 + number}Mi"} for number in range(scaled(2000, scale)))
-    return World(nodes(), [pod("app", number, each) for number, each in enumerate(requests)])
+    return World(nodes(node_count), [pod("app", number, each) for number, each in enumerate(requests)])
 
 
-def apps(count: int, size: int, rule: Rule = lambda _: {}, key: str | None = None) -> Callable[[float], World]:
+def _daemons(node_count: int, scale: float) -> World:
+    """Return the Pods as the DaemonSet controller creates them: each names its Node."""
+    cluster, daemons = nodes(node_count), []
+    for number, node in enumerate(cluster[: scaled(node_count, scale)]):
+        named = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node["metadata"]["name"]]}]}
+        affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [named]}}}
+        daemons.append(pod("daemon", number, affinity=affinity, tolerations=_DAEMON_TOLERATIONS))
+    return World(cluster, daemons)
+
+
+def _ports(node_count: int, scale: float) -> World:
+    servers = [pod("server", number) for number in range(min(scaled(1000, scale), node_count))]
+    for server in servers:
+        server["spec"]["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": 80}]
+    return World(nodes(node_count), servers)
+
+
+def apps(
+    count: int, size: int, rule: Rule = lambda _: {}, key: str | None = None, node_count: int = GANG_NODES
+) -> Callable[[float], World]:
     """Return a builder of `count` apps of `size` Pods. With a `key`, each is a gang; "" means no topology."""
 
     def world(scale: float) -> World:
@@ -42,7 +69,7 @@ def apps(count: int, size: int, rule: Rule = lambda _: {}, key: str | None = Non
                 groups.append(gang(name, size, key))
                 spec["schedulingGroup"] = {"podGroupName": name}
             pods += [pod(name, number, **spec) for number in range(size)]
-        return World([*nodes(), *groups], pods)
+        return World([*nodes(node_count), *groups], pods)
 
     return world
 
@@ -58,13 +85,26 @@ def _valid(*, key: str = "", one_per_node: bool = False) -> Callable[[Mapping[st
     return check
 
 
-PLAIN: Final = Case("plain", "2,000 plain Pods", apps(20, 100))
-CASES: Final = (
-    PLAIN,
-    Case("different", "2,000 Pods, all with different requests", _different),
-    Case("spread", "20 apps of 100, spread over zones", apps(20, 100, _spread)),
-    Case("apart", "200 apps of 10, required anti-affinity", apps(200, 10, apart), check=_valid(one_per_node=True)),
-    Case("preferred", "200 apps of 10, preferred anti-affinity", apps(200, 10, _preferably_apart)),
+def plain(node_count: int) -> Callable[[float], World]:
+    """Return a builder of 2,000 Pods that only request cpu."""
+    return apps(20, 100, node_count=node_count)
+
+
+def lone_cases(node_count: int) -> tuple[Case, ...]:
+    """Return the cases without groups."""
+    lone, one_per_node = partial(apps, node_count=node_count), _valid(one_per_node=True)
+    return (
+        Case("plain", "2,000 plain Pods", plain(node_count)),
+        Case("different", "2,000 Pods, all with different requests", partial(_different, node_count)),
+        Case("daemons", "a DaemonSet's Pods", partial(_daemons, node_count), rate=1.2, cpu=None, check=one_per_node),
+        Case("ports", "1,000 Pods with the same host port", partial(_ports, node_count), check=one_per_node),
+        Case("spread", "20 apps of 100, spread over zones", lone(20, 100, _spread)),
+        Case("apart", "200 apps of 10, required anti-affinity", lone(200, 10, apart), check=one_per_node),
+        Case("preferred", "200 apps of 10, preferred anti-affinity", lone(200, 10, _preferably_apart)),
+    )
+
+
+GANG_CASES: Final = (
     Case("gangs", "20 gangs of 100", apps(20, 100, key="")),
     Case("racks", "4 gangs of 500, each in a rack", apps(4, 500, key=RACK), rate=8, check=_valid(key=RACK)),
     Case(

@@ -35,14 +35,14 @@ def line(row: Row) -> str:
     case, both = row.case, (row.ours, row.theirs)
     cells = (
         case.title,
-        " / ".join(f"{each.rate:,.0f}" for each in both),
+        " / ".join(f"{1 / each.rate:.1f} s" if case.times_start_up else f"{each.rate:,.0f}" for each in both),
         f"{row.rate_ratio:.2f}",
         _goal("≥", case.rate, met=row.rate_ratio >= (case.rate or 0)),
-        " / ".join(f"{each.cpu * 1000:.1f}" for each in both),
+        " / ".join(f"{each.cpu * 1000:,.1f}" for each in both),
         f"{row.cpu_ratio:.2f}",
         _goal("≤", case.cpu, met=row.cpu_ratio <= (case.cpu or 0)),
         " / ".join(f"{each.memory / 2**20:.0f}" for each in both),
-        " / ".join(f"{each.events:.1f}" for each in both),
+        " / ".join(f"{each.events:.2f}" for each in both),
     )
     return f"| {' | '.join(cells)} |"
 

@@ -2,13 +2,14 @@
 
 The world is created once and restored from a copy of etcd's data for each run, so every run starts from the same
 objects. All Pods exist before the scheduler starts. One more Pod has a higher priority, so it is bound first, and its
-binding starts the clock. That excludes the scheduler's start-up and includes its first decision.
+binding starts the clock. That excludes the scheduler's start-up and includes its first decision. The
+rate is measured until the last binding, and the CPU until the last Event `Scheduled`.
 """
 
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
@@ -17,6 +18,7 @@ import msgspec
 
 from benchmarks.peers.case import NAMESPACE, Case, World, nodes, pod, priority_class
 from benchmarks.peers.schedulers import Scheduler, cpu_seconds, peak_bytes
+from berth_server.api.ports import ThrottledError
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH
 from testkit.cluster.api import JSON, Api, admin
 from testkit.cluster.kruntimes import in_parallel
@@ -26,8 +28,9 @@ from testkit.cluster.rate import AT_ONCE
 PODS: Final = f"/api/v1/namespaces/{NAMESPACE}/pods"
 MARKER: Final = "marker-0"
 PATIENCE: Final = 900
-IDLE_SHARE: Final = 0.05
-"""A scheduler that uses less than this share of a core has finished its writes."""
+EVENTS: Final = f"/api/v1/namespaces/{NAMESPACE}/events"
+EVENT_PATIENCE: Final = 10
+"""After this many seconds without an Event, the missing ones count as lost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +44,7 @@ class Result:
     memory: float
     """Peak resident bytes."""
     events: float
-    """Events written per Pod."""
+    """The share of the timed Pods that got the Event `Scheduled`."""
 
 
 class _Metadata(msgspec.Struct):
@@ -71,6 +74,7 @@ async def create(cluster: Cluster, world: World) -> None:
     own = {"nodeSelector": {"marker": "true"}, "tolerations": [{"key": "marker", "operator": "Exists"}]}
     marker = pod("marker", 0, priorityClassName="marker", **own)
     objects = [priority_class("marker", 1_000_000), node, *world.cluster, *world.pods, marker]
+    cluster.preload(map(_as_stored, world.running))
     async with admin(cluster) as api:
         for _, same_kind in groupby(objects, key=lambda each: each["kind"]):
             await in_parallel(create_object(api, each) for each in same_kind)
@@ -80,19 +84,20 @@ async def run(cluster: Cluster, case: Case, world: World, scheduler: Scheduler) 
     """Run the scheduler until it has bound all Pods of the world, and check its result."""
     wanted = {each["metadata"]["name"] for each in world.pods}
     placed: dict[str, str] = {}
-    async with admin(cluster) as api, case.beside(api), watching_bindings(api) as bindings:
+    async with admin(cluster) as api, watching_bindings(api) as bindings, case.beside(api):
+        began, cpu_before = time.monotonic(), 0.0
         with scheduler(cluster, case.config) as pids:
             async with asyncio.timeout(PATIENCE):
-                await until_bound(bindings, {MARKER}, placed)
-                began, cpu_before, early = time.monotonic(), cpu_seconds(pids), len(wanted & placed.keys())
+                if not case.times_start_up:
+                    await until_bound(bindings, {MARKER}, placed)
+                    began, cpu_before = time.monotonic(), cpu_seconds(pids)
+                timed = len(wanted - placed.keys())
                 await until_bound(bindings, wanted, placed)
-                rate = (len(wanted) - early) / (time.monotonic() - began)
-                cpu = (await _cpu_when_idle(pids) - cpu_before) / (len(wanted) - early)
+                seconds = time.monotonic() - began
+                lost, cpu_after = await _until_last_event(api, wanted, pids)
             memory = peak_bytes(pids)
-        case.check({name: placed[name] for name in wanted})
-        events = await api.send("GET", f"/api/v1/namespaces/{NAMESPACE}/events?limit=1")
-    written = len(events["items"]) + events["metadata"].get("remainingItemCount", 0)
-    return Result(rate, cpu, memory, written / len(wanted))
+    case.check({name: placed[name] for name in wanted})
+    return Result(timed / seconds, (cpu_after - cpu_before) / timed, memory, 1 - lost / len(wanted))
 
 
 async def bare_rate(cluster: Cluster, world: World) -> float:
@@ -122,6 +127,7 @@ async def create_object(api: Api, raw: JSON) -> None:
 @asynccontextmanager
 async def watching_bindings(api: Api) -> AsyncIterator[AsyncIterator[BoundPod]]:
     """Watch the Pods that have a Node, from now on."""
+    await _until_cached(api)
     version = (await api.send("GET", f"{PODS}?limit=1"))["metadata"]["resourceVersion"]
     params = {"watch": "1", "fieldSelector": "spec.nodeName!=", "resourceVersion": version}
     decode = msgspec.json.Decoder(_Event).decode
@@ -138,11 +144,30 @@ async def until_bound(bindings: AsyncIterator[BoundPod], names: Iterable[str], p
         waiting.discard(bound.metadata.name)
 
 
-async def _cpu_when_idle(pids: Sequence[int]) -> float:
-    before, seconds = cpu_seconds(pids), 0.5
+async def _until_last_event(api: Api, names: Iterable[str], pids: Sequence[int]) -> tuple[int, float]:
+    """Return how many of the Pods got no Event `Scheduled`, and the CPU seconds of the processes at the last one."""
+    missing, cpu = set(names), cpu_seconds(pids)
+    params = {"watch": "1", "fieldSelector": "reason=Scheduled"}
+    async with api.connection.stream(EVENTS, params=params, accept=JSON_TYPE, silence=PATIENCE) as response:
+        with suppress(TimeoutError):
+            while missing:
+                line = await asyncio.wait_for(response.content.readline(), EVENT_PATIENCE)
+                missing.discard(msgspec.json.decode(line)["object"]["involvedObject"]["name"])
+                cpu = cpu_seconds(pids)
+    return len(missing), cpu
+
+
+async def _until_cached(api: Api) -> None:
+    """Wait until a restarted API server has read its Pods from etcd. Until then it throttles lists with a selector."""
     while True:
-        await asyncio.sleep(seconds)
-        now = cpu_seconds(pids)
-        if now - before < IDLE_SHARE * seconds:
-            return now
-        before = now
+        try:
+            await api.send("GET", f"{PODS}?resourceVersion=0&labelSelector=none")
+        except ThrottledError as error:
+            await asyncio.sleep(error.retry_after)
+        else:
+            return
+
+
+def _as_stored(raw: JSON) -> tuple[str, JSON]:
+    """Return the etcd key of a Pod, and the Pod."""
+    return f"pods/{raw['metadata']['namespace']}/{raw['metadata']['name']}", raw
