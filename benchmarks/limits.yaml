@@ -1,30 +1,23 @@
 # One entry a figure, in the order in which the table shows them.
-# goal: what we aim at on the reference machine (2 cores, otherwise idle); shown, never enforced.
+# goal: a ratio that we aim at beyond the limit; shown, never enforced.
 # limit: a ratio to another figure of the same run that must hold, or without `of` (for memory, which does not vary) the
 # figure itself; `make bench` exits with 1 where one is broken.
 - name: decision, cold, 5,000 candidates
-  goal: ">= 10,000/s"
   limit: {at_least: 0.10, of: yardstick}
 - name: decision, class seen, 5,000 candidates
-  goal: ">= 30,000/s"
   limit: {at_least: 2.2, of: "decision, cold, 5,000 candidates"}
 - name: decision, class seen, 50,000 candidates
-  goal: ">= 10,000/s"
   limit: {at_least: 0.3, of: "decision, class seen, 5,000 candidates"}
 - name: decision and reservation, class seen, 5,000 candidates
 - name: decision, cold, 5,000 candidates, no common denominator
   limit: {at_least: 0.3, of: "decision, cold, 5,000 candidates"}
 - name: decision, preferred affinity, cold, 5,000 candidates
-  goal: ">= 5,000/s"
   limit: {at_least: 0.35, of: "decision, cold, 5,000 candidates"}
 - name: decision, preferred affinity, class seen, 5,000 candidates
-  goal: ">= 15,000/s"
   limit: {at_least: 1.1, of: "decision, preferred affinity, cold, 5,000 candidates"}
 - name: Pod decision, cold, 5,000 Nodes
-  goal: ">= 3,000/s"
   limit: {at_least: 0.22, of: "decision, cold, 5,000 candidates"}
 - name: Pod decision, class seen, 5,000 Nodes
-  goal: ">= 15,000/s"
   limit: {at_least: 5, of: "Pod decision, cold, 5,000 Nodes"}
 - name: Pod decision and reservation, class seen, 5,000 Nodes
 - name: Pod decision, spread over zones, 5,000 Nodes
@@ -34,86 +27,62 @@
 - name: Pod decision, default spreading, 5,000 Nodes, 2,000 Services
   limit: {at_least: 0.333, of: "Pod decision and reservation, class seen, 5,000 Nodes"}
 - name: plugin, filter of labels, class seen
-  goal: "<= 2 x"
   limit: {at_most: 2}
 - name: plugin, filter of use, class seen
-  goal: "<= 2 x"
   limit: {at_most: 2}
 - name: plugin, score of use, class seen
-  goal: "<= 2 x"
   limit: {at_most: 2}
 - name: plugin, array score of use, class seen
 - name: plugin, filter of use, spread over zones
-  goal: "<= 2 x"
   limit: {at_most: 2}
 - name: plugin, filter of labels, new class
 - name: plugin, score of use, new class
 - name: plugin, array score of use, new class
 - name: gang of 1,000, 50 racks that all take it
-  goal: "<= 10 ms"
   limit: {at_least: 0.002, of: yardstick}
 - name: gang of 1,000, 50 racks, none of which takes it
-  goal: "<= 10 ms"
   limit: {at_least: 0.004, of: yardstick}
 - name: gang of 500 in five shapes, 50 racks
-  goal: "<= 50 ms"
   limit: {at_least: 0.0005, of: yardstick}
 - name: gang of 500 in five alternating shapes, 50 racks
-  goal: "<= 50 ms"
   limit: {at_least: 0.00025, of: yardstick}
 - name: gang of 1,000 Pods, 50 racks
-  goal: "<= 10 ms"
   limit: {at_least: 0.002, of: yardstick}
 - name: gang of 500 Pods in five shapes, 50 racks
-  goal: "<= 50 ms"
   limit: {at_least: 0.0005, of: yardstick}
 - name: gang of 500 Pods in five alternating shapes, 50 racks
-  goal: "<= 50 ms"
   limit: {at_least: 0.00012, of: yardstick}
 - name: longest step, gang of 1,000
-  goal: "<= 50 ms"
   limit: {at_most: 0.05}
 - name: longest step, gang of 10,000
-  goal: "<= 50 ms"
   limit: {at_most: 0.05}
 - name: longest step, gang of 2,000 in five shapes
-  goal: "<= 50 ms"
   limit: {at_most: 0.05}
 - name: longest step, gang of 100, 5,000 domains
-  goal: "<= 50 ms"
   limit: {at_most: 0.05}
 - name: longest step, composite of 20 gangs of 100
-  goal: "<= 50 ms"
   limit: {at_most: 0.05}
 - name: first preview, which builds the index
 - name: preview, lone Pod, in cold decisions
-  goal: "<= 50"
   limit: {at_most: 50}
 - name: preview, lone Pod that cannot fit, in cold decisions
-  goal: "<= 50"
   limit: {at_most: 50}
 - name: preview, lone Pod with anti-affinity, in cold decisions
-  goal: "<= 50"
   limit: {at_most: 50}
 - name: preview, gang of 8 in one rack
 - name: preview, gang of 16 with anti-affinity
 - name: preview, gang of 200
 - name: longest step of a preview
-  goal: "<= 50 ms"
   limit: {at_most: 0.05}
 - name: 1,000 waiting gangs of 20 shapes, share of a core
-  goal: "<= 5 %"
   limit: {at_most: 0.05}
 - name: 1,000 waiting gangs of 1,000 shapes, share of a core
-  goal: "<= 5 %"
 - name: Score, unary, 1 caller, p50
 - name: Score, unary, 32 callers
 - name: Plan dry run, unary, 1 caller, p50
 - name: Plan dry run, unary, 32 callers
 - name: Plan with reserve, unary, 1 caller, p50
-  goal: "<= 0.7 ms"
 - name: Plan with reserve, unary, 32 callers
-  goal: ">= 3,000/s"
 - name: PlanBatch of 64, plans
   limit: {at_least: 2.0, of: "Plan with reserve, unary, 32 callers"}
 - name: plans on a stream, 64 a message
@@ -129,7 +98,6 @@
   limit: {at_most: 10}
 - name: dump of 100,000 waiting Runs
 - name: longest step of that dump
-  goal: "<= 50 ms"
   limit: {at_most: 0.02, of: "dump of 100,000 waiting Runs"}
 - name: one slot freed, 10 Runs wait for it
 - name: one slot freed, 1,000 Runs wait for it
@@ -137,42 +105,31 @@
 - name: one slot freed, 100,000 Runs wait for it
   limit: {at_least: 0.5, of: "one slot freed, 10 Runs wait for it"}
 - name: memory, 100,000 Runs and 10,000 Runtime Pods
-  goal: "<= 300 MiB"
   limit: {at_most: 300}
 - name: first read of 100,000 Runs and 10,000 Runtime Pods
-  goal: "<= 10 s"
 - name: the same again, 100,000 Runs and 10,000 Runtime Pods
 - name: longest step of both, 100,000 Runs and 10,000 Runtime Pods
-  goal: "<= 50 ms"
   limit: {at_most: 0.01, of: "first read of 100,000 Runs and 10,000 Runtime Pods"}
 - name: longest collection while all is replaced, 100,000 Runs and 10,000 Runtime Pods
-  goal: "<= 50 ms"
   limit: {at_most: 0.25, of: "whole heap collected, 100,000 Runs and 10,000 Runtime Pods"}
 - name: whole heap collected, 100,000 Runs and 10,000 Runtime Pods
 - name: memory, 150,000 Pods on 5,000 Nodes
-  goal: "<= 600 MiB"
   limit: {at_most: 600}
 - name: first read of 150,000 Pods on 5,000 Nodes
 - name: the same again, 150,000 Pods on 5,000 Nodes
 - name: longest step of both, 150,000 Pods on 5,000 Nodes
-  goal: "<= 50 ms"
   limit: {at_most: 0.005, of: "first read of 150,000 Pods on 5,000 Nodes"}
 - name: longest collection while all is replaced, 150,000 Pods on 5,000 Nodes
-  goal: "<= 50 ms"
   limit: {at_most: 0.25, of: "whole heap collected, 150,000 Pods on 5,000 Nodes"}
 - name: whole heap collected, 150,000 Pods on 5,000 Nodes
 - name: ListRuns, first page of 100,000, longest step
-  goal: "<= 50 ms"
 - name: ListPending, first page of 100,000, longest step
-  goal: "<= 50 ms"
 - name: ListPending, last page of 100,000, longest step
-  goal: "<= 50 ms"
 - name: heartbeats of 10,000 Pods, events a CPU second
   limit: {at_least: 0.2, of: yardstick}
 - name: heartbeats of 5,000 Nodes, events a CPU second
   limit: {at_least: 0.1, of: yardstick}
 - name: heartbeats of 10,000 Pods every 5 s over HTTPS, share of a core
-  goal: "<= 15 %"
 - name: status writes alone, real API server
 - name: driver on a real API server, placements
   limit: {at_least: 0.6, of: "status writes alone, real API server"}
@@ -181,7 +138,6 @@
 - name: driver inside the server, real API server
 - name: remote driver on the stream, real API server
 - name: remote driver, share of the driver inside
-  goal: ">= 70 %"
   limit: {at_least: 0.7}
 - name: one Run until assigned, bare loop, p50
 - name: one Run until assigned, bare loop, p99
@@ -189,7 +145,6 @@
   limit: {at_most: 1.25, of: "one Run until assigned, bare loop, p50"}
 - name: one Run until assigned, Berth, p99
 - name: one Run until assigned, added by Berth, p50
-  goal: "<= 2 ms"
 - name: driver behind a server that nobody calls, placements
 - name: driver beside 32 callers of Score, placements
   limit: {at_least: 0.55, of: "driver behind a server that nobody calls, placements"}
@@ -198,22 +153,17 @@
 - name: 32 callers of Score beside the driver
 - name: loop lag of the driver alone, p99
 - name: loop lag beside 32 callers of Score, p99
-  goal: "<= 20 ms"
   limit: {at_least: 0.5, of: "loop lag of the driver alone, p99"}
 - name: one Pod on an idle queue
 - name: one Pod behind a hopeless gang of 64
   limit: {at_most: 5, of: one Pod on an idle queue}
 - name: rack gang of 1,000 Runs
 - name: rack gang of 1,000 Runs, of a bare loop
-  goal: ">= 60 %"
   limit: {at_least: 0.6}
 - name: lint, 10,000 groups in one YAML file
-  goal: "<= 2 s"
 - name: lint, 10,000 groups in one JSON file
-  goal: "<= 1 s"
   limit: {at_least: 1.0, of: "lint, 10,000 groups in one YAML file"}
 - name: lint, 10,000 files
-  goal: "<= 3 s"
   limit: {at_least: 0.4, of: "lint, 10,000 groups in one YAML file"}
 - name: lint, 1,000 classes and 1,000 groups
   limit: {at_least: 0.6, of: "lint, 10,000 groups in one JSON file"}
@@ -221,11 +171,9 @@
 - name: Simulate 10,000, among 100,000 Pods
   limit: {at_most: 6, of: "Simulate 1, among 100,000 Pods"}
 - name: Simulate, longest step
-  goal: "<= 50 ms"
   limit: {at_most: 0.15, of: "Simulate 1, among 100,000 Pods"}
 - name: Python, click, gRPC and the messages imported
 - name: berth get runs
-  goal: "<= 250 ms CPU"
   limit: {at_least: 0.5, of: "Python, click, gRPC and the messages imported"}
 - name: berth --help
   limit: {at_least: 1.5, of: "Python, click, gRPC and the messages imported"}
@@ -264,16 +212,12 @@
   limit: {at_least: 0.95, of: "policy off: utilization"}
 - name: "web page: first map, server CPU"
 - name: "web page: map, largest response"
-  goal: 1 MB
   limit: {at_most: 1000000}
 - name: "web page: waiting list, largest response"
-  goal: 1 MB
   limit: {at_most: 1000000}
 - name: "web page: map, server CPU of a refresh"
 - name: "web page: open map, share of a server core"
-  goal: 5%
   limit: {at_most: 0.05}
 - name: "web page: waiting list, server CPU of a refresh"
 - name: "web page: open waiting list, share of a server core"
-  goal: 5%
   limit: {at_most: 0.05}
