@@ -43,7 +43,7 @@ def gang_steps() -> Iterator[Figure]:
     }
     for name, things in cases.items():
         longest = uvloop.run(_measure(things()))
-        yield Figure(f"longest step, {name}", longest, f"{longest * 1e3:.0f} ms")
+        yield Figure(f"longest step, {name}", 1 / longest, f"{longest * 1e3:.0f} ms")
 
 
 def _gang(name: str, size: int, *, shapes: int = 1, key: str = RACK, parent: str = "") -> list[Json]:

@@ -53,15 +53,16 @@
 - name: gang of 500 Pods in five alternating shapes, 50 racks
   limit: {at_least: 0.00012, of: yardstick}
 - name: longest step, gang of 1,000
-  limit: {at_most: 0.05}
+  limit: {at_least: 0.0006, of: yardstick}
 - name: longest step, gang of 10,000
-  limit: {at_most: 0.05}
+  # A hold is checked in one step, so that step grows with the members.
+  limit: {at_least: 0.1, of: "longest step, gang of 1,000"}
 - name: longest step, gang of 2,000 in five shapes
-  limit: {at_most: 0.05}
+  limit: {at_least: 0.0006, of: yardstick}
 - name: longest step, gang of 100, 5,000 domains
-  limit: {at_most: 0.05}
+  limit: {at_least: 0.0006, of: yardstick}
 - name: longest step, composite of 20 gangs of 100
-  limit: {at_most: 0.05}
+  limit: {at_least: 0.0006, of: yardstick}
 - name: first preview, which builds the index
 - name: preview, lone Pod, in cold decisions
   limit: {at_most: 50}
@@ -73,7 +74,7 @@
 - name: preview, gang of 16 with anti-affinity
 - name: preview, gang of 200
 - name: longest step of a preview
-  limit: {at_most: 0.05}
+  limit: {at_least: 0.0006, of: yardstick}
 - name: 1,000 waiting gangs of 20 shapes, share of a core
   limit: {at_most: 0.05}
 - name: 1,000 waiting gangs of 1,000 shapes, share of a core

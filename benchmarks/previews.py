@@ -116,4 +116,4 @@ async def _measure() -> list[Figure]:
     collecting.cancel()
     await service.stop()
     gc.unfreeze()
-    return [*figures, Figure("longest step of a preview", longest, f"{longest * 1e3:.0f} ms")]
+    return [*figures, Figure("longest step of a preview", 1 / longest, f"{longest * 1e3:.0f} ms")]
