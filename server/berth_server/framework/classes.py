@@ -21,7 +21,15 @@ from numpy.typing import NDArray
 from berth_server.framework.by_row import FEW, RowChain, row_chain, row_leading
 from berth_server.framework.contracts import Codes, Plugin, PluginError, Prepared
 from berth_server.framework.cycle import ALL, Cycle
-from berth_server.framework.cycle_state import CycleState, SpeakingFilter, assemble, guarded, on_feasible, prepare_some
+from berth_server.framework.cycle_state import (
+    CycleState,
+    SpeakingFilter,
+    assemble,
+    guarded,
+    on_feasible,
+    prepare_some,
+    shifted,
+)
 from berth_server.framework.fast_paths import ArgmaxScore, RowArgmaxScore
 from berth_server.framework.scored import Scored, merge_codes, scored
 from berth_server.objects.item import Item
@@ -298,7 +306,7 @@ def _chain(
         else:
             verdict = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
         if offset:  # each filter numbers its reasons from 1, and the profile numbers them all in one sequence
-            verdict = np.where(verdict, verdict + np.uint8(offset), np.uint8(0))
+            verdict = shifted(verdict, offset)
         codes = verdict if codes is None else np.where(codes, codes, verdict)
     return np.zeros(count, np.uint8) if codes is None else codes
 

@@ -23,7 +23,7 @@ from berth_server.framework.contracts import (
     Prepared,
     Score,
 )
-from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible, prepare
+from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible, prepare, shifted
 from berth_server.framework.profile import Profile
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.item import Item
@@ -80,15 +80,12 @@ class Cycle:
         count = len(self.view.columns) if isinstance(rows, slice) else len(rows)
         codes = np.zeros(count, np.uint8)
         left: Rows | slice = rows
+        feasible: Rows | slice = ALL  # the positions of `left` in `codes`
         for plugin, offset, prepared in self.cycle_state.filters:
             verdict = guarded(plugin.NAME, plugin.filter, prepared, self.view, left)
             if not np.count_nonzero(verdict):
                 continue
-            if left is rows:
-                codes = np.where(verdict, verdict + np.uint8(offset), np.uint8(0))
-            else:
-                survivors = np.flatnonzero(codes == 0)
-                codes[survivors] = np.where(verdict, verdict + np.uint8(offset), np.uint8(0))
+            codes[feasible] = shifted(verdict, offset)
             feasible = np.flatnonzero(codes == 0)
             left = feasible if isinstance(rows, slice) else rows[feasible]
         return codes
@@ -146,7 +143,7 @@ class Cycle:
                 verdict = self._custom_verdicts(custom, prepared, rows, found)
             else:
                 verdict = guarded(plugin.NAME, plugin.filter, prepared, self.view, rows)
-            line[:] = np.where(verdict, verdict + np.uint8(offset), np.uint8(0))
+            line[:] = shifted(verdict, offset)
         return found
 
     def detail(self, row: int, code: int) -> str:

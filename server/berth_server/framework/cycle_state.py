@@ -11,7 +11,7 @@ import numpy as np
 from msgspec import Struct
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import Filter, Plugin, PluginError, Prepared, Score
+from berth_server.framework.contracts import Codes, Filter, Plugin, PluginError, Prepared, Score
 from berth_server.framework.fast_paths import ArgmaxScore
 from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
@@ -93,6 +93,13 @@ def assemble(profile: Profile, known: Mapping[str, Prepared | None]) -> CycleSta
         else:
             beside = (index, leader)
     return CycleState(filters, scores, leading, beside, known, tuple(speaking), tuple(silent))
+
+
+def shifted(verdict: Codes, offset: int) -> Codes:
+    """Turn one filter's codes into those of the profile. Feasible rows stay 0."""
+    # On bytes, a multiplication takes half the time of `np.where`.
+    codes: Codes = (verdict + np.uint8(offset)) * (verdict != 0)
+    return codes
 
 
 def on_feasible(

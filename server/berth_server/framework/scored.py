@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 
 from berth_server.framework.by_row import FEW, RowChain, RowScores, row_chain, row_scores
 from berth_server.framework.contracts import Codes, Prepared, Score
-from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible
+from berth_server.framework.cycle_state import CycleState, SpeakingFilter, guarded, on_feasible, shifted
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.framework.profile import Profile
 from berth_server.state.pool import Int64s
@@ -28,7 +28,6 @@ from berth_server.state.view import Rows, View
 _INFEASIBLE: Final = -1
 """Scores and weights are never negative, so `argmax` skips infeasible rows without a mask."""
 _ALL: Final = slice(None)
-_NONE: Final = np.uint8(0)
 _ONE: Final = np.uint8(1)
 _FEW: Final = 4
 """Up to this many changed rows, it is faster to update each row through a slice than all through an index array."""
@@ -244,7 +243,7 @@ def merge_codes(
         )
         if not np.count_nonzero(verdict):
             continue
-        own = np.where(verdict, verdict + np.uint8(offset), _NONE) if offset else verdict
+        own = shifted(verdict, offset) if offset else verdict
         if not np.count_nonzero(codes):
             codes = own
             continue
