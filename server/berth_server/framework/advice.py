@@ -66,7 +66,7 @@ class KindAdvice(Protocol):
         ...
 
     def is_stalled(self, item: Item) -> bool:
-        """Whether an item that has started waits for something, such as a resize."""
+        """Whether an item of any kind is one of this kind that has started and waits, such as for a resize."""
         ...
 
     def uncreated(self, controllers: Sequence[Related], related: Mapping[RelatedKey, Related]) -> list[Cause]:

@@ -1,6 +1,7 @@
 """Joins the cause of a pending item with its remedies, for Explain and for ExplainPending alike."""
 
 from dataclasses import replace
+from typing import Final
 
 from berth_server.api.explanation import ExplainResult
 from berth_server.api.requests import ExistingItem, ItemRef
@@ -9,6 +10,8 @@ from berth_server.inspection.explain.causes import CauseFinder, WaitCause
 from berth_server.inspection.remedies.pending import RemedyFinder
 from berth_server.objects.advice import Cause
 from berth_server.objects.item import Item
+
+_WAITING: Final = "WaitingForTermination"
 
 
 class Advisor:
@@ -21,7 +24,8 @@ class Advisor:
     async def cause(self, item: Item, ref: ItemRef) -> WaitCause:
         """Return why an item waits. If it only has to wait for terminating items, that is the cause."""
         wait = await self._causes.of(item, is_stored=isinstance(ref, ExistingItem))
-        if wait.cause is None or not _needs_remedy(wait):
+        # Other members may meet a member's affinity, so its own filters prove nothing.
+        if wait.cause is None or (wait.is_lasting and not item.group) or not _needs_remedy(wait):
             return wait
         waiting = await self._remedies.waiting(item, ref)
         if not waiting.proven:
@@ -30,7 +34,7 @@ class Advisor:
         clause = f"it waits for a terminating {item.kind}" if count == 1 else f"it waits for terminating {item.kind}s"
         facts = [f"For now, {wait.cause.message}.", *wait.cause.facts]
         summary = f"waiting for terminating {item.kind}s ({wait.summary})"
-        return replace(wait, summary=summary, cause=Cause("WaitingForTermination", clause, facts, public=clause))
+        return replace(wait, summary=summary, cause=Cause(_WAITING, clause, facts, public=clause))
 
     async def advised(self, answer: ExplainResult, item: Item, ref: ItemRef, wait: WaitCause) -> ExplainResult:
         """Add the result of `cause`, and the remedies, to the item's explanation."""
@@ -39,7 +43,10 @@ class Advisor:
             return replace(answer, would_fit_if=()) if item.group else answer
         if not _needs_remedy(wait):
             return replace(answer, cause=wait.cause)
-        remedies = await self._remedies.of(item, ref, wait.domain)
+        if wait.cause.reason == _WAITING:
+            remedies = await self._remedies.waiting(item, ref)
+        else:
+            remedies = await self._remedies.changes(item, ref, wait.domain)
         return replace(
             answer,
             cause=wait.cause,

@@ -8,6 +8,8 @@ from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+import numpy as np
+
 from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.ports import Service
@@ -44,6 +46,7 @@ class WaitCause:
         verdict: The verdict on this item, or on its group.
         cause: The cause with its facts, if the item's kind has advice. None if the item only waits for the queue.
         domain: See `Shortage.domain`.
+        is_lasting: Whether the item would fit nowhere even if all other items were gone.
     """
 
     reasons: tuple[str, ...]
@@ -54,6 +57,7 @@ class WaitCause:
     verdict: Verdict = field(default=FITS, compare=False)
     cause: Cause | None = field(default=None, compare=False)
     domain: tuple[str, str] | None = field(default=None, compare=False)
+    is_lasting: bool = field(default=False, compare=False)
 
     @property
     def key(self) -> Hashable:
@@ -93,8 +97,9 @@ class CauseFinder:
             wait = replace(_settled(evaluation), verdict=obstacle)
             has_advice = kind.advice is not None and is_stored
             return wait if has_advice else replace(wait, cause=None)
-        await self._reader.warm_up(item)
-        wait = await self._of_member(item) if item.group and is_stored else self._alone(item)
+        if await self._reader.warm_up(item):
+            evaluation = self._evaluation(item)
+        wait = await self._of_member(item) if item.group and is_stored else self._alone(evaluation)
         has_advice = kind.advice is not None and (is_stored or (wait.unschedulable and not item.group))
         # A gate or a delay comes first, but the item must still fit afterwards.
         if postponed := self._postponed(kind, item, wait):
@@ -121,8 +126,7 @@ class CauseFinder:
         wait = WaitCause((IneligibleReason.SCHEDULING_GATED.value,), summary)
         return wait.worded(f"it is {summary}", *facts, public=f"it is {summary}")
 
-    def _alone(self, item: Item) -> WaitCause:
-        evaluation = self._evaluation(item)
+    def _alone(self, evaluation: Evaluation) -> WaitCause:
         return self._rejected(evaluation) or self._waiting(evaluation)
 
     def _rejected(self, evaluation: Evaluation) -> WaitCause | None:
@@ -158,9 +162,9 @@ class CauseFinder:
     async def _of_member(self, item: Item) -> WaitCause:
         """The group's evaluation decides. If the member does not fit even alone, that is the more exact cause."""
         group = await self._of_group(item)
-        if group is None:
-            return self._alone(item)
         evaluation = self._evaluation(item)
+        if group is None:
+            return self._alone(evaluation)
         if surplus := group.left_out.get((item.kind, item.name)):
             summary = f"group {item.namespace}/{item.group} fits, but without this member"
             cause = WaitCause((surplus.reason,), summary, unschedulable=True, message=surplus.message)
@@ -246,7 +250,10 @@ def _no_fit(reader: Reader, evaluation: Evaluation, now: int) -> WaitCause | Non
             summary = f"the place is held for a nominated {kind.name}"
             clause = f"it would fit on {held}, but {summary}"
             cause = Cause("HeldForNominee", clause, summary=summary, public=summary)
-        return replace(rejected, reasons=reasons, summary=cause.summary, cause=cause)
+        passes = np.zeros(len(cycle.profile.reasons) + 1, np.bool_)
+        passes[[0, *cycle.profile.resolvable]] = True
+        is_lasting = not passes[verdicts].all(axis=0).any()
+        return replace(rejected, reasons=reasons, summary=cause.summary, cause=cause, is_lasting=is_lasting)
     nearest = nearest_candidate(kind, cycle, now)
     assert nearest is not None
     # The result of a row-local filter comes from the candidate's own labels or taints, which many items run into.

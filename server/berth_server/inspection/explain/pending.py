@@ -26,7 +26,7 @@ from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.pending import RemedyFinder
 from berth_server.inspection.simulate.simulator import Simulator
 from berth_server.objects.item import Item, Stage
-from berth_server.objects.selectors import Selector
+from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.service import PlacementService
 
@@ -57,11 +57,14 @@ class PendingExplainer:
         self._reader.engines_of(request.read.profile)
         self._reader.check_view(request.read)
         workload = request.workload.lower()
-        selected = await self._items(
-            request.namespace, request.selector, lambda item: not workload or workload in map(str.lower, item.owners)
-        )
-        advisor = self._advisor(request.read, search.FOR_ONE_REQUEST if workload else search.FOR_OVERVIEW)
-        pending = [item for item in selected if _is_pending(item)]
+
+        def is_of_workload(item: Item) -> bool:
+            return workload in map(str.lower, item.owners)
+
+        selected = await self._items(request.namespace, request.selector, is_of_workload if workload else None)
+        work = search.FOR_ONE_REQUEST if workload else search.for_overview(len(self._reader.state.candidates))
+        advisor = self._advisor(request.read, work)
+        pending = await ShortSteps(self._reader.clock).filtered(selected, _is_pending)
         found = await self._causes(pending, lambda item: advisor.cause(item, _ref(item)))
         groups: defaultdict[tuple[object, ...], _Found] = defaultdict(list)
         for item, cause in found:
@@ -92,12 +95,13 @@ class PendingExplainer:
     def _advisor(self, read: ReadOptions, work: int) -> Advisor:
         return Advisor(self._finder(read), RemedyFinder(self._reader, self._simulator, read, work))
 
-    async def _items(self, namespace: str, selector: Selector, wants: Callable[[Item], bool]) -> list[Item]:
-        return [
-            item
-            async for item in ShortSteps(self._reader.clock).each(list(self._reader.state.items.values()))
-            if namespace in ("", item.namespace) and selector.matches(item.labels) and wants(item)
-        ]
+    async def _items(self, namespace: str, selector: Selector, wants: Callable[[Item], bool] | None) -> list[Item]:
+        pause, items = ShortSteps(self._reader.clock), list(self._reader.state.items.values())
+        if namespace or selector != EVERYTHING:
+            items = await pause.filtered(
+                items, lambda item: namespace in ("", item.namespace) and selector.matches(item.labels)
+            )
+        return items if wants is None else await pause.filtered(items, wants)
 
     async def _causes(self, items: Sequence[Item], cause_of: Callable[[Item], Awaitable[WaitCause]]) -> _Found:
         """Return the items with their causes, oldest first. Items that stop being pending meanwhile are left out."""

@@ -38,7 +38,7 @@ async def stalled(reader: Reader, request: ExplainPendingRequest, selected: Sequ
             top_kind, _, name = missing.owners[0].partition("/")
             counts = missing.wanted - missing.created, missing.wanted
             shown.append(Stalled(controller.namespace, top_kind, name, cause, *counts))
-        resizing += [item for item in selected if item.kind == kind.name and kind.advice.is_stalled(item)]
+        resizing += await pause.filtered(selected, kind.advice.is_stalled)
     verdicts = [_verdict(workload) for workload in shown]
     for item in sorted(resizing, key=lambda item: item.title)[: request.max_names - len(shown)]:
         advice = reader.kind(item).advice

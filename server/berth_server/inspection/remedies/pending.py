@@ -29,7 +29,6 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.placement.groups.verdict import if_unjudged
 from berth_server.state.trial import Trial
 
-_SCANNED_AT_ONCE: Final = 4096
 _MAX_TEMPLATES: Final = 8
 """The most kinds of members of one group among which the one that fits nowhere is looked for."""
 
@@ -73,13 +72,10 @@ class RemedyFinder:
             self._waits[key] = await self._searched(item, ref, self._effort_for_waiting, partial(self._awaiting, trial))
         return self._waits[key]
 
-    async def of(self, item: Item, ref: ItemRef, domain: tuple[str, str] | None) -> search.Remedies:
-        """Return the remedies of an item that does not fit. See `Shortage` for `domain`."""
-        waiting = await self.waiting(item, ref)
-        if waiting.proven:
-            return waiting
-        changes = await self._searched(item, ref, self._effort, partial(self._changes, domain))
-        return replace(changes, incomplete=changes.incomplete or waiting.incomplete)
+    async def changes(self, item: Item, ref: ItemRef, domain: tuple[str, str] | None) -> search.Remedies:
+        """Return the changes with which an item that does not fit would. See `Shortage` for `domain`."""
+        await self._scanned()
+        return await self._searched(item, ref, self._effort, partial(self._proposals, domain))
 
     async def _searched(
         self, item: Item, ref: ItemRef, effort: search.Effort, propose: Callable[[_Request], tuple[Cycle, list[Ladder]]]
@@ -103,13 +99,11 @@ class RemedyFinder:
         """Find the terminating and the pending items once. Return a trial without the terminating ones."""
         if self._without_terminating is None:
             items = list(self._reader.state.items.values())
-            for start in range(0, len(items), _SCANNED_AT_ONCE):
-                await self._pause()
-                some = items[start : start + _SCANNED_AT_ONCE]
-                self._terminating += search.terminating_items(some)
-                for item in some:
-                    if item.stage is Stage.PENDING and item.owners and not item.group:
-                        self._replicas[item.namespace, item.owners].append(item)
+            items = await self._pause.filtered(items, lambda item: item.terminating or not item.assigned_name)
+            self._terminating = search.terminating_items(items)
+            for item in items:
+                if item.stage is Stage.PENDING and item.owners and not item.group:
+                    self._replicas[item.namespace, item.owners].append(item)
             self._without_terminating = Trial(self._reader.state, [item.uid for item in self._terminating])
         return self._without_terminating
 
@@ -138,7 +132,7 @@ class RemedyFinder:
         afterwards = self._reader.new_cycle(request.item, self._read.profile, trial)
         return afterwards, list(search.waiting(self._terminating, afterwards))
 
-    def _changes(self, domain: tuple[str, str] | None, request: _Request) -> tuple[Cycle, list[Ladder]]:
+    def _proposals(self, domain: tuple[str, str] | None, request: _Request) -> tuple[Cycle, list[Ladder]]:
         reader, members = self._reader, request.members
         cycle = self._hardest(members) if request.item.group else reader.new_cycle(request.item, self._read.profile)
         advice = reader.kind(cycle.item).advice
@@ -170,6 +164,7 @@ class RemedyFinder:
         effort.spend(
             search.PER_COPIED_OBJECT * (copied + len(state.related) // search.RELATED_PER_OBJECT + remedy.added + size)
         )
+        effort.spend(len(state.items))  # even the smallest fork copies the tables of all items
         changed = SimulateRequest([Step("item", request.ref)], additions(request.item.pool, remedy), self._read)
         try:
             async with self._simulator.prepared(changed, only=only) as simulation:

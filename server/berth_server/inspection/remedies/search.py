@@ -20,8 +20,6 @@ _MAX_PRUNED: Final = 8
 _SHARE_OF_DEADLINE: Final = 0.5
 
 # Work is counted in filtered rows, so that the same cluster gets the same answer on any machine.
-FOR_OVERVIEW: Final = 400_000
-"""The work for all causes of an overview together: about as much as finding them takes on 5,000 Nodes."""
 FOR_ONE_REQUEST: Final = 12_000_000
 """About a dozen forks of a cluster with 5,000 Nodes."""
 PER_COPIED_OBJECT: Final = 50
@@ -31,6 +29,14 @@ RELATED_PER_OBJECT: Final = 10
 
 Proof = Callable[[Proposal], Awaitable[Sequence[str] | None]]
 """Simulates a proposal. Returns the candidate of each placed item, or None unless the whole request fits."""
+
+
+def for_overview(candidates: int) -> int:
+    """Return the work for all causes of an overview together.
+
+    An overview should stay well below a second. The more candidates there are, the more of that goes to the causes.
+    """
+    return max(1_500_000 - 1000 * candidates, 150_000)
 
 
 class OutOfEffortError(Exception):

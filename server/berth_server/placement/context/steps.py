@@ -1,7 +1,7 @@
 """Splits long computations into short steps, so that they do not block the event loop."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from typing import Final, TypeVar
 
 from berth_server.objects.clock import Clock
@@ -37,3 +37,11 @@ class ShortSteps:
             if not number % 64:
                 await self()
             yield value
+
+    async def filtered(self, values: Sequence[T], wants: Callable[[T], object]) -> list[T]:
+        """Return the wanted values. This is several times faster than `each`, for a test that takes a microsecond."""
+        wanted: list[T] = []
+        for start in range(0, len(values), 1024):
+            await self()
+            wanted += filter(wants, values[start : start + 1024])
+        return wanted

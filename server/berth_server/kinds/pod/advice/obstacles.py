@@ -40,6 +40,8 @@ def obstacle(cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
     left = ~rejections.nothing
     earlier: list[wording.RuledOut] = []
     for sieve in _sieves(rejections):
+        if sieve.holds is rejections.nothing:
+            continue
         held = int(np.count_nonzero(left & sieve.holds))
         if held == np.count_nonzero(left):
             row = _example(rejections, np.flatnonzero(left), sieve)

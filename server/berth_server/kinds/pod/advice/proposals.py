@@ -76,7 +76,7 @@ def _additions(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladde
     """Propose copies of Nodes that differ in size or in what rejects them, those with the fewest rejections first."""
     columns = rejections.view.columns
     unsuitable = rejections.of([*SELECTION, *VOLUME_REACH, "InvalidNode", "MissingTopologyLabel", "MissingFeature"])
-    unsuitable |= rejections.of([*OF_CLAIMS, "ClaimInUse"])
+    unsuitable = unsuitable | rejections.of([*OF_CLAIMS, "ClaimInUse"])
     rows = np.flatnonzero(~(unsuitable | rejections.tainted(*LASTING) | rejections.too_small()))
     against = rejections.besides(CAPACITY)[rows].astype(np.int64) + rejections.of(["TopologySpread"])[rows]
     if shortage.domain is not None:

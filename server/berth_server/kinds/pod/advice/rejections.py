@@ -1,7 +1,8 @@
 """Sorts the rejections of all filters into what they mean to a user. A mask has one boolean for each Node."""
 
 from collections.abc import Collection
-from functools import cached_property
+from functools import cached_property, reduce
+from operator import or_
 
 import numpy as np
 
@@ -37,6 +38,7 @@ class NodeRejections:
         self.needs = needs_of(cycle.item)
         self.verdicts = verdicts
         self.nothing = np.zeros(len(self.view.columns), np.bool_)
+        self.nothing.flags.writeable = False
         self.by_code = {
             code: line == code for line in verdicts if line.any() for code in np.flatnonzero(np.bincount(line)).tolist()
         }
@@ -62,6 +64,8 @@ class NodeRejections:
     def tainted(self, *roles: TaintRole) -> Mask:
         """Return the Nodes that reject the Pod for a taint with one of these roles."""
         by_set = [any(taint.role in roles for taint in taints) for taints in self._untolerated]
+        if not any(by_set):
+            return self.nothing
         return np.array(by_set, np.bool_)[taint_sets(self.view).codes] & self.of([TAINT])
 
     def below(self, resource: str, amount: int) -> Mask:
@@ -100,5 +104,4 @@ class NodeRejections:
         ]
 
     def _union(self, masks: list[Mask]) -> Mask:
-        union: Mask = np.logical_or.reduce([self.nothing, *masks])
-        return union
+        return reduce(or_, masks, self.nothing)

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from berth_server.kinds.pod.advice.wording import conditions_of
 from berth_server.kinds.pod.model.controllers import SUSPENDED
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import INIT_RUNNING, routing_of
 from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
 from berth_server.kinds.pod.plugins.culprits import listed
@@ -24,7 +25,7 @@ def stalled(item: Item, view: View) -> Cause | None:
 
 def is_stalled(item: Item) -> bool:
     """Whether a running Pod waits for a resize."""
-    return item.phase == "Running" and not item.terminating and routing_of(item).stall is not None
+    return item.kind == POD and item.status.stall is not None and item.phase == "Running" and not item.terminating
 
 
 def unserved(item: Item) -> Cause | None:
