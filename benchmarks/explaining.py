@@ -1,6 +1,6 @@
 """Explanations in process, on 5,000 full Nodes that run 15,000 Pods, with 1,000 Pending Pods of 50 shapes.
 
-A cost is given in cold decisions for a plain Pod on the same cluster.
+A cost is given in runs of the yardstick, so that two versions can be compared on a busy machine.
 """
 
 import gc
@@ -10,21 +10,19 @@ from typing import Final
 
 import uvloop
 
-from benchmarks.choosing import cold
 from benchmarks.driving import service_of
 from benchmarks.gang_steps import HOST, KINDS
-from benchmarks.measure import Figure, rate
+from benchmarks.measure import Figure, yardstick
 from benchmarks.worlds import Json
 from berth_server.api.explanation import ExplainPendingRequest, ExplainRequest
 from berth_server.api.requests import ExistingItem
 from berth_server.app.dump_records import RECORDS
 from berth_server.config.file import Config
-from berth_server.framework.engine import Engine
 from berth_server.inspection.inspector import Inspector
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.observability.collector import reading_much
-from testkit.pods import POD_PROFILE, node_json, pod_json
+from testkit.pods import node_json, pod_json
 
 NODES, SHAPES, REPLICAS, ROUNDS = 5_000, 50, 20, 3
 _POOLS: Final = 10
@@ -89,8 +87,7 @@ async def _measure() -> list[Figure]:
         store.load(objects)
         service = service_of(store, KINDS)
         await service.start()
-    inspector, state = Inspector(service, Config(), None, RECORDS), service.state
-    decisions = rate(cold(Engine(POD_PROFILE), state, state.items["ns/p3-0"]))
+    inspector = Inspector(service, Config(), None, RECORDS)
     assert (await inspector.explain_pending(ExplainPendingRequest())).pending == SHAPES * REPLICAS
     calls: dict[str, Callable[[], Awaitable[object]]] = {
         "why -A, 1,000 Pods of 50 shapes": lambda: inspector.explain_pending(ExplainPendingRequest()),
@@ -99,9 +96,8 @@ async def _measure() -> list[Figure]:
     figures = []
     for name, call in calls.items():
         seconds = await _cpu_seconds(call)
-        figures.append(
-            Figure(name, seconds * decisions, f"{seconds * 1e3:.0f} ms, {seconds * decisions:,.0f} decisions")
-        )
+        cost = seconds * yardstick()
+        figures.append(Figure(name, cost, f"{seconds * 1e3:.0f} ms, {cost:,.0f} yardsticks"))
     await service.stop()
     gc.unfreeze()
     return figures

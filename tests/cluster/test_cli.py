@@ -24,7 +24,7 @@ pytestmark = pytest.mark.cluster
 
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 PODS = "/api/v1/namespaces/{}/pods"
-NO_FIT = "1  InsufficientCPU  cpu: needs 2, free 1 (n1)"
+NO_FIT = "n1 comes nearest, with 1 cpu free."
 EVERYTHING = ["*"]
 ADMISSION = ["limitranges", "resourcequotas", "runtimeclasses", "priorityclasses"]
 DEVICES = ["deviceclasses", "resourceslices", "devicetaintrules", "resourceclaims", "resourceclaimtemplates"]

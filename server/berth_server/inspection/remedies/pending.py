@@ -7,7 +7,10 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, replace
 from functools import partial
+from math import inf
 from typing import Final
+
+import numpy as np
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.requests import ExistingItem, ItemRef, ReadOptions
@@ -44,6 +47,10 @@ class _Request:
     @property
     def members(self) -> list[Item]:
         return [member for leaf in leaves(self.tree) for member in leaf.pending]
+
+    @property
+    def is_uniform(self) -> bool:
+        return not self.item.group and all(member.template == self.item.template for member in self.members)
 
 
 class RemedyFinder:
@@ -91,8 +98,7 @@ class RemedyFinder:
         except (PlacementError, CustomPluginError):  # it was deleted meanwhile, or no change would place it
             return search.Remedies()
         # A row-local item that fits nowhere can only go where the cluster changes, so a fork needs no other candidate.
-        is_local = cycle.cycle_state.row_local and not (item.group or cycle.view.holds)
-        is_local = is_local and all(member.template == item.template for member in request.members)
+        is_local = cycle.cycle_state.row_local and request.is_uniform and not cycle.view.holds
         return await search.search(ladders, partial(self._prove, request, effort, is_local=is_local))
 
     async def _scanned(self) -> Trial:
@@ -130,6 +136,8 @@ class RemedyFinder:
 
     def _awaiting(self, trial: Trial, request: _Request) -> tuple[Cycle, list[Ladder]]:
         afterwards = self._reader.new_cycle(request.item, self._read.profile, trial)
+        if request.is_uniform and _most_copies(afterwards) < len(request.members):
+            return afterwards, []
         return afterwards, list(search.waiting(self._terminating, afterwards))
 
     def _proposals(self, domain: tuple[str, str] | None, request: _Request) -> tuple[Cycle, list[Ladder]]:
@@ -193,6 +201,16 @@ class RemedyFinder:
             return None
         candidates = [reader.state.candidates.get(placed.candidate) for placed in outcome.placed]
         return None if None in candidates else [candidate.name for candidate in candidates if candidate]
+
+
+def _most_copies(cycle: Cycle) -> float:
+    """Return an upper bound on the copies of an item that fit. Counting is much cheaper than placing them."""
+    if not cycle.cycle_state.row_local:
+        return inf  # one copy may open a candidate for the next
+    rows, index = np.flatnonzero(cycle.filter() == 0), cycle.view.columns.resources
+    free, requests = cycle.view.free()[:, rows], cycle.profile.checked_requests(cycle.item)
+    copies = [free[index[resource]] // amount for resource, amount in requests if resource in index]
+    return float(np.min(copies, axis=0).sum(dtype=np.float64)) if copies else inf
 
 
 def _edited(tree: Tree, edit: Callable[[Item], Item]) -> Tree:
