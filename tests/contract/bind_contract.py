@@ -60,6 +60,13 @@ class BindContract:
         assert [(each.type, each.status) for each in found.status.conditions or ()] == [("PodScheduled", "True")]
         assert found.metadata.version > version
 
+    async def test_a_dry_run_changes_nothing(self, subject: BindSubject) -> None:
+        """The Pod keeps its version, and can still be bound elsewhere."""
+        ref, version = await subject.pod("a")
+        await subject.store.dry_run_bind(ref, "n1")
+        assert (await subject.now(ref)).metadata.version == version
+        await subject.store.bind(ref, "n2", version=version)
+
     async def test_the_version_is_a_condition(self, subject: BindSubject) -> None:
         """A status write invalidates any binding that carries the earlier version."""
         ref, version = await subject.pod("a")
