@@ -167,3 +167,21 @@ async def test_a_gang_waits_for_the_devices_of_its_last_victim(nodes, late):
     await harness.run_for(12, 2)
     assert sorted(node_of(harness, name) for name in ("m0", "m1")) == nodes
     await harness.service.stop()
+
+
+async def test_a_hold_has_no_gap_while_its_owner_waits_for_the_victim_of_an_equal_preemptor():
+    victims = [pod_json(name, on="n1") for name in ("v0", "v1")]
+    harness = await Preempting(node_json(), *victims, pod_json("first", priority=5)).start()
+    await harness.run_for(1)
+    (own_victim,) = harness.evicted
+    harness.put(pod_json("second", priority=5))
+    await harness.run_for(1)
+    held_while_planning = []
+    harness.store.admit = lambda *_: held_while_planning.append("ns/first" in harness.service.state.nominations)
+    await harness.terminate(own_victim)
+    await harness.run_for(1)
+    assert set(held_while_planning) == {True}
+
+    await harness.terminate(*({"v0", "v1"} - {own_victim}))
+    await harness.run_for(1)
+    assert [harness.metric("berth_preemptions_total", result=name) for name in ("scheduled", "displaced")] == [2, 0]

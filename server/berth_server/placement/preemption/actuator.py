@@ -38,6 +38,7 @@ RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
 """The pauses after a failed write. After the last, the preemptor gets a new plan instead."""
 HOLD_SECONDS: Final = 60.0
 """How long capacity stays held after the last victim has gone, if the preemptor is not tried."""
+DID_NOT_FIT: Final = "the freed capacity did not make it fit"
 _REVIEW_SHARE: Final = 0.1
 """The share of the time that reviews may take. In a busy cluster, nearly every event asks for one."""
 _HARMLESS: Final = frozenset({ChangeKind.CANDIDATE_AVAILABLE, ChangeKind.CAPACITY_RELEASED})
@@ -81,6 +82,8 @@ class Ongoing:
     is_writing: bool = False
     """Whether the writes are under way, or will be retried."""
     failures: int = 0
+    has_victims: bool = False
+    """Whether its plan has victims, or continues a plan that had some. The metric counts only those."""
     has_progress: bool = False
     """Whether a member was scheduled."""
     is_counted: bool = False
@@ -130,8 +133,12 @@ class Actuator:
         """Hold the capacity and condemn the victims at once, and start the writes. `message` is for the members."""
         state, pending = self._reader.state, pending_of(preemptor)
         names = {member.item.uid: state.candidates[member.candidate].name for member in plan.placed}
+        has_victims = bool(plan.victims)
         for other in {self._of_member[item.uid]: None for item in pending if item.uid in self._of_member}:
-            self.end(other, "its group has changed")
+            is_own = other.uid == subject_of(preemptor).uid
+            if is_own and not plan.victims:
+                has_victims, other.has_victims = other.has_victims, False
+            self.end(other, DID_NOT_FIT if is_own else "its group has changed")
         for item in pending:
             if item.uid in names:
                 self._nominator.nominate(item.uid, names[item.uid], message)
@@ -142,7 +149,7 @@ class Actuator:
             self._evictor.begin(eviction)
         self._limits.take(len(plan.items), self._reader.clock.monotonic())
         ongoing = self.follow(preemptor, plan, profile)
-        ongoing.evictions, ongoing.is_writing = evictions, True
+        ongoing.evictions, ongoing.is_writing, ongoing.has_victims = evictions, True, has_victims
         self._tasks.start(self._write(ongoing), f"preempt for {ongoing.uid}")
 
     def follow(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
@@ -179,7 +186,7 @@ class Actuator:
         if ongoing.has_progress:
             self._limits.forget(ongoing.uid)
         label = "scheduled" if ongoing.has_progress else result or ongoing.result
-        if ongoing.plan.victims:
+        if ongoing.has_victims:
             self._telemetry.metrics.preemptions[label].inc()
         title = subject_of(ongoing.preemptor).title
         self._telemetry.log.info("preemption ended", preemptor=title, result=label, reason=why)

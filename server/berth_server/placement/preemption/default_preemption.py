@@ -26,7 +26,7 @@ from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.post_filter import PostFilterRequest, PostFilterResult
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
-from berth_server.placement.preemption.actuator import Actuator, subject_of
+from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator, subject_of
 from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.evictor import EvictionCause, Evictor
@@ -149,7 +149,7 @@ class DefaultPreemption:
         """See PostFilter."""
         async with self._lock:
             self.resume()
-            verdict = await self._waits(request) or await self._preempt(request)
+            verdict = await self._waits(request) or await self._plan_again(request)
         if verdict is None:
             return PostFilterResult()
         ongoing = self.actuator.ongoing.get(subject_of(request.preemptor).uid)
@@ -158,7 +158,7 @@ class DefaultPreemption:
     # --- eligibility ----------------------------------------------------------------------------------------------
 
     async def _waits(self, request: PostFilterRequest) -> _Ending | None:
-        """Return a verdict if the preemptor must wait for earlier victims. Otherwise end its earlier preemption."""
+        """Return a verdict if the preemptor must wait for earlier victims. Otherwise it must plan."""
         preemptor = request.preemptor
         ongoing = self.actuator.ongoing.get(subject_of(preemptor).uid)
         if ongoing is None and (plan := self._inherited(preemptor)) is not None:
@@ -169,15 +169,23 @@ class DefaultPreemption:
         is_draining = ongoing.is_writing or bool(ongoing.awaited)
         if isinstance(preemptor, Item) and self._is_unresolvable(waiting[0], request.profile):
             self.actuator.end(ongoing, "its nominated place no longer accepts it", "cancelled")
-        elif not (
-            is_draining or await self._validator.lingers(preemptor, ongoing.plan, request.profile, request.pause)
-        ):
-            self.actuator.end(ongoing, "the freed capacity did not make it fit")
-        elif isinstance(preemptor, Item):
+            return None
+        if not (is_draining or await self._validator.lingers(preemptor, ongoing.plan, request.profile, request.pause)):
+            return None
+        if isinstance(preemptor, Item):
             return _Ending("not eligible due to a terminating pod on the nominated node.", own=True)
-        else:
-            return _Ending("ongoing preemption on nominated nodes", own=True)
-        return None
+        return _Ending("ongoing preemption on nominated nodes", own=True)
+
+    async def _plan_again(self, request: PostFilterRequest) -> _Ending | None:
+        """Plan, and only then end an earlier preemption, so that its hold has no gap.
+
+        The new plan is often the same place, where the victims of a later preemptor have yet to go.
+        """
+        earlier = self.actuator.ongoing.get(subject_of(request.preemptor).uid)
+        verdict = await self._preempt(request)
+        if earlier is not None:
+            self.actuator.end(earlier, DID_NOT_FIT)
+        return verdict
 
     def _inherited(self, preemptor: Item | ReadyTree) -> Preemption | None:
         """Reconstruct a preemption of an earlier leader from nominations on candidates that items are leaving."""
