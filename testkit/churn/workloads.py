@@ -15,6 +15,7 @@ from testkit.cluster.api import JSON
 from testkit.cluster.kubelet import Exit
 from testkit.cluster.realistic.plan import manifest
 from testkit.cluster.realistic.worlds import WORKLOAD
+from testkit.declared_gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KEY
 from testkit.oracle.pods.random_terms import ZONE
 from testkit.oracle.pods.world import HOST
 
@@ -35,6 +36,7 @@ class Workload:
     pod: JSON
     annotations: dict[str, str]
     objects: list[JSON] = field(default_factory=list)
+    labels: dict[str, str] = field(default_factory=dict)
 
     @property
     def selector(self) -> JSON:
@@ -42,7 +44,8 @@ class Workload:
 
     @property
     def template(self) -> JSON:
-        return {"metadata": {"labels": {WORKLOAD: self.name}, "annotations": self.annotations}, "spec": self.pod}
+        labels = {WORKLOAD: self.name, **self.labels}
+        return {"metadata": {"labels": labels, "annotations": self.annotations}, "spec": self.pod}
 
     def add(self, kind: str, **spec: object) -> None:
         self.objects.append(manifest(kind, self.name, self.namespace, spec=spec))
@@ -128,14 +131,19 @@ def _job(rng: Random, workload: Workload) -> None:
 def _gang(rng: Random, workload: Workload) -> None:
     # Some gangs have a spare member, and some lack one and must never start.
     minimum = max(2, workload.size + rng.choice((0, 0, 0, 0, -1, 1)))
-    workload.pod["schedulingGroup"] = {"podGroupName": workload.name}
-    workload.add(
-        "PodGroup",
-        schedulingPolicy={"gang": {"minCount": minimum}},
-        schedulingConstraints={"topology": [{"key": RACK}]},
-        disruptionMode={rng.choice(("all", "single")): {}},
-        priorityClassName=workload.pod["priorityClassName"],
-    )
+    mode = rng.choice(("all", "single"))
+    if int(workload.name[-1]) % 2:  # every other gang has no PodGroup
+        workload.labels[LABEL.link] = workload.name
+        workload.annotations |= {MIN_COUNT: str(minimum), TOPOLOGY_KEY: RACK, DISRUPTION_MODE: mode}
+    else:
+        workload.pod["schedulingGroup"] = {"podGroupName": workload.name}
+        workload.add(
+            "PodGroup",
+            schedulingPolicy={"gang": {"minCount": minimum}},
+            schedulingConstraints={"topology": [{"key": RACK}]},
+            disruptionMode={mode: {}},
+            priorityClassName=workload.pod["priorityClassName"],
+        )
     _job(rng, workload)
 
 

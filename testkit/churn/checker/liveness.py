@@ -37,7 +37,7 @@ def waiting_in_vain(state: State) -> Iterator[str]:
             node = _Trial(state).place(pod, state.all("Node"))
             if node:
                 yield f"{title(pod)} waits, but fits on {name(node)}"
-    for group in state.all("PodGroup"):
+    for group in state.gangs():
         domain = "" if is_deleted(group) else _domain_for(state, group)
         if domain:
             yield f"members of gang {title(group)} wait, but fit in {domain}"

@@ -110,5 +110,5 @@ def _nominated(pod: Json) -> str:
 
 def _is_abandoned(state: State, pod: Json) -> bool:
     """Whether the Pod's PodGroup has been deleted."""
-    metadata = state.group_of(pod).get("metadata")
-    return bool(metadata) and not state.get("PodGroup", metadata["namespace"], metadata["name"])
+    group = state.group_of(pod)
+    return bool(group) and group not in state.gangs()

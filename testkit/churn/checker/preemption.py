@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from testkit.churn.checker.state import Change, State, is_deleted, title
-from testkit.oracle.pods.world import Json
+from testkit.churn.checker.state import GANG_LABEL, Change, State, declared_by, is_deleted, title
+from testkit.oracle.pods.world import Json, labels
 
 LEASE_NAME: Final = "berth"
 _NOTE: Final = re.compile(r"Preempted by \w+ (?P<uid>\S+) on node ")
@@ -22,6 +22,8 @@ class VictimHasLowerPriority:
     def __call__(self, state: State, change: Change) -> Iterator[str]:
         if change.kind in ("Pod", "PodGroup") and not change.before:
             self._priorities[change.after["metadata"]["uid"]] = _priority(change.after)
+            if GANG_LABEL in labels(change.after):
+                self._priorities[declared_by(change.after)["metadata"]["uid"]] = _priority(change.after)
         preemptor = preemptor_uid(change)
         if preemptor:
             victim = change.after["involvedObject"]

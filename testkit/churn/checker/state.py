@@ -1,14 +1,16 @@
 """The objects of a cluster at one revision, and a change to them."""
 
+import uuid
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from testkit.oracle.pods.world import Json, World, labels, name
 
 Key = tuple[str, str]
 """A namespace and a name."""
+GANG_LABEL: Final = "berth.dev/pod-group-name"
 
 
 class Device(NamedTuple):
@@ -37,6 +39,7 @@ class State:
         self._objects: defaultdict[str, dict[Key, Json]] = defaultdict(dict)
         # A bind that is in flight can outlast its PodGroup, so these are kept.
         self._groups: dict[Key, Json] = {}
+        self._declared: dict[Key, Json] = {}
 
     def apply(self, change: Change) -> None:
         if not change.after:
@@ -45,6 +48,8 @@ class State:
         self._objects[change.kind][key_of(change.after)] = change.after
         if change.kind == "PodGroup":
             self._groups[key_of(change.after)] = change.after
+        elif change.kind == "Pod" and GANG_LABEL in labels(change.after):
+            self._groups[group_key(change.after)] = self._declared[group_key(change.after)] = declared_by(change.after)
 
     def get(self, kind: str, namespace: str, object_name: str) -> Json:
         """Return an object, or an empty one if it does not exist."""
@@ -59,6 +64,10 @@ class State:
     def group_of(self, pod: Json) -> Json:
         """Return the last version of the Pod's PodGroup, or an empty object."""
         return self._groups.get(group_key(pod), {})
+
+    def gangs(self) -> list[Json]:
+        """Return the PodGroups, and an equivalent one for each gang that Pods have declared by a label."""
+        return [*self.all("PodGroup"), *self._declared.values()]
 
     def members(self, group: Json) -> list[Json]:
         """Return the members of a PodGroup that have not ended and are not terminating."""
@@ -132,7 +141,20 @@ def is_live(pod: Json) -> bool:
 
 
 def group_key(pod: Json) -> Key:
-    return namespace_of(pod), pod["spec"].get("schedulingGroup", {}).get("podGroupName", "")
+    return namespace_of(pod), pod["spec"].get("schedulingGroup", {}).get(
+        "podGroupName", labels(pod).get(GANG_LABEL, "")
+    )
+
+
+def declared_by(pod: Json) -> Json:
+    """Return the PodGroup that a Pod's label stands for, with the UID by which Berth's Events name it."""
+    annotations, (namespace, gang) = pod["metadata"]["annotations"], group_key(pod)
+    spec = {
+        "schedulingPolicy": {"gang": {"minCount": int(annotations["berth.dev/min-count"])}},
+        "schedulingConstraints": {"topology": [{"key": annotations["berth.dev/topology-key"]}]},
+    }
+    uid = str(uuid.uuid5(uuid.NAMESPACE_URL, f"{GANG_LABEL}/{namespace}/{gang}"))
+    return {"kind": "PodGroup", "metadata": {"namespace": namespace, "name": gang, "uid": uid}, "spec": spec}
 
 
 def minimum_of(group: Json) -> int:
