@@ -183,7 +183,7 @@ format: venv ## Format the code
 # The tests that make test leaves out.
 HEAVY := (slow or cluster or programs)
 # The tests that only a target of their own runs.
-APART := (kubernetes_1_37 or long_wait)
+APART := (kubernetes_1_37 or long_wait or mpi_operator)
 
 .PHONY: test
 test: venv ## The tests that need nothing but Python; under 5 minutes on two cores
@@ -210,6 +210,11 @@ test-computing: venv
 .PHONY: test-1.37
 test-1.37: apiserver apiserver-1.37 ## The tests that need Kubernetes 1.37: its recorded verdicts, and upgrades to 1.38
 	@$(BIN)/pytest -q -m kubernetes_1_37 tests/cluster
+
+.PHONY: test-mpi-operator
+test-mpi-operator: apiserver apiserver-1.34 ## Build Kubeflow's MPI operator with Go, and schedule its gangs on 1.34 and 1.38
+	@$(BIN)/python -m testkit.cluster.mpi_operator
+	@$(BIN)/pytest -q -n 0 tests/cluster/test_mpi_operator.py
 
 # The batches mostly wait, so each gets a worker, however many cores there are.
 .PHONY: test-upstream

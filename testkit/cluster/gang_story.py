@@ -100,6 +100,12 @@ class GangStory:
         """Return the Pods that are not being deleted. Like a kubelet, finish the deletion of the others."""
         pods = (await self._api.send("GET", f"/api/v1/namespaces/{self._namespace}/pods"))["items"]
         for pod in (pod for pod in pods if "deletionTimestamp" in pod["metadata"]):
+            if pod["metadata"].get("finalizers"):
+                # A Job with `podReplacementPolicy: Failed` keeps its finalizer until the Pod has ended.
+                with suppress(NotFoundError):
+                    await self._api.patch(
+                        "Pod", self._namespace, pod["metadata"]["name"], {"status": {"phase": "Failed"}}
+                    )
             await self._delete(pod)
         return [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
 
