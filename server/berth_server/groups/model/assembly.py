@@ -120,7 +120,7 @@ class Roster:
 
 def refusal_of(group: Group) -> str:
     """Return the message for a group that has a `refusal`."""
-    return f"{group.title} is not placed, because {group.refusal}"
+    return f"{group.title}: {group.refusal}"
 
 
 def root_of(state: ClusterState, group: Group) -> Group | IncompleteTree | InvalidTree:
