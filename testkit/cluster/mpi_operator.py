@@ -11,11 +11,13 @@ from pathlib import Path
 from typing import Final
 
 from testkit.cache import folder_for, locked
-from testkit.cluster.binaries import GO_ENVIRONMENT, GO_FLAGS
+from testkit.cluster.binaries import GO_ENVIRONMENT
 from testkit.cluster.processes import Cluster, Process, install
 from testkit.needs import skip
 
 MODULE: Final = "github.com/kubeflow/mpi-operator@v0.8.2"
+_FLAGS: Final = ("-trimpath", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
+"""The test needs no optimized code, and this build shares no packages with that of Kubernetes."""
 _CRDS: Final = {
     "github.com/kubeflow/mpi-operator": "manifests/base/kubeflow.org_mpijobs.yaml",
     "sigs.k8s.io/scheduler-plugins": "config/crd/bases/scheduling.x-k8s.io_podgroups.yaml",
@@ -39,7 +41,7 @@ def build() -> Path:
         if not (folder / "mpi-operator").is_file():
             folder.mkdir(exist_ok=True)
             source = Path(json.loads(_go(folder, "mod", "download", "-json", MODULE))["Dir"])
-            _go(source, "build", *GO_FLAGS, "-ldflags=-s -w", "-o", str(folder / "new"), "./cmd/mpi-operator")
+            _go(source, "build", *_FLAGS, "-o", str(folder / "new"), "./cmd/mpi-operator")
             for module, path in _CRDS.items():
                 crd = Path(_go(source, "list", "-m", "-f", "{{.Dir}}", module).strip(), path)
                 shutil.copyfile(crd, folder / crd.name)
