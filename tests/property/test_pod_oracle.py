@@ -70,5 +70,6 @@ def test_the_worlds_give_every_reason_and_let_every_score_tell_nodes_apart() -> 
         seen |= {key for key in WEIGHTS if len({scores[key] for scores in verdict.scores.values()}) > 1}
     wanted = {reason for plugin in PLUGINS for reason in getattr(plugin, "REASONS", ())} - NEVER_ON_AN_API_SERVER
     wanted.remove("ReservedForWaiting")  # it depends on the queue, not on the objects
+    wanted.remove("AddedNodeAffinity")  # it needs a profile; `test_agreement.py` compares it with kube-scheduler
     of_claims = {name for plugin in POD_PROFILE.reservers for name in (plugin.NAME, *plugin.REASONS)}
     assert seen == ((wanted - IN_VOLUME_TABLES) | WEIGHTS.keys()) - of_claims
