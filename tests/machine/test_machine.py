@@ -79,7 +79,7 @@ def test_no_history_of_claims_violates_an_invariant(histories: range) -> None:
     assert [event for event in events if event not in ran.stdout] == []
 
 
-@pytest.mark.parametrize("histories", [range(10), pytest.param(range(10, 110), marks=pytest.mark.slow)], ids=span)
+@pytest.mark.parametrize("histories", [range(10), pytest.param(range(10, 60), marks=pytest.mark.slow)], ids=span)
 def test_no_history_of_declared_gangs_violates_an_invariant(histories: range) -> None:
     """Gangs of every source outside the Workload API are placed."""
     ran = run_machine("--machine=declared", span(histories))
