@@ -58,7 +58,8 @@ class Contest:
         """Whether intruders would keep the preemptor from its place. If so, `allows` rules this plan out."""
         replaced = [victim for victim in plan.items if self._is_replaced(victim)]
         pending, expected = self._pending(plan), self._expected(plan)
-        if not (replaced or pending or expected):
+        binding = self._binding(plan)
+        if not (replaced or pending or expected or binding):
             return False
         trial, candidates = Trial(self._reader.state), {member.candidate for member in plan.placed}
         held = self._held_for_others() - candidates
@@ -67,7 +68,9 @@ class Contest:
             for item in items:
                 trial.remove(item.uid)
 
-        landed = await self._replace(trial, plan, replaced, candidates | held)
+        for rival in binding:
+            trial.place(rival.item, rival.candidate)
+        landed = [*binding, *await self._replace(trial, plan, replaced, candidates | held)]
         for alike in pending:
             landed += await self._fill(trial, alike, candidates)
         # A replacement that lands in the place of another preemptor makes that one's evictions vain.
@@ -127,6 +130,22 @@ class Contest:
             if len(intruders) == _BUSY_WORKLOADS:
                 return intruders
         return []
+
+    def _binding(self, plan: Preemption) -> list[Placed]:
+        """Return the rivals whose scheduler has chosen one of the plan's candidates already. No taint stops those.
+
+        kube-scheduler nominates an item while it writes its claims. A nominee that waits for victims is filtered again.
+        """
+        reader, state = self._reader, self._reader.state
+        if has_extender(state, plan.placed[0].item.kind):
+            return []
+        binding = []
+        for candidate in filter(None, map(state.candidates.get, {member.candidate: None for member in plan.placed})):
+            rivals = [item for item in state.nominations.on(candidate) if reader.kind(item).eligibility.is_rival(item)]
+            occupants = filter(None, map(state.items.get, state.occupancy.ledger.items_on(candidate.uid)))
+            if rivals and not any(item.terminating for item in occupants):
+                binding += [Placed(rival, candidate.uid) for rival in rivals]
+        return binding
 
     def _expected(self, plan: Preemption) -> list[Item]:
         """Return the rivals that stand for new ones. A guard keeps nearly all of those away."""

@@ -166,7 +166,9 @@ class DefaultPreemption:
         if ongoing is None:
             return None
         waiting = [member for member in ongoing.plan.placed if member.item.uid in ongoing.waiting]
-        is_draining = ongoing.is_writing or bool(ongoing.awaited)
+        # A later preemptor on the same candidate may have its share of the freed capacity until its own victims go.
+        leaving = self._departures.on(member.candidate for member in waiting)
+        is_draining = ongoing.is_writing or bool(ongoing.awaited or leaving)
         if isinstance(preemptor, Item) and self._is_unresolvable(waiting[0], request.profile):
             self.actuator.end(ongoing, "its nominated place no longer accepts it", "cancelled")
             return None

@@ -159,7 +159,7 @@ class PreemptionPlanner:
                 return plan
         kind = next(item.kind for leaf in leaves(request.tree) for item in leaf.pending)
         if taints:
-            advice = " for a Pod that tolerates Berth's taint"
+            advice = " for a Pod that tolerates Berth's taint, or is being bound"
         elif self.config.taint_nodes:
             advice = ", and Berth may not patch nodes for preemption.taintNodes"
         elif has_extender(self.reader.state, kind):

@@ -169,6 +169,25 @@ async def test_a_rival_goes_first_when_capacity_is_freed(preemptor, other, guard
     assert node_of(harness, "urgent") == "n1"
 
 
+@pytest.mark.parametrize(("guard", "want"), [("taint", []), ("extender", ["low"])])
+async def test_only_the_extender_stops_a_rival_that_is_being_bound(guard, want):
+    binding = theirs("rival", "1", status={"nominatedNodeName": "n1"})
+    assert (await started(N1, pod_json("low", on="n1"), binding, URGENT, guard=guard)).evicted == want
+
+
+async def test_a_preemptor_also_awaits_the_victims_of_an_equal_on_its_node():
+    victims = pod_json("low", on="n1"), pod_json("other", on="n1", priority=5)
+    harness = await started(N1, *victims, pod_json("first", priority=100))
+    harness.put(pod_json("second", priority=100))
+    await harness.run_for(1)
+    await harness.terminate("low")
+    await harness.run_for(2)
+    await harness.terminate("other")
+    await harness.run_for(2)
+    ends = [values["result"] for event, values in harness.log.lines if event == "preemption ended"]
+    assert (ends, node_of(harness, "first"), node_of(harness, "second")) == (["scheduled"] * 2, "n1", "n1")
+
+
 async def test_a_rival_goes_first_for_a_freed_device_even_with_the_extender():
     low, urgent = ours(priority=500, resourceClaims=uses("low")), pod_json("urgent", resourceClaims=uses("urgent"))
     claims = allocated(device_claim("low"), "n1", users=[low]), device_claim("rival"), device_claim("urgent")
