@@ -63,7 +63,7 @@ def why(
     if files and item:
         raise click.UsageError("name one item, or give its manifest with -f")
     application = inputs.application_of(session, files, kinds)
-    question = _Question(session, "" if everywhere else session.settings.namespace, selector, profile)
+    question = _Question(session, "" if everywhere else session.settings.namespace, selector, profile, exit_code)
     answer, errors = (_of_files(session, application, profile), []) if files else question.answer(item)
     if form == "text":
         print_lines(answer.lines)
@@ -84,10 +84,13 @@ class _Question:
     namespace: str
     selector: str
     profile: str
+    needs_verdict: bool
+    """With --exit-code, a user who may not see the Nodes gets an error, because 0 would say that it fits."""
 
     def answer(self, named: Sequence[tuple[str, str]]) -> "tuple[Explanation, list[CliError]]":
         """Explain what is named, or else all that is Pending. Of several names, each unknown one gives an error."""
-        session = self.session.about(*dict.fromkeys(chain.from_iterable(map(self._subjects, named))))
+        asked = dict.fromkeys(chain.from_iterable(map(self._subjects, named)))
+        session = self.session.about(*asked, *(() if self.needs_verdict else ("causes",)))
         if len(named) > 1:
             return session.call(lambda client: self._several(client, named))
         return session.call(lambda client: self._one(client, named[0] if named else None)), []

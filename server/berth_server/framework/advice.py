@@ -65,6 +65,10 @@ class KindAdvice(Protocol):
         """Return a cause if nothing shows that the scheduler of a pending item exists."""
         ...
 
+    def without_candidates(self, item: Item, view: View) -> Cause:
+        """Return what can be known about a pending item if the candidates are not. See `related.CANDIDATES`."""
+        ...
+
     def is_stalled(self, item: Item) -> bool:
         """Whether an item of any kind is one of this kind that has started and waits, such as for a resize."""
         ...

@@ -19,6 +19,8 @@ FORBIDDEN: Final = "ForbiddenResource"
 The marker's `name` is the kind of that resource. The marker is stored as a related object, so it wakes waiting items
 and is part of dumps, replays and simulations.
 """
+CANDIDATES: Final = "Candidates"
+"""The name of a FORBIDDEN marker which says that the candidates, or some of the items on them, are not known."""
 NOT_SERVED: Final = "UnservedResource"
 """Like FORBIDDEN, for another project's PodGroups if the cluster lacks their CRD."""
 OLDER_API: Final = "OlderApi"

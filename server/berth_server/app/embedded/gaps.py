@@ -5,6 +5,7 @@ A "subject" is what the command asks about:
 - `Run` or `Pod`: where objects of that kind can be placed.
 - `runs`, `pods` or `groups`: a list of those objects.
 - `members`, or no subject at all: the placement of both Runs and Pods, as far as the cluster serves them.
+- `causes`, beside any of these: why things wait. For that, the Pods of one namespace are enough.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -18,6 +19,7 @@ from berth_server.objects.group import POD_GROUP
 
 _POD: Final = "Pod"
 _MEMBERS: Final = "members"
+_CAUSES: Final = "causes"
 _LISTS: Final = {"runs": "Run", "pods": _POD, "groups": POD_GROUP}
 """The subjects that only list objects, and the one kind that each of them requires."""
 _PURPOSES: Final = {
@@ -51,6 +53,10 @@ _EFFECTS: Final = {
     "PodGroup": "members of groups appear to wait for their group",
     "CompositePodGroup": "members of groups appear to wait for their group",
 }
+_BLIND: Final = (
+    "you may not list {missing}, so this shows only gates, claims, quotas and what the scheduler reports."
+    " With those rights, Berth would name the Node, taint or resource at fault, and what would help"
+)
 _FIX: Final = "ask for the right to list them, or call a Berth server with --server"
 
 
@@ -61,12 +67,16 @@ class GapError(Exception):
 class Gaps:
     """Compares the resources in a snapshot with those that a command needs."""
 
-    def __init__(self, kinds: Kinds, listed: Mapping[str, Listed]) -> None:
+    def __init__(self, kinds: Kinds, listed: Mapping[str, Listed], subjects: Collection[str]) -> None:
         self._kinds = kinds
         self._listed = listed
+        self._subjects = [subject for subject in subjects if subject != _CAUSES]
+        self.is_blind = _CAUSES in subjects and listed[_POD].absent is None and bool(self._missing(_POD))
+        """Whether Pods are explained without knowing what is free on the Nodes."""
 
-    def warnings(self, subjects: Collection[str]) -> list[str]:
+    def warnings(self) -> list[str]:
         """Return a warning for each way in which the answer is incomplete. Raises GapError if it would be useless."""
+        subjects = self._subjects
         for subject in subjects:
             if subject != _MEMBERS and (problem := self._problem(subject)):
                 raise GapError(problem)
@@ -84,6 +94,9 @@ class Gaps:
             each for name, problem in problems.items() if not problem for each in self._kinds[name].decoding.follows
         ]
         wrong = [f"what is shown of {name}s may be wrong: {problem}" for name, problem in problems.items() if problem]
+        if self.is_blind and _POD in asked:
+            # Such a user lacks nearly every right outside the namespace, and one line says what that means.
+            return [_BLIND.format(missing=" or ".join(self._missing(_POD))), *wrong]
         usable += self._groups()
         return [*wrong, *self._incomplete(usable), *self._confined(usable)]
 
@@ -98,14 +111,19 @@ class Gaps:
             return f"this cluster has no {kind}s: it does not serve {resource}{hint}"
         if subject in _LISTS:
             return f"you may not list {resource}: {_FIX}" if self._listed[kind].absent else ""
-        missing = []
-        for each in self._kinds[kind].decoding.follows:
-            listed = self._listed[each.kind]
-            if each.role in (Role.ITEM, Role.CANDIDATE) and listed.absent:
-                missing.append(each.api.resource)
-            elif kind == each.kind == _POD and listed.namespace:
-                missing.append(f"{resource} outside namespace {listed.namespace}")
+        missing = () if kind == _POD and self.is_blind else self._missing(kind)
         return f"you may not list {' or '.join(missing)}: {_PURPOSES[kind]}; {_FIX}" if missing else ""
+
+    def _missing(self, kind: str) -> list[str]:
+        """Return the resources without which the items of a kind cannot be placed, and that are not fully listed."""
+        missing = []
+        for followed in self._kinds[kind].decoding.follows:
+            listed = self._listed[followed.kind]
+            if followed.role in (Role.ITEM, Role.CANDIDATE) and listed.absent:
+                missing.append(followed.api.resource)
+            elif kind == followed.kind == _POD and listed.namespace:
+                missing.append(f"{followed.api.resource} outside namespace {listed.namespace}")
+        return missing
 
     def _incomplete(self, followed: list[Followed]) -> Iterator[str]:
         forbidden: dict[str, list[str]] = {}

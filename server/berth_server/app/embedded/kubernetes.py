@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from importlib.metadata import version as version_of
 from typing import Any, Final
 
-from berth_server.api.ports import KubeError, RefusedError
+from berth_server.api.ports import KubeError, Listing, RefusedError
 from berth_server.api.server_info import ClusterInfo
 from berth_server.app.embedded.gaps import GapError, Gaps
 from berth_server.app.embedded.log import StdlibLog
@@ -21,14 +21,17 @@ from berth_server.config.groups import OFF, VERSIONS, GroupsConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import API_GROUP
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kube.checkup import Checkup
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.discovery import serves
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.snapshot import Lister
-from berth_server.objects.followed import Api
+from berth_server.objects.followed import Absence, Api
+from berth_server.objects.related import CANDIDATES
 from berth_server.objects.timestamps import instant
+from berth_server.placement.context.listings import mark_absence
 
 _USER_AGENT: Final = f"berth/{version_of('berth-scheduler')}"
 _SETTINGS: Final = Settings(cluster="-", metrics_listen=None, driver="off")
@@ -88,7 +91,8 @@ async def serving(
             kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
             scheme = Scheme(kinds.followed, kinds.decoder)
             store = await Lister(connection, scheme, namespace, seconds, count).snapshot()
-        warnings += Gaps(kinds, store.listed).warnings(subjects)
+        gaps = Gaps(kinds, store.listed, subjects)
+        warnings += gaps.warnings()
     except (CredentialsError, GapError) as error:
         raise StartError(str(error)) from None
     except KubeError as error:
@@ -104,6 +108,8 @@ async def serving(
     warnings += filter_warnings(parts.service.reader.engines)
     try:
         async with listening(parts, grace=1.0) as server:
+            if gaps.is_blind:
+                mark_absence(parts.service.state, POD, Listing(CANDIDATES, 0, (), absent=Absence.FORBIDDEN))
             await server.set_synced(synced=True)
             yield str(server.addresses[0]), warnings
     finally:

@@ -26,6 +26,7 @@ from berth_server.inspection.remedies.search import nearest_domain
 from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item
+from berth_server.objects.related import CANDIDATES
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.groups.verdict import left_out
@@ -149,6 +150,9 @@ class CauseFinder:
         stalled = kind.advice and kind.advice.stalled(item, evaluation.cycle.view)
         if cause := stalled or _unserved(kind, item):
             return WaitCause((reason.value,), cause.summary, verdict=unjudged or FITS, cause=cause)
+        if kind.advice and unjudged and evaluation.cycle.view.is_forbidden(CANDIDATES):
+            cause = kind.advice.without_candidates(item, evaluation.cycle.view)
+            return WaitCause((cause.reason,), cause.summary, verdict=unjudged, cause=cause)
         if isinstance(why, Ineligible):
             # Another scheduler may have rules that Berth cannot see, and then only its own message names them.
             report = f"reports: {item.message.removesuffix('.')}" if item.message else "has not placed it"
@@ -161,7 +165,7 @@ class CauseFinder:
 
     async def _of_member(self, item: Item) -> WaitCause:
         """The group's evaluation decides. If the member does not fit even alone, that is the more exact cause."""
-        group = await self._of_group(item)
+        group = None if self._evaluation(item).is_blind else await self._of_group(item)
         evaluation = self._evaluation(item)
         if group is None:
             return self._alone(evaluation)

@@ -12,16 +12,18 @@ from berth_server.kinds.pod.related import NAMESPACE
 from berth_server.kinds.pod.volumes.claims import binding_caveats
 from berth_server.kinds.pod.volumes.limits import limit_blockers, limit_caveats
 from berth_server.objects.item import Item
+from berth_server.objects.related import CANDIDATES
 from berth_server.objects.selectors import EVERYTHING, NOTHING
 from berth_server.state.view import View
 
+_NO_NODES: Final = "NodeResourcesFit (cannot list nodes, or the pods of other namespaces)"
 _NO_NAMESPACES: Final = "InterPodAffinity (cannot list namespaces)"
 
 
 def blockers(item: Item, view: View) -> tuple[str, ...]:
     """Return the caveats that could make a Node look feasible when it is not. Berth does not bind a Pod with any."""
     needs = needs_of(item)
-    found = needs.caveats
+    found = (*needs.caveats, _NO_NODES) if view.is_forbidden(CANDIDATES) else needs.caveats
     if needs.claims or needs.disks or needs.claim_templates:
         found = (*found, *binding_caveats(item, view), *limit_blockers(item, view))
     if needs.resource_claims:

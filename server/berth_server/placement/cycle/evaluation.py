@@ -18,6 +18,7 @@ from berth_server.framework.kind import Kind
 from berth_server.framework.recheck import unjudged
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
+from berth_server.objects.related import CANDIDATES
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import not_eligible
@@ -92,7 +93,8 @@ class Evaluation:
     def by_filters(self) -> Verdict:
         """Return the verdict of an item without an `obstacle`, as if it had no group."""
         summary = self.summary()
-        if not summary.feasible:
+        is_unknown = not summary.considered and self.cycle.view.is_forbidden(CANDIDATES)
+        if not summary.feasible and not is_unknown:
             return unschedulable(self.kind, summary)
         # A constraint that is not evaluated can only reject more candidates, so it matters only if some are left.
         return self.if_unjudged() or FITS

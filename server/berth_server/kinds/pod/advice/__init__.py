@@ -10,6 +10,7 @@ class PodAdvice(KindAdvice):
     obstacle = staticmethod(obstacles.obstacle)
     stalled = staticmethod(stalls.stalled)
     unserved = staticmethod(stalls.unserved)
+    without_candidates = staticmethod(stalls.without_candidates)
     is_stalled = staticmethod(stalls.is_stalled)
     uncreated = staticmethod(stalls.uncreated)
     ladders = staticmethod(proposals.ladders)

@@ -3,6 +3,9 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from berth_server.kinds.pod.advice.wording import conditions_of
+from berth_server.kinds.pod.devices.pod_claims import pod_claims
+from berth_server.kinds.pod.devices.reasons import DeviceRefusal
+from berth_server.kinds.pod.devices.stored import ResourceClaim
 from berth_server.kinds.pod.model.controllers import SUSPENDED
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import INIT_RUNNING, routing_of
@@ -10,7 +13,7 @@ from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
 from berth_server.kinds.pod.plugins.culprits import listed
 from berth_server.kinds.pod.simulation.admission.policies import JSON, Policies, ResourceQuota
 from berth_server.kinds.pod.simulation.admission.values import at
-from berth_server.kinds.pod.volumes.claims import waiting_class
+from berth_server.kinds.pod.volumes.claims import refusal, waiting_class
 from berth_server.kinds.pod.volumes.facts import claim_of
 from berth_server.objects.advice import REFUSED, Cause
 from berth_server.objects.item import Item
@@ -36,6 +39,21 @@ def unserved(item: Item) -> Cause | None:
     fact = f"Check spec.schedulerName, and that a scheduler named {scheduler} runs."
     summary = f"no scheduler named {scheduler} has answered"
     return Cause("SchedulerSilent", summary, [fact], summary=summary)
+
+
+def without_candidates(item: Item, view: View) -> Cause:
+    """A Pod's claims are in its namespace. For the rest, its scheduler's own message is the best that there is."""
+    scheduler = routing_of(item).scheduler
+    said = f"{scheduler} reports: {item.message.removesuffix('.')}" if item.message else ""
+    facts = [f"{said}."] if said else []
+    if volumes := refusal(item, view):
+        problem = volumes.note or volumes.message
+        return Cause(volumes.reason, problem, facts, summary=problem)
+    is_listed = needs_of(item).resource_claims and not view.is_forbidden(ResourceClaim.kind)
+    if is_listed and isinstance(devices := pod_claims(item, view), DeviceRefusal):
+        return Cause(devices.reason.value, devices.message, facts, summary=devices.message)
+    said = said or f"{scheduler} has not reported on it"
+    return Cause("SchedulerMessage", said, summary=said)
 
 
 def uncreated(controllers: Sequence[Related], related: Mapping[RelatedKey, Related]) -> list[Cause]:
