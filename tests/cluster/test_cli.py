@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from berth.embedded import is_cluster_of
 from testkit.cluster.api import admin
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.kruntimes import add_pod, alive, run_manifest
@@ -246,6 +247,52 @@ def test_missing_rights_are_named(cluster, everywhere, in_shop, line, answer, sa
     else:
         assert result.exit_code == 0
         assert answer in result.stdout
+
+
+TENANT = {
+    "gate": ({"schedulingGates": [{"name": "example.com/approved"}]}, "", "the scheduling gate example.com/approved"),
+    "claim": ({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "gone"}}]}, "", '"gone" not found'),
+    "device-claim": ({"resourceClaims": [{"name": "d", "resourceClaimName": "gone"}]}, "", '"gone" not found'),
+    "its-scheduler": ({}, "0/9 nodes are available", "default-scheduler reports: 0/9 nodes are available"),
+    "member": ({"schedulingGroup": {"podGroupName": "g"}}, "gang too large", "reports: gang too large"),
+    "silence": ({}, "", "default-scheduler has not reported on it"),
+}
+
+
+@pytest.mark.parametrize("everywhere", [[], ["nodes"]], ids=["no-nodes", "nodes"])
+@pytest.mark.parametrize(("spec", "reported", "want"), TENANT.values(), ids=TENANT)
+def test_one_namespace_is_enough_for_what_it_shows(cluster, everywhere, spec, reported, want):
+    path = f"{PODS.format('shop')}/own"
+    stored = cluster.call("POST", PODS.format("shop"), pod("own", "1", **spec))
+    try:
+        if reported:
+            condition = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": reported}
+            cluster.call("PUT", f"{path}/status", {**stored, "status": {"phase": "Pending", "conditions": [condition]}})
+        kubeconfig = kubeconfig_of(cluster, everywhere, EVERYTHING)
+        one, overview = ask("why pod own", kubeconfig), ask("why", kubeconfig)
+    finally:
+        cluster.call("DELETE", path)
+    assert (one.exit_code, overview.exit_code) == (0, 0), one.stderr + overview.stderr
+    assert want in one.stdout.splitlines()[0]
+    assert want in overview.stdout
+    assert "would fit" not in one.stdout + overview.stdout
+    assert "With those rights" in one.stderr
+
+
+def test_as_reads_the_cluster_as_another_user(cluster):
+    grant(cluster, {"kind": "User", "name": "dev"}, ["pods"], "shop")
+    admin_config = cluster.kubeconfig()
+    assert ask("get pods -n shop --as dev", admin_config).exit_code == 0
+    assert "you may not list pods" in ask("get pods -A --as dev", admin_config).stderr
+
+
+@pytest.mark.parametrize(("by", "want"), [("url", True), ("uid", True), ("neither", False)])
+async def test_a_cluster_is_recognized_by_its_url_or_its_uid(cluster, by, want):
+    kubeconfig = cluster.kubeconfig()
+    url = yaml.safe_load(kubeconfig.read_text())["clusters"][0]["cluster"]["server"]
+    uid = cluster.call("GET", "/api/v1/namespaces/kube-system")["metadata"]["uid"]
+    known = {"api_server": url if by == "url" else "https://inside.invalid", "uid": uid if by == "uid" else "other"}
+    assert await is_cluster_of(str(kubeconfig), "", **known) is want
 
 
 def test_doctor_reports_the_rights_of_the_user(cluster):

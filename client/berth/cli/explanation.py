@@ -63,15 +63,16 @@ async def explained(
     answer = await session.explain(client, what, profile=profile, matrix_rows=matrix_rows)
     blocked = answer.plan.HasField("unschedulable")
     alone = answer.plan.unschedulable if blocked else answer.plan.fits
-    is_refused = answer.verdict.code == pb.VERDICT_CODE_REFUSED
-    is_member = answer.verdict.code == pb.VERDICT_CODE_WITH_GROUP or (alone.group and not is_refused)
+    # A Pod is rejected without being judged only if the Nodes are not known. Neither its group nor a preview adds more.
+    is_final = answer.verdict.code in (pb.VERDICT_CODE_REFUSED, *([pb.VERDICT_CODE_NOT_JUDGED] if blocked else []))
+    is_member = answer.verdict.code == pb.VERDICT_CODE_WITH_GROUP or (alone.group and not is_final)
     if is_member and not alone.HasField("reservation"):
         try:
             return await _of_member(client, session, what, answer, profile)
         except BerthError as error:
             if error.reason != "INVALID_FIELD":  # the server does not watch groups, or the member cannot join one
                 raise
-    preview = await previews.summary(client, session, what, profile) if blocked and not is_refused else None
+    preview = await previews.summary(client, session, what, profile) if blocked and not is_final else None
     lines = item_text.paragraph(answer, _summary(preview, answer), _name(what), _namespace(what))
     return Explanation(
         list(map(as_line, lines)), fields_of(answer) | _data(preview), verdict_of(answer), answer, preview

@@ -90,7 +90,8 @@ class _Question:
     def answer(self, named: Sequence[tuple[str, str]]) -> "tuple[Explanation, list[CliError]]":
         """Explain what is named, or else all that is Pending. Of several names, each unknown one gives an error."""
         asked = dict.fromkeys(chain.from_iterable(map(self._subjects, named)))
-        session = self.session.about(*asked, *(() if self.needs_verdict else ("causes",)))
+        needs_nodes = self.needs_verdict or any(map(options.is_group, named))
+        session = self.session.about(*asked, *(() if needs_nodes else ("causes",)))
         if len(named) > 1:
             return session.call(lambda client: self._several(client, named))
         return session.call(lambda client: self._one(client, named[0] if named else None)), []

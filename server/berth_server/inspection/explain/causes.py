@@ -26,7 +26,6 @@ from berth_server.inspection.remedies.search import nearest_domain
 from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item
-from berth_server.objects.related import CANDIDATES
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.groups.verdict import left_out
@@ -150,7 +149,7 @@ class CauseFinder:
         stalled = kind.advice and kind.advice.stalled(item, evaluation.cycle.view)
         if cause := stalled or _unserved(kind, item):
             return WaitCause((reason.value,), cause.summary, verdict=unjudged or FITS, cause=cause)
-        if kind.advice and unjudged and evaluation.cycle.view.is_forbidden(CANDIDATES):
+        if kind.advice and unjudged and evaluation.is_blind:
             cause = kind.advice.without_candidates(item, evaluation.cycle.view)
             return WaitCause((cause.reason,), cause.summary, verdict=unjudged, cause=cause)
         if isinstance(why, Ineligible):

@@ -68,6 +68,11 @@ class Evaluation:
         self._choice: Choice | None = None
         self._summary: Diagnosis | None = None
 
+    @property
+    def is_blind(self) -> bool:
+        """Whether the candidates, or some of the items on them, are not known. Then nothing is judged to fit."""
+        return self.cycle.view.is_forbidden(CANDIDATES)
+
     def verdict(self) -> Verdict:
         """Return whether the item would be placed. Raises PluginError."""
         return self.obstacle() or self.as_member() or self.by_filters()
@@ -86,15 +91,16 @@ class Evaluation:
     def as_member(self) -> Verdict | None:
         """Return WITH_GROUP if only its group's evaluation can tell, because other members may help or hinder it."""
         item = self.item
-        if not item.group or (POD_GROUP not in self._reader.kinds.followed and item.declaration is None):
+        if not item.group or self.is_blind:
+            return None
+        if POD_GROUP not in self._reader.kinds.followed and item.declaration is None:
             return None
         return Verdict(VerdictCode.WITH_GROUP, MEMBER_OF_GROUP, f"{item.title} is placed with its group {item.group}.")
 
     def by_filters(self) -> Verdict:
         """Return the verdict of an item without an `obstacle`, as if it had no group."""
         summary = self.summary()
-        is_unknown = not summary.considered and self.cycle.view.is_forbidden(CANDIDATES)
-        if not summary.feasible and not is_unknown:
+        if not summary.feasible and (summary.considered or not self.is_blind):
             return unschedulable(self.kind, summary)
         # A constraint that is not evaluated can only reject more candidates, so it matters only if some are left.
         return self.if_unjudged() or FITS
