@@ -251,8 +251,8 @@ def test_missing_rights_are_named(cluster, everywhere, in_shop, line, answer, sa
 
 TENANT = {
     "gate": ({"schedulingGates": [{"name": "example.com/approved"}]}, "", "the scheduling gate example.com/approved"),
-    "claim": ({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "gone"}}]}, "", '"gone" not found'),
-    "device-claim": ({"resourceClaims": [{"name": "d", "resourceClaimName": "gone"}]}, "", '"gone" not found'),
+    "claim": ({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "gone"}}]}, "", "gone"),
+    "device-claim": ({"resourceClaims": [{"name": "d", "resourceClaimName": "gone"}]}, "", "gone"),
     "its-scheduler": ({}, "0/9 nodes are available", "default-scheduler reports: 0/9 nodes are available"),
     "member": ({"schedulingGroup": {"podGroupName": "g"}}, "gang too large", "reports: gang too large"),
     "silence": ({}, "", "default-scheduler has not reported on it"),

@@ -27,6 +27,7 @@ def paragraph(
 ) -> Iterator[str]:
     """Yield the lines of `berth why`: the cause, the remedies, `preemption`, and the status of the named item."""
     from berth import outcomes  # noqa: PLC0415 - imports protobuf
+    from berth.v1 import resources_pb2  # noqa: PLC0415 - imports protobuf
 
     diagnosis, outcome = answer.plan.diagnosis, outcomes.outcome(answer.plan)
     held = outcome.reservation if isinstance(outcome, outcomes.Fits | outcomes.Unschedulable) else None
@@ -39,7 +40,8 @@ def paragraph(
     if held is not None:
         yield f"Reservation: {held.id}"
     elif isinstance(outcome, outcomes.Fits) and (answer.cause.reason or answer.reason) in _WITHOUT_CANDIDATE:
-        yield f"It would fit on {outcome.candidate.name}."
+        is_sure = answer.verdict.code != resources_pb2.VERDICT_CODE_NOT_JUDGED
+        yield f"It {'would' if is_sure else 'might'} fit on {outcome.candidate.name}."
     # A caller who may not list Nodes gets no nearest one and no facts, so the counts are all that there is to show.
     if rejected and not (has_cause and answer.HasField("nearest")):
         yield f"No {_CANDIDATE.get(answer.plan.pool.kind, 'runtime pod')} fits: {diagnosis.considered} considered"

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from berth_server.kinds.pod.advice.wording import conditions_of
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
-from berth_server.kinds.pod.devices.reasons import DeviceRefusal
+from berth_server.kinds.pod.devices.reasons import WORDS, DeviceRefusal
 from berth_server.kinds.pod.devices.stored import ResourceClaim
 from berth_server.kinds.pod.model.controllers import SUSPENDED
 from berth_server.kinds.pod.model.objects import POD
@@ -51,7 +51,7 @@ def without_candidates(item: Item, view: View) -> Cause:
         return Cause(volumes.reason, problem, facts, summary=problem)
     is_listed = needs_of(item).resource_claims and not view.is_forbidden(ResourceClaim.kind)
     if is_listed and isinstance(devices := pod_claims(item, view), DeviceRefusal):
-        return Cause(devices.reason.value, devices.message, facts, summary=devices.message)
+        return Cause(WORDS[devices.reason][0], devices.message, facts, summary=devices.message)
     said = said or f"{scheduler} has not reported on it"
     return Cause("SchedulerMessage", said, summary=said)
 
