@@ -158,14 +158,18 @@ sizing: apiserver ## Measure memory and CPU of a replica at 1,000, 10,000 and 10
 # --- checks ------------------------------------------------------------------------------------------------------
 
 .PHONY: lint
-lint: venv ## Format, lint, types, layers, spelling, generated code, lock, compatibility
+lint: venv ## Format, lint, types, layers, spelling, generated code, lock, compatibility, links
 	@$(BIN)/ruff format --check --quiet . || { echo "run make format" >&2; exit 1; }
 	@$(BIN)/ruff check --quiet .
 	@said=$$($(BIN)/lint-imports --no-logo 2>&1) || { echo "$$said"; exit 1; }
 	@$(BIN)/mypy --no-error-summary
 	@$(BIN)/codespell
-	@$(MAKE) --no-print-directory proto-check lock-check compat
+	@$(MAKE) --no-print-directory proto-check lock-check compat docs
 	@echo "lint: ok"
+
+.PHONY: docs
+docs: venv ## Build the manual as a site in build/site; fails on a broken link
+	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict 2>&1 | { grep -v '^INFO' || true; }
 
 .PHONY: compat
 compat: venv ## Fail when something released was removed or changed, or an addition is not in the snapshots

@@ -13,6 +13,7 @@ from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.assembly import IncompleteReason
 from berth_server.inspection.explain.reason import WaitReason
+from berth_server.kinds.pod.messages import PHRASES
 from berth_server.rpc import errors
 from tools.reference.markdown import code, table
 
@@ -27,21 +28,27 @@ def reasons() -> Iterator[str]:
     """Yield the tables of error, rejection and wait reasons."""
     yield "A newer server may add reasons, so handle those that you do not know."
     yield "## Errors"
-    yield "[The gRPC API](../reference/api.md#errors) says what to do about each."
-    rows = []
+    yield (
+        "[The gRPC API](../reference/api.md#errors) lists the reasons with their codes. Every error has a"
+        " `google.rpc.ErrorInfo`, and these have more details:"
+    )
+    by_details: dict[str, list[str]] = {}
     for reason in Reason:
-        details = [each.TypeName().rpartition(".")[2] for each in errors.message_of(PlacementError(reason, "")).details]
-        rows.append([code(reason.value), errors.TABLE[reason].code.name, code(*details)])
-    yield table(["reason", "code", "google.rpc details"], rows)
-    for kind in _KINDS:
-        profile = _ENGINES["default"][kind.name].profile
-        yield f"## Why a candidate rejects a {kind.name}"
-        yield f"In the order of the filters. [{kind.name}s](../concepts/{kind.messages.items}.md) has the rules."
-        rows = [
-            [code(word), plugin, ", ".join(sorted({cure.kind.replace("_", " ") for cure in profile.hints[word]}))]
-            for plugin, word in profile.reasons
-        ]
-        yield table(["reason", "plugin", "tried again after"], rows)
+        _, *details = errors.message_of(PlacementError(reason, "")).details
+        if details:
+            names = code(*(detail.TypeName().rpartition(".")[2] for detail in details))
+            by_details.setdefault(names, []).append(reason.value)
+    yield table(["details", "reasons"], [[names, code(*words)] for names, words in by_details.items()])
+    yield "## Why a candidate rejects a Run"
+    yield "[Runs](../concepts/runs.md#filters) lists the reasons, and what resolves each."
+    yield "## Why a candidate rejects a Pod"
+    yield "In the order of the filters. [Pods](../concepts/pods.md) has the rules."
+    profile = _ENGINES["default"]["Pod"].profile
+    rows = []
+    for plugin, word in profile.reasons:
+        events = sorted({hint.kind.replace("_", " ") for hint in profile.hints[word]})
+        rows.append([code(word), plugin, PHRASES[word], ", ".join(events)])
+    yield table(["reason", "plugin", "in a status message", "tried again after"], rows)
     yield "## Why something waits otherwise"
     others = {
         "[an item is not eligible](Plan.md)": IneligibleReason,

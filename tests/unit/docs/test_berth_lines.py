@@ -140,4 +140,4 @@ async def test_every_line_works_as_printed(page: Page, document: Path) -> None:
 
 
 def test_there_are_lines_to_try() -> None:
-    assert {path.name for path in WITH_LINES} >= {"README.md", "cli.md"}
+    assert {path.name for path in WITH_LINES} >= {"README.md", "cli.md", "first-gang.md"}

@@ -1,14 +1,13 @@
 """The docs match the code exactly, and have no broken links."""
 
 import re
-from collections.abc import Sequence
-from itertools import chain
+from itertools import product
 from pathlib import Path
 from urllib.parse import unquote
 
 import click
 import pytest
-from prometheus_client import CollectorRegistry
+import yaml
 
 from berth_server.__main__ import serve
 from berth_server.api.errors import Reason
@@ -23,13 +22,9 @@ from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
 from berth_server.inspection.explain.reason import WaitReason
-from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
-from berth_server.kinds.pod.messages import PHRASES
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE, MESSAGES
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.faults import INVALID_AFFINITY, UNSUPPORTED_FIELD
-from berth_server.observability.metrics import Metrics
 from berth_server.queue.outcomes import RESERVED_FOR_OTHER
 from berth_server.rpc.errors import TABLE
 from berth_server.rpc.method_rights import RIGHTS
@@ -40,6 +35,9 @@ from tools import reference
 
 DOCS = ROOT / "docs"
 RECORDS = DOCS / "adr"
+APART = {"api", "generated", "contributing", "design", "adr"}
+"""The folders of generated references and of pages for contributors. Every other page is a part of the manual."""
+MANUAL = [page for page in DOCS.rglob("*.md") if page.parent.name not in APART]
 LONGEST_LINE = 120
 OF_PODS = {"OtherScheduler", "SchedulingGated", "NotJudged"}
 """The ineligibility reasons that apply to Pods but not to Runs."""
@@ -63,8 +61,16 @@ def test_every_link_resolves(document: Path) -> None:
 
 def test_the_index_lists_every_page() -> None:
     listed = {DOCS / link for link in markdown.links(_read(DOCS / "README.md"))}
-    pages = {page for folder in ("concepts", "tasks", "reference", "design") for page in (DOCS / folder).glob("*.md")}
-    assert pages - listed == set()
+    apart = [page for folder in ("generated", "contributing", "design") for page in (DOCS / folder).glob("*.md")]
+    assert {*MANUAL, *apart} - listed == {DOCS / "README.md"}
+
+
+@pytest.mark.parametrize(
+    ("pages", "most_lines"),
+    [pytest.param(MANUAL, 5000, id="manual"), pytest.param([ROOT / "README.md"], 129, id="readme")],
+)
+def test_it_stays_short(pages: list[Path], most_lines: int) -> None:
+    assert sum(len(_read(page).splitlines()) for page in pages) <= most_lines
 
 
 def test_filters_are_described_in_their_order() -> None:
@@ -81,13 +87,6 @@ def test_every_word_about_a_run_itself_is_described() -> None:
     faults = {UNSUPPORTED_FIELD, INVALID_AFFINITY, INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE}
     want = {each.value for each in IneligibleReason} - OF_PODS | faults
     assert sorted(words) == sorted(want | {MESSAGES.none, RESERVED_FOR_OTHER, "MemberOfGroup"})
-
-
-def test_every_reason_of_a_node_is_described() -> None:
-    """docs/concepts/pods.md lists every reason of every filter in order, with the phrase used in messages."""
-    rows = markdown.table(_read(DOCS / "concepts" / "pods.md"), "plugin", "reason", "words")
-    want = build("default", (), pod_kind(Ownership()).plugins).reasons
-    assert rows == [[plugin, reason, PHRASES[reason]] for plugin, reason in want]
 
 
 def test_every_word_about_a_pod_itself_is_described() -> None:
@@ -147,7 +146,11 @@ def test_the_right_of_every_rpc_is_described() -> None:
 def test_the_rights_on_the_api_server_are_described() -> None:
     """docs/reference/permissions.md lists exactly the permissions that doctor checks."""
     rows = markdown.table(_read(DOCS / "reference" / "permissions.md"), "apiGroup", "resource", "verbs", "when")
-    found = {(group.strip('"'), resource, verb) for group, resource, verbs, _ in rows for verb in verbs.split(", ")}
+    found = {
+        right
+        for group, resources, verbs, _ in rows
+        for right in product([group.strip('"')], resources.split(", "), verbs.split(", "))
+    }
     settings = Settings(auth="kubernetes")
     config = Config(
         pods=PodsConfig(mode="schedule", allocate_devices=True),
@@ -174,19 +177,23 @@ def test_every_flag_is_described() -> None:
     assert [row[:3] for row in rows] == want
 
 
-def test_every_metric_is_described() -> None:
-    """docs/reference/observability.md has each family with its type and labels, in any order."""
-    registry = CollectorRegistry()
-    metrics = Metrics(registry, rejections=[("Plugin", "Reason")], resources={"Run": "runs"}, plugins=["Plugin"])
-    metrics.set_build("1.0.0")
-    metrics.call_observer("service", "Method")("OK", 0.1)
-    want = {}
-    for family in registry.collect():
-        suffix = "_total" if family.type == "counter" else ""
-        labels = set(chain.from_iterable(sample.labels for sample in family.samples)) - {"le"}
-        want[family.name + suffix] = (family.type, labels)
-    rows = markdown.table(_read(DOCS / "reference" / "observability.md"), "metric", "type", "labels")
-    assert {name: (kind, set(_listed(labels))) for name, kind, labels, *_ in rows} == want
+def test_every_metric_named_exists() -> None:
+    """The manual names only metrics of the generated list."""
+    known = {row[0] for row in markdown.table(_read(reference.FOLDER / "metrics.md"), "metric", "type")}
+    text = "".join(map(_read, MANUAL))
+    assert set(re.findall(r"`((?:berth|kruntimes_scheduler)_\w+[a-z])`", text)) - known == {"berth_server"}
+
+
+def test_the_role_for_why_lists_what_a_snapshot_reads() -> None:
+    """The ClusterRole of docs/tasks/pending-pod.md grants exactly the lists of `--cluster kubernetes`."""
+    (role,) = map(yaml.safe_load, markdown.blocks(_read(DOCS / "tasks" / "pending-pod.md"), "yaml"))
+    granted = {
+        right for rule in role["rules"] for right in product(rule["apiGroups"], rule["resources"], rule["verbs"])
+    }
+    settings = Settings(cluster="-")
+    config = Config(groups=GroupsConfig("v1beta1", "v1beta1"))
+    followed = Kinds(kinds_of(settings, config), groups_of(settings, config)).followed.values()
+    assert granted == {(kind.api.group, kind.api.plural, "list") for kind in followed}
 
 
 @pytest.mark.parametrize("document", ["reference/configuration.md", "tasks/migrating.md"])
@@ -250,7 +257,3 @@ def _title(record: Path) -> str:
     title = _read(record).splitlines()[0].removeprefix("# ")
     number = re.match(r"\d{4}", record.name)
     return title.removeprefix(f"{number.group()}. ") if number else title
-
-
-def _listed(cell: str) -> Sequence[str]:
-    return [each.strip() for each in cell.split(",") if each.strip()]
