@@ -124,7 +124,8 @@ class Contest:
         for rival in expected:
             await self._pause()
             mark, copy = trial.mark(), self._replacement(rival)
-            if home := place_rival(self._reader, trial, copy, candidates, only_there=False):
+            # Scores do not count here. A workload has several items, and the freed candidate is among the emptiest.
+            if home := place_rival(self._reader, trial, copy, candidates):
                 intruders += await self._intruders(trial, plan, [Placed(copy, home)])
             trial.undo(mark)
             if len(intruders) == _BUSY_WORKLOADS:
