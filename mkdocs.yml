@@ -1,7 +1,7 @@
 # The site of the manual: `make docs`. The navigation comes from the tables of docs/README.md.
 site_name: Berth
 site_dir: build/site
-use_directory_urls: false  # so that the site also works from disk
+use_directory_urls: false  # so that the pages also open from disk; search needs a web server
 hooks: [tools/docs_site.py]
 theme:
   name: material
@@ -14,6 +14,7 @@ theme:
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
       toggle: {icon: material/weather-sunny, name: Use the light theme}
+extra_css: [site.css]
 plugins: [search]
 markdown_extensions:
   - pymdownx.highlight

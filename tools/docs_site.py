@@ -16,6 +16,8 @@ _ROOT: Final = Path(__file__).resolve().parents[1]
 _DOCS: Final = _ROOT / "docs"
 _LINK: Final = re.compile(r"\[(?P<text>[^\]]*)\]\((?P<path>[^)\s#:]+)(?P<anchor>#[^)\s]*)?\)")
 """A link to another file. The colon of a scheme keeps URLs from matching."""
+_SECONDARY: Final = ("api/", "generated/", "contributing/", "design/", "adr/", "repository/")
+"""Folders whose pages rank below those of the manual in a search."""
 _UNSEARCHED: Final = "---\nsearch: {exclude: true}\n---\n"
 _sources: Final[dict[str, Path]] = {}
 """The file in the repository from which each page was made."""
@@ -54,10 +56,12 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
 
 
 def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
-    """Point links at the pages of the site. A folder has no page, so only the link's text remains."""
+    """Rank the page, and point its links at the site's pages. A link to a folder keeps only its text."""
     source = _sources[page.file.src_uri]
     if source.suffix != ".md":
         return markdown
+    if page.file.src_uri.startswith(_SECONDARY):
+        page.meta["search"] = {"boost": 0.1}
 
     def relink(link: re.Match[str]) -> str:
         target = (source.parent / link["path"]).resolve()
