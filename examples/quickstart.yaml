@@ -1045,7 +1045,7 @@ spec:
   restartPolicy: Never
   containers: [{name: batch, image: shop/batch:1, resources: {requests: {cpu: "32"}}}]
 ---
-# Its volume is not there yet, and Berth makes none: waits (NotJudged).
+# No volume matches its claim, and its class has no provisioner: waits (NoVolumeToBind).
 apiVersion: v1
 kind: Pod
 metadata: {name: archive-0, namespace: shop, labels: {app: archive}, creationTimestamp: "2025-12-31T23:56:20Z"}
