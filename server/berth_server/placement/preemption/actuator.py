@@ -314,13 +314,16 @@ class Actuator:
 
     def updated(self, change: Update) -> None:
         """Follow the members, groups and candidates of the ongoing preemptions."""
-        if change.before is not None and not is_waiting(change.after):
-            self._stopped_waiting(change.before.uid, change.after)
+        before, after = change.before, change.after
+        if before is not None and not is_waiting(after):
+            self._stopped_waiting(before.uid, after)
         if change.group and self._reader.state.groups.get(change.group) is None:
             self._limits.forget(change.group)
             if ongoing := self.ongoing.get(change.group):
                 self.end(ongoing, "its group was deleted", "cancelled")
-        if self.ongoing and any(event.change not in _HARMLESS for event in change.events):
+        # No event reports that an item has grown.
+        is_resized = before is not None and after is not None and before.requests != after.requests
+        if self.ongoing and (is_resized or any(event.change not in _HARMLESS for event in change.events)):
             self._review_soon()
         removed = {event.subject for event in change.events if event.change is ChangeKind.CANDIDATE_REMOVED}
         for ongoing in list(self.ongoing.values()) if removed else ():
@@ -332,7 +335,8 @@ class Actuator:
 
     def _stopped_waiting(self, uid: str, item: Item | None) -> None:
         self._nominator.forget(uid)
-        self._limits.forget(uid)
+        if item is None or item.resizing_from is None:  # otherwise it is still a preemptor; see `resizes`
+            self._limits.forget(uid)
         ongoing = self._of_member.pop(uid, None)
         if ongoing is not None:
             ongoing.waiting.discard(uid)

@@ -14,12 +14,12 @@ from berth_server.config.preemption import PreemptionConfig
 from berth_server.framework.contracts import PluginError
 from berth_server.groups.algorithm.context import Pause, PinnedError, PlacementContext, chunks
 from berth_server.groups.algorithm.surplus import remainder
-from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.assembly import ReadyTree, root_of
 from berth_server.groups.model.outcome import Outcome, Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.clock import SECOND
-from berth_server.objects.group import POD_GROUP
+from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN
 from berth_server.placement.context.reader import Reader
@@ -91,26 +91,23 @@ class PreemptionPlanner:
     ) -> Preemption | NoPreemption:
         """Plan for the pending members of a tree, with the root's priority.
 
-        The root's policy applies. If it has none, one pending member with the policy Never stops the whole tree.
         `after` is an evaluation of the tree whose placed members count as assigned. The plan is then for the others.
         """
         root = ready.objects[ready.tree.uid]
-        if root.preemption_policy:
-            preempts = root.preemption_policy != "Never"
-        else:
-            preempts = all(
-                self.reader.kind(item).preemption.preempts(item) for leaf in leaves(ready.tree) for item in leaf.pending
-            )
-        if not preempts:
+        if not self._policy_allows(root, (item for leaf in leaves(ready.tree) for item in leaf.pending)):
             return POLICY_NEVER
         tree, fitting = (ready.tree, ()) if after is None else (remainder(after), after.placed)
         return await self._plan(_Request(tree, root.priority, profile, self._steps(pause), fitting))
 
     async def for_resize(self, item: Item) -> Preemption | NoPreemption:
-        """Plan for an assigned item whose resize is deferred. It preempts alone, also if it is in a group."""
+        """Plan for an assigned item whose resize is deferred. A member preempts alone, by its group's policy."""
         state, rules = self.reader.state, self.reader.kind(item).preemption
         candidate = state.candidates.get(state.occupancy.assigned_to(item) or "")
-        if not rules.preempts(item):
+        group = state.groups.named(POD_GROUP, item.namespace, item.group) if item.group else None
+        root = None if group is None else root_of(state, group)
+        if item.group and not isinstance(root, Group):
+            return NoPreemption(Obstacle.NEVER, "the priority and policy of its group are unknown")
+        if not self._policy_allows(root if isinstance(root, Group) else None, [item]):
             return POLICY_NEVER
         if (
             candidate is None
@@ -124,6 +121,12 @@ class PreemptionPlanner:
     def knows_budgets(self, kind: str) -> bool:
         """Whether Berth may list the budgets of this kind of item."""
         return (kind, FORBIDDEN, "", BUDGET) not in self.reader.state.related
+
+    def _policy_allows(self, root: Group | None, members: Iterable[Item]) -> bool:
+        """The root's policy applies. If it has none, one member with the policy Never stops all."""
+        if root is not None and root.preemption_policy:
+            return root.preemption_policy != "Never"
+        return all(self.reader.kind(item).preemption.preempts(item) for item in members)
 
     async def _plan(self, request: _Request) -> Preemption | NoPreemption:
         pending = [item for leaf in leaves(request.tree) for item in leaf.pending]
@@ -145,7 +148,13 @@ class PreemptionPlanner:
             plan = await self._uncontested(request, self.rivals)
         else:
             plan = await self._quickest(request, _Limits())
+        if isinstance(plan, Preemption) and not self._has_candidates(plan):
+            return NoPreemption(Obstacle.CLUSTER_CHANGED, "the cluster changed while the plan was checked")
         return plan or self._not_helpful(kinds, request.priority)
+
+    def _has_candidates(self, plan: Preemption) -> bool:
+        """Whether the plan's candidates still exist. Callers rely on that until their next await."""
+        return all(member.candidate in self.reader.state.candidates for member in plan.placed)
 
     async def _uncontested(self, request: _Request, rivals: Rivals) -> Preemption | NoPreemption | None:
         """Return a plan whose freed capacity no other scheduler would take."""
@@ -201,7 +210,7 @@ class PreemptionPlanner:
                 continue
             except (PinnedError, PluginError) as error:
                 return NoPreemption(Obstacle.ERROR, str(error))
-            if preemption is None or all(member.candidate in state.candidates for member in preemption.placed):
+            if preemption is None or self._has_candidates(preemption):
                 return preemption
         return NoPreemption(Obstacle.CLUSTER_CHANGED, f"the cluster changed during each of {TRIES} searches")
 

@@ -79,7 +79,7 @@ class Resizes:
     async def _plan(self, uid: str) -> Preemption | None:
         """Return a plan that has victims and may be carried out now."""
         item = self._reader.state.items.get(uid)
-        if item is None or not self._may_evict(item.kind):
+        if item is None or self._is_leaving(item) or not self._may_evict(item.kind):
             return None
         if max(self._limits.repeat_allowed_at(uid), self._limits.rate_allows_at()) > self._reader.clock.monotonic():
             return None
@@ -106,7 +106,7 @@ class Resizes:
 
         def is_wanted() -> bool:
             current = self._reader.state.items.get(item.uid)
-            if current is None or current.terminating or current.requests != item.requests:
+            if current is None or self._is_leaving(current) or current.requests != item.requests:
                 return False
             return bool(shortage(self._reader.state, current)) and not any(other.is_refused for other in evictions)
 
@@ -115,6 +115,10 @@ class Resizes:
             self._telemetry.metrics.preemption_budget_violations.inc(plan.cost.violations)
         if any(eviction.is_committed or eviction.is_refused for eviction in evictions):
             self._count(item)
+
+    def _is_leaving(self, item: Item) -> bool:
+        """The item may be the victim of another preemptor."""
+        return item.terminating or self._validator.departures.is_leaving(item.uid)
 
     def _count(self, item: Item) -> None:
         if item.uid in self._due:  # otherwise nothing would forget the count

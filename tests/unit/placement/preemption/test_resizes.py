@@ -35,6 +35,7 @@ UNIT = [
 ]
 NOMINEE = pod_json("nominee", cpu="2", priority=200, scheduler="other", status={"nominatedNodeName": "n1"})
 LEAVING = running("leaving", terminating=True)
+IN_G = {"schedulingGroup": {"podGroupName": "g"}}
 CASES = {
     "the lowest priority": ([*FULL, growing()], ["low"]),
     "as many as it needs": ([*FULL, growing(cpu="5")], ["low", "mid"]),
@@ -51,6 +52,12 @@ CASES = {
     "infeasible": ([*FULL, growing(reason="Infeasible")], []),
     "the kubelet has not seen the spec": ([*FULL, OUTDATED], []),
     "policy Never": ([*FULL, growing(preemptionPolicy="Never")], []),
+    "a member": ([*FULL, pod_group("g", 1, priority=100), growing(**IN_G)], ["low"]),
+    "its group's policy is Never": (
+        [*FULL, pod_group("g", 1, priority=100, preemptionPolicy="Never"), growing(**IN_G)],
+        [],
+    ),
+    "its group is unknown": ([*FULL, growing(**IN_G)], []),
     "another scheduler": ([*FULL, growing(scheduler="default-scheduler")], []),
     "terminating": ([*FULL, growing(terminating=True)], []),
     "the Node opts out": ([OPTED_OUT, *FULL[1:], growing()], []),
@@ -68,6 +75,35 @@ async def test_a_hard_budget_is_kept():
     harness = await Preempting(*FULL, budget_json(), growing(), hard_budgets=True).start()
     await harness.run_for(1)
     assert harness.evicted == []
+
+
+async def test_nobody_is_evicted_while_preemption_is_off():
+    harness = await Preempting(*FULL, growing(), enabled=False).start()
+    await harness.run_for(RECHECK_SECONDS + 1, step=5)
+    assert harness.evicted == []
+
+
+async def test_the_limit_on_repeats_outlasts_updates_of_the_pod():
+    harness = await Preempting(*FULL, growing(), max_repeats=1).start()
+    await harness.run_for(1)
+    await harness.terminate("low")
+    harness.put(running("replacement"))  # it names its Node, and the kubelet counts only what it has granted
+    await harness.label("Pod", "high", changed="yes")
+    await harness.run_for(2 * RECHECK_SECONDS, step=5)
+    assert harness.evicted == ["low"]
+
+
+async def test_a_pod_that_is_being_evicted_evicts_nobody():
+    unit = [pod_group("g", 1, priority=100, disruptionMode=ALL), member_pod("other", "g", cpu="2", on="n2")]
+    harness = await Preempting(*FULL, node_json("n2"), *unit, running("high", 100, **IN_G)).start()
+    harness.api.refusals["high"] = [RefusedError("no connection", code=0, reason="")] * 2
+    harness.put(pod_json("urgent", cpu="2", priority=200, nodeSelector={"kubernetes.io/hostname": "n2"}))
+    await harness.drive()
+    resized = growing(cpu="5")
+    await harness.change("Pod", "high", {"spec": {"containers": resized["spec"]["containers"]}})
+    await harness.set_status("Pod", "high", **resized["status"])
+    await harness.run_for(3, step=0.1)
+    assert harness.evicted == ["high", "other"]
 
 
 async def test_the_freed_capacity_stays_with_the_resize(tmp_path):

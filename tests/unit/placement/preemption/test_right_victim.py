@@ -159,7 +159,13 @@ async def _repel(h, node):
     h.put(pod_json("intruder", cpu="0", on=node, priority=500, affinity=away))
 
 
-@pytest.mark.parametrize("spoil", [_cordon, _taint, _shrink, _fill, _repel])
+async def _grow(h, node):
+    h.put(pod_json("neighbour", cpu="0", on=node, priority=500))
+    await h.run_for(1)
+    await h.change("Pod", "neighbour", {"spec": {"containers": pod_json("grown")["spec"]["containers"]}})
+
+
+@pytest.mark.parametrize("spoil", [_cordon, _taint, _shrink, _fill, _repel, _grow])
 @pytest.mark.parametrize(("preemptor", "members"), [([high()], ["high"]), (gang(), ["g0", "g1"])], ids=["Pod", "gang"])
 async def test_a_preemptor_plans_again_at_once_when_its_node_can_no_longer_take_it(preemptor, members, spoil):
     h = await Preempting(*full(*range(len(members) + 1)), *preemptor).start()
