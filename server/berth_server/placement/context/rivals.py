@@ -6,6 +6,8 @@ same event wakes both schedulers, and the API server accepts both binds. So with
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
+from functools import cache
+from itertools import count
 from math import floor, inf
 from typing import Any, Final
 
@@ -17,7 +19,7 @@ from berth_server.framework.recheck import refilter
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, Requests
 from berth_server.objects.related import Related
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.ingest import Ingest, Update
@@ -31,6 +33,8 @@ HEAD_START_SECONDS: Final = 3.0
 LOOK_AGAIN_SECONDS: Final = 0.5
 MAX_YIELD_SECONDS: Final = 10.0
 """How long one key gives way in all. On a busy candidate, one head start follows another."""
+MAX_CYCLES: Final = 64
+"""How many rivals one attempt evaluates, which it does in one step. If there are more, it assumes a race."""
 RECENT_SECONDS: Final = 60.0
 """For this long after it has appeared, a rival stands for those that may come next."""
 _MAX_RECENT: Final = 64
@@ -94,7 +98,9 @@ class Rivals:
             if not self._alike[template]:
                 del self._alike[template]
         if after is not None and not after.assigned and self._reader.kind(after).eligibility.is_rival(after):
-            template = self._template_of[after.uid] = after.namespace, after.template
+            # The Pods of a StatefulSet or an indexed Job differ in a label, which nearly never decides where they fit.
+            shape = (after.owners, id(after.spec), after.requests, after.priority) if after.owners else after.template
+            template = self._template_of[after.uid] = after.namespace, shape
             self._alike.setdefault(template, {})[after.uid] = after
             if before is None:
                 self._note_arrival(after)
@@ -147,22 +153,28 @@ class Rivals:
         """Whether the rivals that fit on these members' candidates leave too little for the members."""
         reader, trial = self._reader, Trial(self._reader.state)
         candidates, taken = {member.candidate for member in placed}, set[str]()
-        for alike in self.pending(placed[0].item.pool):
+        # Counting saves a cycle for nearly every rival in a full cluster.
+        may_fit = cache(lambda requests: any(self._has_capacity(candidate, requests) for candidate in candidates))
+        templates = [alike for alike in self.pending(placed[0].item.pool) if may_fit(next(iter(alike)).requests)]
+        if len(templates) > MAX_CYCLES:
+            return True
+        cycles = count(1)
+        for alike in templates:
             first = next(iter(alike))
-            if not any(self._has_capacity(candidate, first) for candidate in candidates):
-                continue  # this saves a cycle for nearly every rival in a full cluster
             # Items that their scheduler has not rejected yet may be a burst, which it will spread over all candidates.
             for rival in alike if first.message else [first]:
+                if next(cycles) > MAX_CYCLES:
+                    return True
                 candidate = place_rival(reader, trial, rival, candidates)
                 if candidate is None:
                     break
                 taken.add(candidate)
         return any(displaced(reader, trial, (member for member in placed if member.candidate in taken), profile))
 
-    def _has_capacity(self, uid: str, item: Item) -> bool:
+    def _has_capacity(self, uid: str, requests: Requests) -> bool:
         state = self._reader.state
         capacity, use = state.candidates[uid].capacity or {}, state.occupancy.ledger.use(uid)
-        return all(use.get(name, 0) + amount <= capacity.get(name, inf) for name, amount in item.requests)
+        return all(use.get(name, 0) + amount <= capacity.get(name, inf) for name, amount in requests)
 
 
 class Sharing:

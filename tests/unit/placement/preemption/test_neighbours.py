@@ -1,12 +1,17 @@
 """Beside another scheduler, Berth does not evict in vain, does not bind into a race, and leaves no taint behind."""
 
+from itertools import count
+from unittest.mock import Mock
+
 import pytest
 
 from berth_server.api.ports import RefusedError
 from berth_server.app.extender import extender_of
 from berth_server.kinds.pod.model.taints import PREEMPTING
-from berth_server.placement.context.rivals import HEAD_START_SECONDS, MAX_YIELD_SECONDS, RECENT_SECONDS
+from berth_server.placement.context import rivals
+from berth_server.placement.context.rivals import HEAD_START_SECONDS, MAX_CYCLES, MAX_YIELD_SECONDS, RECENT_SECONDS
 from berth_server.placement.preemption.default_preemption import RECHECK_SECONDS
+from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.tainter import ADOPTION_SECONDS, LINGER_SECONDS
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.group_objects import pod_group
@@ -218,6 +223,49 @@ async def test_a_busy_node_does_not_keep_a_pod_waiting_for_ever():
         await harness.delete("Pod", pod["metadata"]["name"])
         await harness.run_for(2)
     assert node_of(harness, "urgent") == "n1"
+
+
+@pytest.mark.parametrize(
+    ("has_controller", "want_at_once"), [(True, True), (False, False)], ids=["one controller", "too many to evaluate"]
+)
+async def test_a_backlog_of_rivals_costs_an_attempt_few_cycles(has_controller, want_at_once, monkeypatch):
+    backlog = [rival(f"r{n}", labels={"index": str(n)}, nodeSelector={"zone": "b"}) for n in range(2 * MAX_CYCLES)]
+    backlog = [owned(pod, "Job") for pod in backlog] if has_controller else backlog
+    harness = await started(N1, ours(priority=500), *backlog, URGENT)
+    monkeypatch.setattr(rivals, "place_rival", placing := Mock(wraps=rivals.place_rival))
+    await harness.delete("Pod", "low")
+    await harness.run_for(1)
+    assert bool(node_of(harness, "urgent")) is want_at_once
+    await harness.run_for(HEAD_START_SECONDS)
+    assert (node_of(harness, "urgent"), placing.call_count) == ("n1", int(has_controller))
+
+
+async def test_a_gang_gives_way_to_a_crowd_of_rivals_without_placing_them_all(monkeypatch):
+    crowd = [rival(f"r{number}", cpu="0") for number in range(2 * MAX_CYCLES)]
+    harness = await started(N1, ours(priority=500), *crowd, *GANG)
+    monkeypatch.setattr(rivals, "place_rival", placing := Mock(wraps=rivals.place_rival))
+    await harness.run_for(20, step=10)
+    await harness.delete("Pod", "low")
+    await harness.drive()
+    assert (node_of(harness, "urgent"), placing.call_count) == ("", MAX_CYCLES)
+
+
+async def test_a_node_that_is_deleted_at_any_pause_is_in_no_plan():
+    for deleted_at in count():
+        harness = await Preempting(N1, N2, ours(), rival(cpu="3"), theirs("big", on="n2", priority=500), URGENT).start()
+        state, pauses = harness.service.state, count()
+        (node,) = (candidate.uid for candidate in state.candidates.values() if candidate.name == "n1")
+
+        async def pause(state=state, node=node, pauses=pauses, deleted_at=deleted_at):
+            if next(pauses) == deleted_at:
+                state.remove_candidate(node)
+            return True
+
+        urgent = state.items[state.item_uids["Pod", "ns", "urgent"]]
+        plan = await harness.service.preemption_planner.for_item(urgent, pause=pause)
+        assert isinstance(plan, Preemption) == (node in state.candidates)
+        if node in state.candidates:
+            return
 
 
 async def _bound(harness):
