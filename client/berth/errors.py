@@ -91,7 +91,9 @@ class BerthError(Exception):
             self.reason = info.reason
             self.metadata = dict(info.metadata)
         elif packed.Unpack(request):
-            self.violations = tuple(FieldViolation(each.field, each.description) for each in request.field_violations)
+            self.violations = tuple(
+                FieldViolation(violation.field, violation.description) for violation in request.field_violations
+            )
         elif packed.Unpack(retry):
             self.retry_after = retry.retry_delay.ToNanoseconds() / 1e9
 

@@ -66,8 +66,8 @@ def inline_group(
     ValueError for a value that JSON cannot represent.
     """
     request = group_pb.PlanGroupRequest(inline_group=group_pb.InlineGroup())
-    for each in objects:
-        content, count = each if isinstance(each, tuple) else (each, 0)
+    for given in objects:
+        content, count = given if isinstance(given, tuple) else (given, 0)
         request.inline_group.objects.add(manifest=manifest(content).manifest, count=count)
     return request
 

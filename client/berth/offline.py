@@ -69,7 +69,7 @@ class OfflineClient(Client):
             note: Called with each remark about the files. The default logs it as a warning.
         """
         super().__init__("", deadline=deadline)
-        self._sources = [os.fspath(each) for each in (source, *more)]
+        self._sources = [os.fspath(path) for path in (source, *more)]
         self._files = {"config": config, "scheduler_config": scheduler_config}
         self._progress = progress
         self._note = note or _logger.warning

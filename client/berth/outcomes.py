@@ -113,7 +113,7 @@ def outcome(answer: placement_pb.PlanResponse) -> Outcome:
 
 def batch_results(batch: placement_pb.PlanBatchResponse) -> list[placement_pb.PlanResponse | BerthError]:
     """Return, for each plan of a batch, its response or the error that a single call would have raised."""
-    return [_error(each.failure) if each.HasField("failure") else each.response for each in batch.results]
+    return [_error(result.failure) if result.HasField("failure") else result.response for result in batch.results]
 
 
 def _error(failure: placement_pb.Failure) -> BerthError:

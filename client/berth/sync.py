@@ -91,17 +91,17 @@ class SyncClient:
         self, rows: Callable[Concatenate[Client, P], AsyncIterator[R]], *args: P.args, **kwargs: P.kwargs
     ) -> Iterator[R]:
         """Iterate over a `berth.listing` function or a streaming method. Leaving the loop early closes the stream."""
-        found = rows(self._client, *args, **kwargs)
+        iterator = rows(self._client, *args, **kwargs)
 
         async def following(_: Client) -> tuple[R, ...]:
             # An empty tuple marks the end, because StopAsyncIteration cannot pass through a Future.
-            async for row in found:
+            async for row in iterator:
                 return (row,)
             return ()
 
         async def end() -> None:
-            if isinstance(found, AsyncGenerator):
-                await found.aclose()
+            if isinstance(iterator, AsyncGenerator):
+                await iterator.aclose()
 
         try:
             while row := self.ask(following):

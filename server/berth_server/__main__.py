@@ -38,7 +38,7 @@ class _Serve(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Pass a negative duration on to validation, which has the better error."""
-        return super().parse_args(ctx, [each.replace("--play=-", "--play= -", 1) for each in args])
+        return super().parse_args(ctx, [arg.replace("--play=-", "--play= -", 1) for arg in args])
 
 
 _EXAMPLES = """\b
@@ -50,7 +50,9 @@ Examples:
 
 
 def _flags(settings: type[Any]) -> list[click.Parameter]:
-    return [click.Option([flag_of(name)], default=None, **each.click) for name, each in options_of(settings).items()]
+    return [
+        click.Option([flag_of(name)], default=None, **setting.click) for name, setting in options_of(settings).items()
+    ]
 
 
 @main.command(cls=_Serve, params=_flags(Settings), epilog=_EXAMPLES)

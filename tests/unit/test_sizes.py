@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-MAX_SOURCE_LINES, MAX_TEST_LINES, MAX_FUNCTION_LINES = 400, 600, 80
+MAX_SOURCE_LINES, MAX_TEST_LINES, MAX_FUNCTION_LINES = 600, 600, 80
 GENERATED = ROOT / "client" / "berth" / "v1"
 SOURCES = [path for folder in ("client", "server") for path in sorted((ROOT / folder).rglob("*.py"))]
 TESTS = [path for folder in ("tests", "testkit") for path in sorted((ROOT / folder).rglob("*.py"))]

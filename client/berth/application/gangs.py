@@ -49,34 +49,34 @@ class Names:
 def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str) -> Iterator[Entry]:
     """Yield Jobs and PodGroups that need the same capacity as the Pod sets of an object. Raises InputError."""
     copies = whole.number(kind.copies, 1)
-    sets = [each for each in sets if each.replicas * each.size * copies]
+    sets = [pod_set for pod_set in sets if pod_set.replicas * pod_set.size * copies]
     gangs: dict[str, _Gang] = {}
     loose: list[Entry] = []
-    for number, each in enumerate(sets):
-        own, template = f"{name}-{each.name}-{number}", _labelled(each, kind, name)
+    for number, pod_set in enumerate(sets):
+        own, template = f"{name}-{pod_set.name}-{number}", _labelled(pod_set, kind, name)
         annotations = mapping(template, "metadata", "annotations")
         key = ("metadata", "annotations", kind.exclusive.annotation if kind.exclusive else "")
-        exclusive = text(each.parent, *key) or text(whole.value, *key)
+        exclusive = text(pod_set.parent, *key) or text(whole.value, *key)
         if not (topology := exclusive or text(annotations, _REQUIRED)):
-            loose.append(_job(whole.origin, own, template, each, copies * each.replicas * each.size))
+            loose.append(_job(whole.origin, own, template, pod_set, copies * pod_set.replicas * pod_set.size))
             continue
         whole.origin.exclusive |= bool(exclusive)
         # A copy is a unit of its own. Without copies, an exclusive topology applies to each replica.
         per_replica = bool(exclusive) and not kind.copies
-        units, size = (each.replicas, each.size) if per_replica else (copies, each.replicas * each.size)
+        units, size = (pod_set.replicas, pod_set.size) if per_replica else (copies, pod_set.replicas * pod_set.size)
         if units > _MAX_DOMAINS:
             raise whole.error(f"has {units} replicas with a topology; at most {_MAX_DOMAINS} can be simulated")
         shared = "group" if exclusive and kind.copies else text(annotations, f"{_KUEUE}podset-group-name")
         for unit in range(units):
             group = f"{name}-{shared}-{unit}" if shared else f"{own}-{unit}"
             made = _apart(template, kind.exclusive.label, group, topology) if kind.exclusive and exclusive else template
-            job = _job(whole.origin, f"{own}-{unit}", made, each, size)
+            job = _job(whole.origin, f"{own}-{unit}", made, pod_set, size)
             gangs.setdefault(group, _Gang(topology)).members.append(job)
-    total = copies * sum(each.replicas * each.size for each in sets)
+    total = copies * sum(pod_set.replicas * pod_set.size for pod_set in sets)
     terms = _operator_terms(loose)
     minimum = whole.number(kind.minimum, 0) or (total if terms or _is_gang(whole, kind, sets) else 0)
     for group, gang in gangs.items():
-        size = sum(pod_count(each.manifest) for each in gang.members)
+        size = sum(pod_count(member.manifest) for member in gang.members)
         minimum -= size
         yield from _grouped(group, size, gang.topology, gang.members, whole.origin)
     if minimum > 0 and loose and terms is not None:
@@ -182,9 +182,9 @@ def _grouped(name: str, minimum: int, topology: str, members: Sequence[Entry], o
     if priority_class := text(first, *TEMPLATES[first["kind"]], "spec", "priorityClassName"):
         spec["priorityClassName"] = priority_class
     yield Entry({"kind": "PodGroup", "metadata": {"name": name, "namespace": origin.namespace}, "spec": spec}, origin)
-    for each in members:
-        path = (*TEMPLATES[each.manifest["kind"]], "spec", "schedulingGroup")
-        yield replace(each, manifest=put(each.manifest, path, {"podGroupName": name}))
+    for member in members:
+        path = (*TEMPLATES[member.manifest["kind"]], "spec", "schedulingGroup")
+        yield replace(member, manifest=put(member.manifest, path, {"podGroupName": name}))
 
 
 def _job(origin: Origin, name: str, template: JSON, source: PodSet, count: int) -> Entry:

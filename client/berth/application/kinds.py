@@ -93,12 +93,12 @@ def _built_in() -> Rules:
 
 
 def _read(filename: str) -> Rules:
-    found: Rules = {}
+    merged: Rules = {}
     for document in files.read(filename, None, limit=limits.MANIFEST_LIMIT):
         if isinstance(document, Fault):
             raise InputError(str(document))
         try:
-            found |= {(each.group, each.kind): each for each in msgspec.convert(document.value, _File).kinds}
+            merged |= {(kind.group, kind.kind): kind for kind in msgspec.convert(document.value, _File).kinds}
         except msgspec.ValidationError as error:
             raise InputError(shown(f"{document.source}: {error}")) from None
-    return found
+    return merged

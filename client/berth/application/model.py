@@ -116,7 +116,7 @@ class Workload:
     @property
     def caveats(self) -> list[str]:
         """What the manifests ask for that the steps do not express."""
-        return list(dict.fromkeys(each for part in self.parts for entry in part for each in entry.origin.caveats))
+        return list(dict.fromkeys(caveat for part in self.parts for entry in part for caveat in entry.origin.caveats))
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,21 +135,21 @@ class Application:
     @property
     def objects(self) -> list[JSON]:
         """The manifests that affect placement, such as claims and classes."""
-        return [each.manifest for each in self.applied]
+        return [entry.manifest for entry in self.applied]
 
     @property
     def workloads(self) -> list[Workload]:
         """The workloads in the order of the input."""
-        found: dict[Origin | int, Workload] = {}
+        by_origin: dict[Origin | int, Workload] = {}
         for number, part in enumerate(_parts(self.entries)):
-            owners = {each.origin for each in part if each.manifest["kind"] not in GROUPS}
-            translated = any(each.origin.translated for each in part)
+            owners = {entry.origin for entry in part if entry.manifest["kind"] not in GROUPS}
+            translated = any(entry.origin.translated for entry in part)
             owner = owners.pop() if len(owners) == 1 else None
             if owner is not None and (translated or (len(part) == 1 and owner.source.kind not in ("Pod", "Run"))):
-                found.setdefault(owner, Workload([], owner, translated)).parts.append(part)
+                by_origin.setdefault(owner, Workload([], owner, translated)).parts.append(part)
             else:
-                found[number] = Workload([part])
-        return list(found.values())
+                by_origin[number] = Workload([part])
+        return list(by_origin.values())
 
     def steps(self, count: int | Literal["max"] | None = None) -> list[SimulationStep]:
         """Return the steps of all workloads, in order. `count` is that of `whatif.step`."""
@@ -167,16 +167,16 @@ class Application:
 
     def without_gangs(self, *, with_caveat: bool = True) -> "Application":
         """Drop the PodGroups that stand in for other kinds of gangs, for a cluster without the PodGroup API."""
-        made = {_own(each.manifest) for each in self.entries if each.origin.translated} - {None}
+        made = {_own(entry.manifest) for entry in self.entries if entry.origin.translated} - {None}
         entries = []
-        for each in self.entries:
-            if _parent(each.manifest) in made:
-                path = (*TEMPLATES[each.manifest["kind"]], "spec")
-                spec = {key: value for key, value in mapping(each.manifest, *path).items() if key != "schedulingGroup"}
-                each.origin.caveats += [_NO_GANGS] * with_caveat
-                entries.append(replace(each, manifest=put(each.manifest, path, spec)))
-            elif _own(each.manifest) not in made:
-                entries.append(each)
+        for entry in self.entries:
+            if _parent(entry.manifest) in made:
+                path = (*TEMPLATES[entry.manifest["kind"]], "spec")
+                spec = {key: value for key, value in mapping(entry.manifest, *path).items() if key != "schedulingGroup"}
+                entry.origin.caveats += [_NO_GANGS] * with_caveat
+                entries.append(replace(entry, manifest=put(entry.manifest, path, spec)))
+            elif _own(entry.manifest) not in made:
+                entries.append(entry)
         return replace(self, entries=entries)
 
     def tolerating_extended_resources(self) -> "Application":
@@ -236,7 +236,7 @@ def _creator_of(item_name: str, part: Sequence[Entry]) -> Entry:
 
 
 def _path(dotted_path: str) -> Path:
-    return tuple(int(each) if each.isdigit() else each for each in re.findall(r"[^.\[\]]+", dotted_path))
+    return tuple(int(segment) if segment.isdigit() else segment for segment in re.findall(r"[^.\[\]]+", dotted_path))
 
 
 def is_tree(manifests: Sequence[JSON]) -> bool:
@@ -246,15 +246,15 @@ def is_tree(manifests: Sequence[JSON]) -> bool:
 
 def _parts(entries: Sequence[Entry]) -> Iterator[list[Entry]]:
     """Yield the manifests of each step. A tree of groups is one step, ordered by its first manifest."""
-    parents = {own: _parent(each.manifest) for each in entries if (own := _own(each.manifest))}
+    parents = {own: _parent(entry.manifest) for entry in entries if (own := _own(entry.manifest))}
     steps: dict[_Key | int, list[Entry]] = {}
-    for number, each in enumerate(entries):
-        at = _own(each.manifest) or _parent(each.manifest) or _declared(each.manifest, parents)
+    for number, entry in enumerate(entries):
+        at = _own(entry.manifest) or _parent(entry.manifest) or _declared(entry.manifest, parents)
         chain: list[_Key] = []
         while at is not None and at not in chain:
             chain.append(at)
             at = parents.get(at)
-        steps.setdefault(chain[-1] if chain else number, []).append(each)
+        steps.setdefault(chain[-1] if chain else number, []).append(entry)
     yield from steps.values()
 
 

@@ -66,11 +66,11 @@ INERT_FIELDS: Final = frozenset(_CONTAINER) - {"ports"}
 def unknown_fields(value: Any, path: Path, known: _Fields = _TEMPLATE) -> Iterator[tuple[Path, str]]:
     """Yield the path of each unknown field in a Pod template, and a message."""
     if isinstance(value, list):
-        for index, each in enumerate(value):
-            yield from unknown_fields(each, (*path, index), known)
-    for key, each in value.items() if isinstance(value, dict) else ():
+        for index, element in enumerate(value):
+            yield from unknown_fields(element, (*path, index), known)
+    for key, element in value.items() if isinstance(value, dict) else ():
         if key not in known:
             hint = "".join(f'; did you mean "{close}"?' for close in get_close_matches(key, known, 1, 0.7))
             yield (*path, key), f'unknown field "{key}" is ignored{hint}'
         elif known[key]:
-            yield from unknown_fields(each, (*path, key), known[key])
+            yield from unknown_fields(element, (*path, key), known[key])

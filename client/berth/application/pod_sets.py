@@ -48,22 +48,22 @@ class Scope:
 
     def number(self, dotted: str, default: int) -> int:
         """Return a count. Raises InputError."""
-        found = self.at(dotted)
-        if found.value is None:
+        field = self.at(dotted)
+        if field.value is None:
             return default
-        if type(found.value) is not int or not 0 <= found.value <= _MAX_COUNT:
-            raise found.error(f"must be an integer from 0 to {_MAX_COUNT}")
-        return found.value
+        if type(field.value) is not int or not 0 <= field.value <= _MAX_COUNT:
+            raise field.error(f"must be an integer from 0 to {_MAX_COUNT}")
+        return field.value
 
     def elements(self, dotted: str) -> "list[Scope]":
         """Return the objects in a list or a map, or this part itself if the path is empty. Raises InputError."""
         if not dotted:
             return [self]
-        found = self.at(dotted)
-        if not isinstance(found.value, list | dict | None):
-            raise found.error("must be a list or a map")
-        keys: list[str | int] = [*mapping(found.value), *range(len(sequence(found.value)))]
-        return [Scope(get(found.value, key), (*found.path, key), self.origin) for key in keys]
+        field = self.at(dotted)
+        if not isinstance(field.value, list | dict | None):
+            raise field.error("must be a list or a map")
+        keys: list[str | int] = [*mapping(field.value), *range(len(sequence(field.value)))]
+        return [Scope(get(field.value, key), (*field.path, key), self.origin) for key in keys]
 
     def note(self, caveats: dict[str, str]) -> None:
         """Record the caveat of each field that is set."""
@@ -74,14 +74,18 @@ def described(whole: Scope, kind: KindRule) -> Iterator[PodSet]:
     """Yield the Pod sets of an object of a known kind. Raises InputError."""
     whole.note(kind.caveats)
     for rule in kind.pod_sets:
-        for each in whole.elements(rule.each):
-            if each.at(rule.unless).value or any(each.at(path).value not in one for path, one in rule.when.items()):
+        for element in whole.elements(rule.each):
+            if element.at(rule.unless).value or any(
+                element.at(path).value not in one for path, one in rule.when.items()
+            ):
                 continue
-            each.note(rule.caveats)
-            size = min(each.number(rule.size, 1), each.number(rule.max_size, _MAX_COUNT)) + rule.size_offset
-            name = rule.name or text(each.at(rule.name_from).value) or (str(each.path[-1]) if rule.each else "pods")
-            template, replicas = _template(each, rule, kind), _replicas(each, rule, name.lower())
-            parent = get(each.value, *template.path[len(each.path) : -2])
+            element.note(rule.caveats)
+            size = min(element.number(rule.size, 1), element.number(rule.max_size, _MAX_COUNT)) + rule.size_offset
+            name = (
+                rule.name or text(element.at(rule.name_from).value) or (str(element.path[-1]) if rule.each else "pods")
+            )
+            template, replicas = _template(element, rule, kind), _replicas(element, rule, name.lower())
+            parent = get(element.value, *template.path[len(element.path) : -2])
             yield PodSet(name.lower(), template.value, template.path, replicas, max(size, 0), parent)
 
 
@@ -93,7 +97,7 @@ def _replicas(scope: Scope, rule: PodSetRule, name: str) -> int:
 
 
 def _template(scope: Scope, rule: PodSetRule, kind: KindRule) -> Scope:
-    given = next((found for path in rule.template if (found := scope.at(path)).value is not None), None)
+    given = next((template for path in rule.template if (template := scope.at(path)).value is not None), None)
     if given is None and rule.default_template:
         return Scope(rule.default_template, scope.path, scope.origin)
     if given is None and rule.pod_fields:
@@ -131,7 +135,7 @@ def guessed(value: Any, path: Path, replicas: int = 1) -> Iterator[PodSet]:
     if _has_containers(get(value, "spec")) and mapping(value, "spec").keys().isdisjoint(_COUNTS):
         yield PodSet(_GUESSED, value, path, replicas)
         return
-    count = next((each for key in _COUNTS if type(each := get(value, key)) is int and each >= 0), 1)
+    count = next((number for key in _COUNTS if type(number := get(value, key)) is int and number >= 0), 1)
     replicas = min(replicas * count, _MAX_COUNT)
     if _has_containers(value):
         yield PodSet(_GUESSED, _of_fields(value, value.get("resources")), path, replicas)
@@ -151,4 +155,4 @@ def suggests_pods(value: Any, depth: int = 0) -> bool:
     if _SIGNS_OF_PODS & mapping(value).keys() or mapping(value, "resources").keys() & {"requests", "limits"}:
         return True
     parts = (*mapping(value).values(), *sequence(value))
-    return depth < _MAX_DEPTH and any(suggests_pods(each, depth + 1) for each in parts)
+    return depth < _MAX_DEPTH and any(suggests_pods(part, depth + 1) for part in parts)

@@ -52,15 +52,15 @@ def read(
     `namespace` is for objects without one. `kinds` is a file that describes more kinds. Messages call `stdin` by
     `stdin_name`.
     """
-    found: list[Object] = []
+    objects_read: list[Object] = []
     for source in sources:
         for document in files.read(source, stdin, limit=limits.MANIFEST_LIMIT, stdin_name=stdin_name):
             if isinstance(document, Fault):
                 raise InputError(str(document))
-            found += objects(document)
-    if sources and not found:
+            objects_read += objects(document)
+    if sources and not objects_read:
         raise InputError(f"{', '.join(sources)}: the file has no objects")
-    return _Reader(found, namespace, load(kinds)).read()
+    return _Reader(objects_read, namespace, load(kinds)).read()
 
 
 def of_manifests(
@@ -68,21 +68,21 @@ def of_manifests(
 ) -> Application:
     """Like `read`, for manifests that are already parsed. It skips None, which PyYAML makes of an empty document."""
     given = (
-        Document("manifests", number, 0, as_json(each), "")
-        for number, each in enumerate(manifests, 1)
-        if each is not None
+        Document("manifests", number, 0, as_json(manifest), "")
+        for number, manifest in enumerate(manifests, 1)
+        if manifest is not None
     )
-    return _Reader([each for document in given for each in objects(document)], namespace, load(kinds)).read()
+    return _Reader([source for document in given for source in objects(document)], namespace, load(kinds)).read()
 
 
 class _Reader:
     def __init__(self, found: Sequence[Object], namespace: str, rules: Rules) -> None:
-        for each in found:
-            if not isinstance(each.body, dict):
-                raise InputError(f"{each.document.where}: must be an object with kind, metadata and spec")
-        self._origins = [Origin(each, text(each.body, "metadata", "namespace") or namespace) for each in found]
-        self._runtimes = [each.body for each in found if each.kind in trainer.RUNTIMES]
-        self._autoscalers = [each for each in self._origins if each.source.kind == "HorizontalPodAutoscaler"]
+        for source in found:
+            if not isinstance(source.body, dict):
+                raise InputError(f"{source.document.where}: must be an object with kind, metadata and spec")
+        self._origins = [Origin(source, text(source.body, "metadata", "namespace") or namespace) for source in found]
+        self._runtimes = [source.body for source in found if source.kind in trainer.RUNTIMES]
+        self._autoscalers = [origin for origin in self._origins if origin.source.kind == "HorizontalPodAutoscaler"]
         self._rules = rules
         self._entries: list[Entry] = []
         self._applied: list[Entry] = []
@@ -99,20 +99,20 @@ class _Reader:
             else:
                 self._add(Scope(origin.source.body, (), origin), origin.source.name or "hypothetical", 0)
         if not self._entries:  # The user asks about the runtimes themselves, so run each with its defaults.
-            for origin in (each for each in self._origins if each.source.kind in trainer.RUNTIMES):
+            for origin in (runtime for runtime in self._origins if runtime.source.kind in trainer.RUNTIMES):
                 source = origin.source
                 origin.caveats.append("a runtime creates no Pods; this is a TrainJob with the runtime's defaults")
                 reference = {"spec": {"runtimeRef": {"kind": source.kind, "name": source.name}}}
                 self._train_job(Scope(reference, (), origin), source.name, 0)
                 self._skipped[source.kind] -= 1
         self._note_queues()
-        entries = gangs.linked([self._scaled(each) for each in self._entries], self._foreign, self._names)
-        self._skipped.update(each.origin.source.kind for each in self._foreign if not each.origin.translated)
-        for each in (*entries, *self._applied):
+        entries = gangs.linked([self._scaled(entry) for entry in self._entries], self._foreign, self._names)
+        self._skipped.update(entry.origin.source.kind for entry in self._foreign if not entry.origin.translated)
+        for entry in (*entries, *self._applied):
             try:
-                items.manifest(each.manifest)
+                items.manifest(entry.manifest)
             except ValueError as error:
-                raise InputError(each.origin.say((), str(error))) from None
+                raise InputError(entry.origin.say((), str(error))) from None
         warnings, left_out = list(dict.fromkeys(self._warnings)), list(dict.fromkeys(self._left_out))
         return Application(entries, self._applied, +self._skipped, warnings, left_out)
 
@@ -160,10 +160,10 @@ class _Reader:
     def _scaled(self, entry: Entry) -> Entry:
         """Raise the replicas to the minimum of their autoscaler, which leaves a workload with 0 replicas alone."""
         own = entry.origin.namespace, entry.origin.source.kind, entry.origin.source.name
-        for each in self._autoscalers:
-            target = mapping(each.source.body, "spec", "scaleTargetRef")
-            if own == (each.namespace, target.get("kind"), target.get("name")):
-                least = Scope(each.source.body, (), each).number("spec.minReplicas", 1)
+        for autoscaler in self._autoscalers:
+            target = mapping(autoscaler.source.body, "spec", "scaleTargetRef")
+            if own == (autoscaler.namespace, target.get("kind"), target.get("name")):
+                least = Scope(autoscaler.source.body, (), autoscaler).number("spec.minReplicas", 1)
                 replicas = get(entry.manifest, "spec", "replicas")
                 entry.origin.autoscaled = replicas != 0
                 if entry.origin.translated:
@@ -177,13 +177,13 @@ class _Reader:
         known = [name for its_group, name in self._rules if its_group == group]
         known += (*TEMPLATES, *GROUPS, "Run", *_APPLIED) if group in _OWN_GROUPS else ()
         letters = "".join(filter(str.isalnum, unicodedata.normalize("NFKC", kind))).lower()
-        return next((each for each in known if each.lower() == letters), "")
+        return next((name for name in known if name.lower() == letters), "")
 
     def _described(self, whole: Scope, rule: KindRule, name: str, depth: int) -> None:
         before = len(self._entries)
         if embeds := rule.embeds:
-            for number, each in enumerate(whole.elements(embeds.each)):
-                inner = each.at(embeds.path)
+            for number, element in enumerate(whole.elements(embeds.each)):
+                inner = element.at(embeds.path)
                 if inner.value is None:
                     continue
                 if embeds.kind:
@@ -206,8 +206,8 @@ class _Reader:
 
     def _expand(self, whole: Scope, rule: KindRule, sets: Sequence[PodSet], name: str) -> None:
         whole.origin.translated = True
-        for each in sets:
-            self._check(each.template, each.path, whole.origin)
+        for pod_set in sets:
+            self._check(pod_set.template, pod_set.path, whole.origin)
         self._entries += gangs.expanded(whole, rule, sets, self._names.unique(whole.origin.namespace, name))
 
     def _check(self, template: Any, path: Path, origin: Origin) -> None:
@@ -219,8 +219,8 @@ class _Spec(Scope):
     """An object that was built around a spec. `path` is that of the spec in the input."""
 
     def at(self, dotted: str) -> Scope:
-        found = super().at(dotted)
-        return Scope(found.value, (*self.path, *dotted.split(".")[1:]), self.origin)
+        field = super().at(dotted)
+        return Scope(field.value, (*self.path, *dotted.split(".")[1:]), self.origin)
 
 
 def _may_create_pods(group: str, kind: str, body: JSON) -> bool:

@@ -30,11 +30,11 @@ def job_set(job: Scope, manifests: Sequence[Any]) -> tuple[JSON, bool]:
     Scope(runtime, (), job.origin).note({"spec.scheduling": "the scheduling policy of its runtime"})
     policy = Scope(get(runtime, "spec", "mlPolicy"), (), job.origin)
     jobs = sequence(template, "spec", "replicatedJobs")
-    named = next((each for each in jobs if text(each, "name") == _NODE), None)
-    labelled = next((each for each in jobs if text(each, "template", "metadata", "labels", _STEP) == "trainer"), None)
+    named = next((job for job in jobs if text(job, "name") == _NODE), None)
+    labelled = next((job for job in jobs if text(job, "template", "metadata", "labels", _STEP) == "trainer"), None)
     jobs = [
-        _for_job(each, job, policy, is_trainer=each is (labelled or named)) if isinstance(each, dict) else each
-        for each in jobs
+        _for_job(other, job, policy, is_trainer=other is (labelled or named)) if isinstance(other, dict) else other
+        for other in jobs
     ]
     return put(template, ("spec", "replicatedJobs"), jobs), bool(get(runtime, "spec", "podGroupPolicy"))
 
@@ -87,6 +87,6 @@ def _merged(base: Any, patch: Any) -> Any:
     """Merge objects by key, and lists of named objects by name. Any other value is replaced."""
     if isinstance(base, dict) and isinstance(patch, dict):
         return {**base, **{key: _merged(base.get(key), value) for key, value in patch.items()}}
-    if isinstance(base, list) and isinstance(patch, list) and all(text(each, "name") for each in (*base, *patch)):
-        return list(_merged(*({each["name"]: each for each in side} for side in (base, patch))).values())
+    if isinstance(base, list) and isinstance(patch, list) and all(text(entry, "name") for entry in (*base, *patch)):
+        return list(_merged(*({entry["name"]: entry for entry in side} for side in (base, patch))).values())
     return patch

@@ -30,17 +30,17 @@ def get(value: Any, *path: str | int) -> Any:
 
 def mapping(value: Any, *path: str | int) -> JSON:
     """Return the object at a path, or an empty one."""
-    return found if isinstance(found := get(value, *path), dict) else {}
+    return field if isinstance(field := get(value, *path), dict) else {}
 
 
 def text(value: Any, *path: str | int) -> str:
     """Return the string at a path, or an empty one."""
-    return found if isinstance(found := get(value, *path), str) else ""
+    return field if isinstance(field := get(value, *path), str) else ""
 
 
 def sequence(value: Any, *path: str | int) -> list[Any]:
     """Return the list at a path, or an empty one."""
-    return found if isinstance(found := get(value, *path), list) else []
+    return field if isinstance(field := get(value, *path), list) else []
 
 
 def put(value: Any, path: Path, new: Any) -> Any:
@@ -52,7 +52,7 @@ def put(value: Any, path: Path, new: Any) -> Any:
 
 def dotted(path: Path) -> str:
     """Format a path as `spec.containers[0].name`."""
-    return "".join(f"[{each}]" if isinstance(each, int) else f".{each}" for each in path).removeprefix(".")
+    return "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in path).removeprefix(".")
 
 
 def api_group(manifest: Any) -> str:
@@ -87,4 +87,4 @@ def pod_count(manifest: JSON) -> int:
     spec = mapping(manifest, *TEMPLATES.get(manifest["kind"], ())[:-1])
     keys = ("parallelism", "completions") if manifest["kind"] in ("Job", "CronJob") else ("replicas",)
     first, *others = (spec.get(key) for key in keys)
-    return min([first if type(first) is int else 1, *(each for each in others if type(each) is int)])
+    return min([first if type(first) is int else 1, *(count for count in others if type(count) is int)])

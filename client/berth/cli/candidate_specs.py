@@ -32,12 +32,12 @@ class CandidateSpec:
 
 
 def _parsed(value: str, syntax: str, *, needs: tuple[str, ...] = (), refuses: tuple[str, ...] = ()) -> CandidateSpec:
-    found = _SPEC.fullmatch(value)
-    if found is None or not all(map(found.group, needs)) or any(map(found.group, refuses)):
+    match = _SPEC.fullmatch(value)
+    if match is None or not all(map(match.group, needs)) or any(map(match.group, refuses)):
         raise click.BadParameter(f"{value!r}: write {syntax}")
-    capacity = dict(each.split("=") for each in found["capacity"].split(",")) if found["capacity"] else {}
-    count = 0 if found["count"] == "auto" else int(found["count"] or 1)
-    return CandidateSpec("node" in found.group("pool", "kind"), found["name"] or "", count, capacity)
+    capacity = dict(pair.split("=") for pair in match["capacity"].split(",")) if match["capacity"] else {}
+    count = 0 if match["count"] == "auto" else int(match["count"] or 1)
+    return CandidateSpec("node" in match.group("pool", "kind"), match["name"] or "", count, capacity)
 
 
 def added(value: str) -> CandidateSpec:

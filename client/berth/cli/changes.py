@@ -42,14 +42,14 @@ class Changes:
         elif events:
             changed = [row for _, row in events]
             table = table_of(self._columns, changed, now, wide=self._form == "wide", namespaces=self._namespaces)
-            cells = [[event, *each] for (event, _), each in zip(events, table.rows, strict=True)]
+            cells = [[event, *cells_of_row] for (event, _), cells_of_row in zip(events, table.rows, strict=True)]
             print_lines(self._rolling.lines(Table(["EVENT".ljust(len("MODIFIED")), *table.head], cells)))
 
     def _compare(self, rows: Sequence[Any], now: datetime) -> list[tuple[str, Any]]:
         before, self._known = self._known, {}
         events = []
         for row in rows:
-            cells = {each.head: each.cell(row, now) for each in self._columns if not each.ticks}
+            cells = {column.head: column.cell(row, now) for column in self._columns if not column.ticks}
             key = cells.get("NAMESPACE", ""), self._name(row)
             self._known[key] = cells, row
             if key not in before:

@@ -73,8 +73,8 @@ def group_state(row: "inspection_pb.GroupSummary") -> str:
 def use(row: "inspection_pb.CandidateSummary") -> str:
     """Format the use and capacity of every resource: `gpu 3/4, memory 24Gi/64Gi`."""
     return ", ".join(
-        f"{name} {of_item(row.kind, name, each.used)}/{of_item(row.kind, name, each.capacity)}"
-        for name, each in sorted(row.resources.items())
+        f"{name} {of_item(row.kind, name, use_of.used)}/{of_item(row.kind, name, use_of.capacity)}"
+        for name, use_of in sorted(row.resources.items())
     )
 
 
@@ -167,8 +167,8 @@ PENDING: Final = (
 
 def table_of(columns: Sequence[Column], rows: Sequence[Any], now: datetime, *, wide: bool, namespaces: bool) -> Table:
     """Build a table of `rows`. `wide` adds the wide columns, and `namespaces` adds the NAMESPACE column."""
-    shown = [each for each in columns if (wide or not each.wide) and (namespaces or each.head != "NAMESPACE")]
-    return Table([each.head for each in shown], [[each.cell(row, now) for each in shown] for row in rows])
+    shown = [column for column in columns if (wide or not column.wide) and (namespaces or column.head != "NAMESPACE")]
+    return Table([column.head for column in shown], [[column.cell(row, now) for column in shown] for row in rows])
 
 
 NAMES: Final[Mapping[str, Callable[[Any], str]]] = {

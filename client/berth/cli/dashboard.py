@@ -47,7 +47,7 @@ def lines_of(frame: Frame, height: int | None = None) -> list[str]:
     )
     tables = [list(table.lines()) for table in every if table.rows]
     most = max(map(len, tables), default=0)
-    while height and most > 3 and len(lines) + sum(1 + min(len(each), most) for each in tables) > height:
+    while height and most > 3 and len(lines) + sum(1 + min(len(table), most) for table in tables) > height:
         most -= 1
     for head, *rows in tables:
         shown = rows if len(rows) < most else [*rows[: most - 2], f"... and {len(rows) - most + 2} more"]
@@ -58,13 +58,13 @@ def lines_of(frame: Frame, height: int | None = None) -> list[str]:
 def _pools(candidates: "Sequence[pb.CandidateSummary]") -> Iterator[list[str]]:
     """Yield a row for each resource of each pool. Unavailable candidates count toward neither capacity nor use."""
     pools: defaultdict[str, list[pb.CandidateSummary]] = defaultdict(list)
-    for each in candidates:
-        pools["nodes" if each.kind == "Pod" else f"{each.namespace}/{each.runtime}"].append(each)
+    for candidate in candidates:
+        pools["nodes" if candidate.kind == "Pod" else f"{candidate.namespace}/{candidate.runtime}"].append(candidate)
     for name, members in sorted(pools.items()):
-        ready, kind = [each for each in members if each.available], members[0].kind
+        ready, kind = [member for member in members if member.available], members[0].kind
         used, capacity = Counter[str](), Counter[str]()
-        for each in ready:
-            for resource, use in each.resources.items():
+        for candidate in ready:
+            for resource, use in candidate.resources.items():
                 used[resource] += use.used
                 capacity[resource] += use.capacity
         pool = [name, f"{len(ready)}/{len(members)}"]
@@ -81,7 +81,7 @@ def _bar(share: float) -> str:
 
 def _waiting(pending: "Sequence[pb.PendingItem]") -> Table:
     by_reason: defaultdict[str, list[str]] = defaultdict(list)
-    for each in pending:
-        by_reason[each.reasons[0] if each.reasons else "PendingEvaluation"].append(columns.NAMES["pending"](each))
-    ranked = sorted(by_reason.items(), key=lambda each: (-len(each[1]), each[0]))
+    for item in pending:
+        by_reason[item.reasons[0] if item.reasons else "PendingEvaluation"].append(columns.NAMES["pending"](item))
+    ranked = sorted(by_reason.items(), key=lambda entry: (-len(entry[1]), entry[0]))
     return Table(["WAITING", "REASON", "FIRST"], [[str(len(names)), reason, names[0]] for reason, names in ranked])

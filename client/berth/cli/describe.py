@@ -73,11 +73,11 @@ async def _item(client: "Client", session: Session, kind: str, name: str) -> lis
     namespace = session.settings.namespace
     listing = client.list_pods if kind == "pod" else client.list_runs
     page, moment = await asyncio.gather(listing(namespace=namespace, names=[name]), now(client))
-    found = next((row for row in getattr(page, f"{kind}s") if row.key.name == name), None)
-    if found is None:
+    summary = next((row for row in getattr(page, f"{kind}s") if row.key.name == name), None)
+    if summary is None:
         raise ServerError("UNKNOWN_ITEM", f"there is no {kind.capitalize()} {namespace}/{name}")
     answer = await explained(client, session, session.item(kind.capitalize(), name))
-    return [*_pairs(_fields(found, kind, moment)), "", *answer.lines]
+    return [*_pairs(_fields(summary, kind, moment)), "", *answer.lines]
 
 
 def _fields(row: Any, kind: str, moment: datetime) -> Iterator[tuple[str, str]]:
@@ -127,25 +127,25 @@ async def _candidate(client: "Client", namespace: str, kind: str, name: str) -> 
 
     of = "Pod" if kind == "node" else "Run"
     page = await client.list_candidates(namespace=namespace, kind=of, names=[name])
-    found = next((row for row in page.candidates if row.candidate.name == name), None)
-    if found is None:
+    summary = next((row for row in page.candidates if row.candidate.name == name), None)
+    if summary is None:
         raise CliError(f"there is no {kind} {name}{f' in namespace {namespace}' if namespace else ''}")
     every: Any = listing.pods(client) if kind == "node" else listing.runs(client, namespace=namespace)
     # A Pod records only the name of its Node, so no uid is compared for a Node.
-    here = (found.candidate.name, found.candidate.uid if kind == "candidate" else "")
+    here = (summary.candidate.name, summary.candidate.uid if kind == "candidate" else "")
     items = [row async for row in every if (row.assigned.name, row.assigned.uid) == here]
     fields = [
-        ("Name", found.candidate.name),
-        ("Namespace", found.namespace),
-        ("UID", found.candidate.uid),
-        ("Runtime", found.runtime),
-        ("Node", found.node if kind == "candidate" else ""),
-        ("Available", "yes" if found.available else f"no: {found.reason}"),
-        ("Restriction", found.restriction),
-        ("Taints", ", ".join(found.taints)),
-        ("Overcommitted", "yes" if found.overcommitted else ""),
+        ("Name", summary.candidate.name),
+        ("Namespace", summary.namespace),
+        ("UID", summary.candidate.uid),
+        ("Runtime", summary.runtime),
+        ("Node", summary.node if kind == "candidate" else ""),
+        ("Available", "yes" if summary.available else f"no: {summary.reason}"),
+        ("Restriction", summary.restriction),
+        ("Taints", ", ".join(summary.taints)),
+        ("Overcommitted", "yes" if summary.overcommitted else ""),
     ]
-    lines = [*_pairs(iter(fields)), "", *_resources(found).lines()]
+    lines = [*_pairs(iter(fields)), "", *_resources(summary).lines()]
     if items:
         rows = [[row.key.namespace, row.key.name, row.phase, listed(row.requests, of)] for row in items]
         lines += ["", *Table(("NAMESPACE", of.upper(), "PHASE", "REQUESTS"), rows).lines()]
@@ -154,8 +154,8 @@ async def _candidate(client: "Client", namespace: str, kind: str, name: str) -> 
 
 def _resources(row: "inspection_pb.CandidateSummary") -> Table:
     rows = [
-        [name, *(of_item(row.kind, name, amount) for amount in (each.capacity, each.used, each.capacity - each.used))]
-        for name, each in sorted(row.resources.items())
+        [name, *(of_item(row.kind, name, amount) for amount in (use.capacity, use.used, use.capacity - use.used))]
+        for name, use in sorted(row.resources.items())
     ]
     return Table(("RESOURCE", "CAPACITY", "USED", "FREE"), rows)
 

@@ -115,7 +115,7 @@ async def _examine(session: Session, client: "Client") -> AsyncIterator[Finding]
     yield Finding("connection", State.OK, f"the server answers{' over TLS' if settings.ca_file else ''}")
     for finding in health(info):
         yield finding
-    kind = "Run" if any(each.kind == "Run" for each in info.views) else "Pod"
+    kind = "Run" if any(view.kind == "Run" for view in info.views) else "Pod"
     async for finding in _probe(session, client, kind):
         yield finding
 
@@ -128,18 +128,18 @@ def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
         yield Finding("version", State.OK, versions)
     else:
         yield Finding("version", State.WARNING, versions, f"install version {info.version} of the client")
-    stale = [f"{each.kind} ({each.age.seconds}s)" for each in info.views if each.age.seconds > MAX_VIEW_AGE_SECONDS]
+    stale = [f"{view.kind} ({view.age.seconds}s)" for view in info.views if view.age.seconds > MAX_VIEW_AGE_SECONDS]
     if not info.synced:
         yield Finding("view", State.FAILED, "the server has not read the whole cluster", _SERVER_DOCTOR)
     elif stale:
         yield Finding("view", State.FAILED, f"out of date: {', '.join(stale)}", _SERVER_DOCTOR)
     else:
         yield Finding("view", State.OK, "complete and current")
-    for each in info.views:
-        if each.limitation:
-            says = f"the server may not list {each.kind} objects, so {each.limitation}"
+    for view in info.views:
+        if view.limitation:
+            says = f"the server may not list {view.kind} objects, so {view.limitation}"
             yield Finding("view", State.WARNING, says, _SERVER_DOCTOR)
-    if undecodable := sum(each.undecodable for each in info.views):
+    if undecodable := sum(view.undecodable for view in info.views):
         yield Finding(
             "objects", State.WARNING, f"{undecodable} objects cannot be decoded", "the server's log names them"
         )
@@ -179,8 +179,8 @@ async def _probe(session: Session, client: "Client", kind: str) -> AsyncIterator
     denied = []
     for right, probe in probes.items():
         try:
-            if isinstance(found := await probe(), Finding):
-                yield found
+            if isinstance(result := await probe(), Finding):
+                yield result
         except BerthError as error:
             if error.reason != "PERMISSION_DENIED":
                 yield Finding("leader", State.FAILED, f"cannot {right}: {error.message}", _SERVER_DOCTOR)

@@ -69,10 +69,10 @@ def explain(
         if report is None or reader is None:
             return await asked.session.explain(client, asked.item, matrix_rows=limit, profile=profile)
         nonlocal page
-        found = await reader.read(client, asked.session, asked.item, profile, limit)
+        reading = await reader.read(client, asked.session, asked.item, profile, limit)
         kind = "Pod" if asked.item.HasField("pod") else "Run"
-        page = report.page(f"{kind} {session.settings.namespace}/{item[1]}" if item else "Manifest", found)
-        answer: inspection_pb.ExplainResponse = found.answer
+        page = report.page(f"{kind} {session.settings.namespace}/{item[1]}" if item else "Manifest", reading)
+        answer: inspection_pb.ExplainResponse = reading.answer
         return answer
 
     def show(answer: "inspection_pb.ExplainResponse") -> None:
@@ -91,10 +91,10 @@ def explain(
 
 def _tables(answer: "inspection_pb.ExplainResponse", *, wide: bool) -> Iterator[str]:
     matrix = answer.matrix
-    for each in matrices(matrix, answer.plan.pool.kind, wide=wide):
-        yield from ("", f"{each.title} ({each.neutral})" if each.neutral else each.title)
-        if each.columns:
-            rows = [[name, *(cell.text for cell in cells)] for name, cells in each.rows()]
-            yield from Table(["CANDIDATE", *each.columns], rows).lines()
+    for table in matrices(matrix, answer.plan.pool.kind, wide=wide):
+        yield from ("", f"{table.title} ({table.neutral})" if table.neutral else table.title)
+        if table.columns:
+            rows = [[name, *(cell.text for cell in cells)] for name, cells in table.rows()]
+            yield from Table(["CANDIDATE", *table.columns], rows).lines()
     if matrix.left_out:
         yield from ("", left_out(matrix))

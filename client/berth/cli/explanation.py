@@ -132,8 +132,8 @@ async def explained_pending(
         head = f"{pending_text.total(answer)} Pending{where}, {causes}"
     else:
         head = all_clear(answer, namespace, selector)
-    found = [await _of_cause(client, session, cause, profile) for cause in answer.causes]
-    summaries = [_summary(each, cause.example) for each, cause in zip(found, answer.causes, strict=True)]
+    cause_previews = [await _of_cause(client, session, cause, profile) for cause in answer.causes]
+    summaries = [_summary(preview, cause.example) for preview, cause in zip(cause_previews, answer.causes, strict=True)]
     pending = [printable(head), *pending_text.paragraphs(answer, summaries, namespaces=not namespace)]
     stalled = list(pending_text.stalled(answer, namespaces=not namespace))
     if stalled and not answer.pending:
@@ -144,7 +144,7 @@ async def explained_pending(
     else:
         lines = pending
     data = fields_of(answer)
-    for cause, preview in zip(data.get("causes", ()), found, strict=True):
+    for cause, preview in zip(data.get("causes", ()), cause_previews, strict=True):
         cause["example"] |= _data(preview)
     return Explanation(lines, data, verdict_of(answer))
 
@@ -171,8 +171,8 @@ async def _of_member(
     kind = "Run" if item.HasField("run") or manifest.get("kind") == "Run" else "Pod"
     name = _name(item)
     # A member that is only in the request has no UID. The Pod of a template also has another name.
-    members = (each for each in group_text.members_of(plan) if each.kind == kind)
-    member = next((each for each in members if each.item.name == name or not each.item.uid), None)
+    members = (member for member in group_text.members_of(plan) if member.kind == kind)
+    member = next((other for other in members if other.item.name == name or not other.item.uid), None)
     if member is not None and not blocked:
         is_placed = member.HasField("candidate")
         fate = f"would go to {member.candidate.name}" if is_placed else f"would be left out: {member.message}"

@@ -122,7 +122,7 @@ def get(
         session.note_server_only(_SERVER_ONLY[what])
     if names:  # an older server ignores `names` and returns all rows
         rows = [row for row in rows if columns.NAMES[what](row).partition("/")[2] in names]
-    found = {columns.NAMES[what](row).partition("/")[2] for row in rows}
+    listed_names = {columns.NAMES[what](row).partition("/")[2] for row in rows}
     if form in ("json", "yaml"):
         print_data({thing.field: [fields_of(row) for row in rows]}, form)
     elif form == "name":
@@ -131,7 +131,7 @@ def get(
         where = "" if everywhere or "namespace" not in thing.takes else f" in namespace {namespace}"
         table = columns.table_of(thing.columns, rows, moment, wide=form == "wide", namespaces=everywhere)
         print_table(table, f"No {what} found{where}.", headers=not no_headers)
-    missing = [name for name in names if name not in found]
+    missing = [name for name in names if name not in listed_names]
     if missing:
         raise CliError(
             f"there are no {what} named {', '.join(missing)}{f' in namespace {namespace}' if namespace else ''}"

@@ -90,7 +90,7 @@ def needs(root: pb.GroupResult, subject: str = "") -> str:
 
 def caveats(plan: pb.PlanGroupResponse) -> Iterator[str]:
     """Yield a line for each constraint of a member that Berth does not evaluate."""
-    return map(caveat, dict.fromkeys(each for member in members_of(plan) for each in member.caveats))
+    return map(caveat, dict.fromkeys(caveat_text for member in members_of(plan) for caveat_text in member.caveats))
 
 
 def members_table(plan: pb.PlanGroupResponse) -> Table:
@@ -113,7 +113,7 @@ def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
     nearest, level = root.nearest_miss, _level(root)
     if root.domains:
         yield f"No {level} fits: {len(root.domains)} considered"
-        ranked = sorted(root.domains, key=lambda each: (not each.nearest_miss.members, each.nearest_miss.members))
+        ranked = sorted(root.domains, key=lambda domain: (not domain.nearest_miss.members, domain.nearest_miss.members))
         yield from indented(
             domain.nearest_miss.message or f"{_domain(root, domain.value)}: {domain.message}"
             for domain in ranked[:most]
@@ -134,19 +134,21 @@ def _misses(root: pb.GroupResult, most: int | None) -> Iterator[str]:
 
 def _claims_at_fault(root: pb.GroupResult) -> Iterator[str]:
     """Name the claims for which the first member that does not fit was rejected, in the nearest domain if any."""
-    nearest = [each.diagnosis for each in root.domains if each.value == root.nearest_miss.domain]
-    members = [each.diagnosis for group in groups_of(root) for each in group.members if each.HasField("diagnosis")]
+    nearest = [domain.diagnosis for domain in root.domains if domain.value == root.nearest_miss.domain]
+    members = [
+        member.diagnosis for group in groups_of(root) for member in group.members if member.HasField("diagnosis")
+    ]
     for diagnosis in (nearest or members)[:1]:
-        for each in diagnosis.reasons:
-            if each.plugin in _CLAIM_PLUGINS and each.nearest_miss:
-                yield each.nearest_miss + (f" ({each.nearest.name})" if each.nearest.name else "")
+        for reason in diagnosis.reasons:
+            if reason.plugin in _CLAIM_PLUGINS and reason.nearest_miss:
+                yield reason.nearest_miss + (f" ({reason.nearest.name})" if reason.nearest.name else "")
 
 
 def _other_obstacle(root: pb.GroupResult) -> str:
     """Describe the first member that does not fit, if no candidate in any domain rejected a member for capacity."""
     refused = [member for member in root.members if member.HasField("diagnosis")]
     diagnoses = [member.diagnosis for member in refused] + [domain.diagnosis for domain in root.domains]
-    reasons = [reason for each in diagnoses for reason in each.reasons]
+    reasons = [reason for diagnosis in diagnoses for reason in diagnosis.reasons]
     if not refused or not reasons or any(reason.lacks for reason in reasons):
         return ""
     return f"{refused[0].kind.lower()}/{refused[0].item.name}: {refused[0].message}"
@@ -160,7 +162,7 @@ def _obstacle(plan: pb.PlanGroupResponse) -> Iterator[str]:
             return
         # Ineligible members are listed last, and count as neither scheduled nor pending.
         aside = group.members[group.scheduled + group.pending :]
-        first = next((each for each in group.members if each.HasField("diagnosis")), next(iter(aside), None))
+        first = next((member for member in group.members if member.HasField("diagnosis")), next(iter(aside), None))
         if first is not None:
             yield f"{first.kind.lower()}/{first.item.name}: {first.message}"
             return

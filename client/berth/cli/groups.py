@@ -56,10 +56,10 @@ async def by_name(session: Session, what: Named, ask: Callable[[pb.PlanGroupRequ
 async def listed(client: Client, session: Session, named: Named) -> GroupSummary:
     """Return the group as it is now, with its uid. Raises ServerError UNKNOWN_ITEM."""
     page = await client.list_groups(namespace=session.settings.namespace, names=[named[1]])
-    found = next((row for kind in _kinds(named) for row in page.groups if row.kind == kind), None)
-    if found is None:
+    summary = next((row for kind in _kinds(named) for row in page.groups if row.kind == kind), None)
+    if summary is None:
         raise _unknown(session, named)
-    return found
+    return summary
 
 
 def show_plan(plan: pb.PlanGroupResponse, what: Named | pb.PlanGroupRequest, form: str) -> None:
@@ -94,11 +94,11 @@ def reserve(
 def bind(session: Session, named: Named, *, owner_token: str, form: str) -> None:
     """Bind the tree, reserving it first if necessary. Raises CliError unless every reserved member is bound."""
     answer = session.call(lambda client: _bound(client, session, named, owner_token))
-    again = all(each.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for each in answer.members)
+    again = all(member.bound.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND for member in answer.members)
     count = group_text.counted(len(answer.members) - answer.failed)
     _print(answer, [f"{_title(named)}: {count} {'already bound' if again else 'bound'}"], form)
     if answer.failed:
-        first = next(each.failure for each in answer.members if each.HasField("failure"))
+        first = next(member.failure for member in answer.members if member.HasField("failure"))
         failed = f"{answer.failed} of {group_text.counted(len(answer.members))} not bound"
         raise ServerError(first.reason, f"{failed}; bind the group again. First error: {first.message}")
 

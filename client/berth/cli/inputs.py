@@ -51,18 +51,18 @@ def application_of(session: Session, files: Sequence[str], kinds: str, *, requir
     kinds = kinds or default_kinds(os.environ)
     stdin = getattr(sys.stdin, "buffer", None)
     try:
-        found = application.read(*files, namespace=session.settings.namespace, kinds=kinds, stdin=stdin)
+        parsed = application.read(*files, namespace=session.settings.namespace, kinds=kinds, stdin=stdin)
     except application.InputError as error:
         raise CliError(str(error)) from None
-    for warning in found.warnings:
+    for warning in parsed.warnings:
         click.echo(f"warning: {warning}", err=True)
-    if total := found.skipped.total():
-        counts = some([f"{count} {kind}" for kind, count in found.skipped.most_common()], 100)
+    if total := parsed.skipped.total():
+        counts = some([f"{count} {kind}" for kind, count in parsed.skipped.most_common()], 100)
         what = "object that needs" if total == 1 else "objects that need"
         click.echo(printable(f"note: skipped {total} {what} no capacity: {counts}"), err=True)
-    if required and not found.entries:
+    if required and not parsed.entries:
         raise CliError(f"{', '.join(files)}: found no objects to place")
-    return found.tolerating_extended_resources() if click.get_current_context().meta.get(TOLERATE) else found
+    return parsed.tolerating_extended_resources() if click.get_current_context().meta.get(TOLERATE) else parsed
 
 
 def default_kinds(environment: Mapping[str, str]) -> str:

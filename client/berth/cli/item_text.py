@@ -53,7 +53,7 @@ def paragraph(
     yield from preemption
     if answer.HasField("expected_start"):
         start = answer.expected_start
-        ends = dict.fromkeys(span(each.seconds - answer.now.seconds) for each in (start.earliest, start.latest))
+        ends = dict.fromkeys(span(moment.seconds - answer.now.seconds) for moment in (start.earliest, start.latest))
         yield f"Expected start: in {' to '.join(ends)}, if {start.assumption}."
     if isinstance(outcome, outcomes.Unschedulable) and outcome.group:
         yield f"It is a member of group {outcome.group}, and is placed only with that group."
@@ -81,7 +81,7 @@ def nearest(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
     """Yield the candidate that the fewest filters reject, and what each of these filters finds."""
     if not answer.HasField("nearest"):
         return
-    misses = [each.nearest_miss or each.reason for each in answer.nearest.reasons]
+    misses = [reason.nearest_miss or reason.reason for reason in answer.nearest.reasons]
     head = f"Nearest {_CANDIDATE.get(answer.plan.pool.kind, 'runtime pod')}: {answer.nearest.candidate.name}"
     if len(misses) == 1:
         yield f"{head} ({misses[0]})"
@@ -94,7 +94,7 @@ def _is_repeated(answer: "inspection_pb.ExplainResponse") -> bool:
     """Whether the first line of the diagnosis already says all about the nearest candidate."""
     first, nearest = answer.plan.diagnosis.reasons[0], answer.nearest
     is_named = first.nearest.name in ("", nearest.candidate.name)
-    return is_named and [each.reason for each in nearest.reasons] == [first.reason]
+    return is_named and [reason.reason for reason in nearest.reasons] == [first.reason]
 
 
 def headline(answer: "inspection_pb.ExplainResponse") -> str:
@@ -150,9 +150,9 @@ def _queued(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") -> Iterator[str]
 
 def reasons_of(diagnosis: "pb.Diagnosis") -> Iterator[str]:
     """Yield a line for each rejection reason, with its number of candidates and the one that came closest."""
-    counts = max((len(str(each.count)) for each in diagnosis.reasons), default=0)
-    words = max((len(each.reason) for each in diagnosis.reasons), default=0)
-    for each in diagnosis.reasons:
-        miss = printable(each.nearest_miss + (f" ({each.nearest.name})" if each.nearest.name else ""))
-        row = f"{each.count:>{counts}}  {each.reason:<{words}}  {miss}".rstrip()
-        yield from indented([Line(row, counted=Count(each.count, each.reason, miss.strip()))])
+    counts = max((len(str(reason.count)) for reason in diagnosis.reasons), default=0)
+    words = max((len(reason.reason) for reason in diagnosis.reasons), default=0)
+    for reason in diagnosis.reasons:
+        miss = printable(reason.nearest_miss + (f" ({reason.nearest.name})" if reason.nearest.name else ""))
+        row = f"{reason.count:>{counts}}  {reason.reason:<{words}}  {miss}".rstrip()
+        yield from indented([Line(row, counted=Count(reason.count, reason.reason, miss.strip()))])

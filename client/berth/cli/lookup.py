@@ -53,10 +53,10 @@ async def with_uid(client: "Client", item: "pb.Item") -> "pb.Item":
     namespace = key.namespace or "default"
     listing = client.list_pods if kind == "pod" else client.list_runs
     page = await listing(namespace=namespace, names=[key.name])
-    found = next((each for each in getattr(page, f"{kind}s") if each.key.name == key.name), None)
-    if found is None:
+    row = next((summary for summary in getattr(page, f"{kind}s") if summary.key.name == key.name), None)
+    if row is None:
         raise ServerError("UNKNOWN_ITEM", f"there is no {kind.capitalize()} {namespace}/{key.name}")
-    key.uid = found.key.uid
+    key.uid = row.key.uid
     return item
 
 

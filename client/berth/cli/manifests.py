@@ -17,22 +17,22 @@ def single_items(application: "Application") -> "list[pb.Item] | None":
     """Return the manifests as items, or None if calls other than Simulate would miss part of the input."""
     from berth.items import manifest  # noqa: PLC0415 - imports protobuf
 
-    if application.applied or any(each.origin.translated for each in application.entries):
+    if application.applied or any(entry.origin.translated for entry in application.entries):
         return None
-    found = [manifest(each.manifest) for each in application.entries]
-    return None if len(application.workloads) > 1 and tree_of(found) else found
+    items = [manifest(entry.manifest) for entry in application.entries]
+    return None if len(application.workloads) > 1 and tree_of(items) else items
 
 
 def needs_simulation(application: "Application") -> bool:
     """Whether a call about one tree, or about one Pod of each manifest, would give an incomplete answer."""
     from berth.application.values import get, pod_count  # noqa: PLC0415 - imports yaml
 
-    found = single_items(application)
-    if found is None or application.left_out or any(each.origin.caveats for each in application.entries):
+    items = single_items(application)
+    if items is None or application.left_out or any(entry.origin.caveats for entry in application.entries):
         return True
-    return tree_of(found) is None and any(
+    return tree_of(items) is None and any(
         body["kind"] == "DaemonSet" or pod_count(body) != 1 or get(body, "spec", "volumeClaimTemplates")
-        for body in (each.manifest for each in application.entries)
+        for body in (entry.manifest for entry in application.entries)
     )
 
 
@@ -40,20 +40,20 @@ def subjects_of(*asked: "pb.Item | PlanGroupRequest | tuple[str, str] | Mapping[
     """Return the resource types that a query about these objects must read, as arguments for `Session.about`."""
     from berth.v1.resources_pb2 import Item  # noqa: PLC0415 - imports protobuf
 
-    found = []
-    for each in asked:
-        if isinstance(each, tuple):
-            found += [each[0]] if each[0] in _ITEMS else ["groups", "members"]
-        elif isinstance(each, Mapping):
+    subjects = []
+    for subject in asked:
+        if isinstance(subject, tuple):
+            subjects += [subject[0]] if subject[0] in _ITEMS else ["groups", "members"]
+        elif isinstance(subject, Mapping):
             # Workloads such as Jobs and Deployments count as Pods.
-            found.append("members" if _defines_group(each) else "Run" if each.get("kind") == "Run" else "Pod")
-        elif not isinstance(each, Item):
-            found.append("members")
-        elif each.HasField("manifest"):
-            found += subjects_of(fields_of(each.manifest))
+            subjects.append("members" if _defines_group(subject) else "Run" if subject.get("kind") == "Run" else "Pod")
+        elif not isinstance(subject, Item):
+            subjects.append("members")
+        elif subject.HasField("manifest"):
+            subjects += subjects_of(fields_of(subject.manifest))
         else:
-            found.append("Pod" if each.HasField("pod") else "Run")
-    return found
+            subjects.append("Pod" if subject.HasField("pod") else "Run")
+    return subjects
 
 
 def tree_of(items: "list[pb.Item]") -> "PlanGroupRequest | None":
@@ -64,7 +64,7 @@ def tree_of(items: "list[pb.Item]") -> "PlanGroupRequest | None":
     """
     from berth.items import inline_group  # noqa: PLC0415 - imports protobuf
 
-    bodies = [fields_of(each.manifest) for each in items]
+    bodies = [fields_of(item.manifest) for item in items]
     return inline_group(*bodies) if any(map(_defines_group, bodies)) else None
 
 

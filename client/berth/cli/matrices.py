@@ -69,11 +69,15 @@ def matrices(matrix: "inspection_pb.Matrix", kind: str, *, wide: bool) -> Iterat
         return
     scores = {plugin: [row.scores[number] for row in feasible] for number, plugin in enumerate(matrix.scores)}
     # Raw scores have no common unit or direction, so the bar shows the normalized score.
-    raw = {plugin: [Cell(str(each.raw), share=each.normalized / 100) for each in of] for plugin, of in scores.items()}
+    raw = {
+        plugin: [Cell(str(score.raw), share=score.normalized / 100) for score in of] for plugin, of in scores.items()
+    }
     yield built("Raw scores", feasible, raw, "0")
     best = max(row.total for row in feasible) or 1
     weighted = {
-        plugin: [Cell(str(each.weighted), f"{each.normalized} x {each.weight}", each.weighted / best) for each in of]
+        plugin: [
+            Cell(str(score.weighted), f"{score.normalized} x {score.weight}", score.weighted / best) for score in of
+        ]
         for plugin, of in scores.items()
     }
     weighted[TOTAL] = [Cell(str(row.total), share=row.total / best) for row in feasible]

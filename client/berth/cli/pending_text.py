@@ -75,14 +75,14 @@ def _age(cause: "pb.PendingCause") -> str:
 
 def _names(cause: "pb.PendingCause", *, namespaces: bool) -> Iterator[str]:
     """Yield a line of workloads for each of the first namespaces."""
-    found: defaultdict[str, list[str]] = defaultdict(list)
-    for each in cause.workloads:
-        size = f" ({counted(each.count, cause.kind)})" if each.kind != cause.kind else ""
-        found[each.namespace].append(f"{each.kind.lower()}/{each.name}{size}")
-    for namespace, names in list(found.items())[:_NAMESPACES]:
+    by_namespace: defaultdict[str, list[str]] = defaultdict(list)
+    for workload in cause.workloads:
+        size = f" ({counted(workload.count, cause.kind)})" if workload.kind != cause.kind else ""
+        by_namespace[workload.namespace].append(f"{workload.kind.lower()}/{workload.name}{size}")
+    for namespace, names in list(by_namespace.items())[:_NAMESPACES]:
         yield (f"{namespace}: " if namespaces else "") + some(names, _NAMES_WIDTH)
-    if len(found) > _NAMESPACES:
-        yield f"and in {counted(len(found) - _NAMESPACES, 'more namespace')}"
+    if len(by_namespace) > _NAMESPACES:
+        yield f"and in {counted(len(by_namespace) - _NAMESPACES, 'more namespace')}"
 
 
 def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
@@ -92,7 +92,7 @@ def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
         lines = [*_of_pod(cause), *preemption]
         lines += map(caveat, example.plan.diagnosis.caveats if cause.unschedulable else ())
     elif cause.unschedulable and example.plan.HasField("unschedulable"):
-        is_new = any(each.nearest_miss and each.nearest.name for each in example.nearest.reasons)
+        is_new = any(reason.nearest_miss and reason.nearest.name for reason in example.nearest.reasons)
         advised = list(remedies(example.would_fit_if))
         if group := example.plan.unschedulable.group:
             advised = [f"It is placed with its group: see `berth why group/{group} -n {cause.items[0].namespace}`."]

@@ -72,7 +72,7 @@ def plan(
         raise click.UsageError("--cluster is read-only: add --dry-run, or reserve on a Berth server with --server")
     if strict and not files:
         raise click.UsageError("--strict needs manifests: give them with -f")
-    asked = [session.item(*each) for each in items]
+    asked = [session.item(*item) for item in items]
     application = inputs.application_of(session, files, kinds)
     if files:
         asked = single_items(application) or []
@@ -180,7 +180,7 @@ def _request(
 
 def _show(session: Session, names: list[str], results: "list[placement_pb.PlanBatchResult]", form: str) -> None:
     if form in ("json", "yaml"):
-        print_data({"results": [fields_of(each) for each in results]}, form)
+        print_data({"results": [fields_of(result) for result in results]}, form)
         return
     for name, result in zip(names, results, strict=True):
         if result.WhichOneof("result") == "failure":

@@ -59,7 +59,7 @@ def preempt(
     if form == "text":
         print_lines(answer.lines)
     elif form == "name":
-        print_lines(printable("{namespace}/{name}".format(**each)) for each in answer.data["victims"])
+        print_lines(printable("{namespace}/{name}".format(**victim)) for victim in answer.data["victims"])
     else:
         print_data(answer.data, form)
     inputs.finish(answer.verdict, answer.data, application, exit_code=exit_code, strict=strict)
@@ -90,16 +90,16 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Pr
     from berth.cli.scenario import Scenario  # noqa: PLC0415 - imports gRPC
     from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
 
-    found = single_items(application) if len(application.workloads) == 1 else None
+    items = single_items(application) if len(application.workloads) == 1 else None
 
     async def ask(client: "Client") -> "Preview":
-        if not found or needs_simulation(application):
+        if not items or needs_simulation(application):
             return simulated(await Scenario(session, application, preempt=True).ask(client, profile))
         try:
-            answer = await previewed(client, session, tree_of(found) or found[0], profile)
+            answer = await previewed(client, session, tree_of(items) or items[0], profile)
         except InvalidArgumentError as error:
             raise inputs.located(application, error) from None
         inputs.warn_of_invalid_fields(application, [answer.verdict])
         return answer
 
-    return session.about(*subjects_of(*(each.manifest for each in application.entries))).call(ask)
+    return session.about(*subjects_of(*(entry.manifest for entry in application.entries))).call(ask)

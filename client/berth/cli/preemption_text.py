@@ -62,20 +62,20 @@ def merged(answers: Iterable[pb.PreviewPreemptionResponse]) -> pb.PreviewPreempt
     """Add up the evictions of several steps of a simulation. A budget counts from the step that first breaks it."""
     total = pb.PreviewPreemptionResponse(outcome=pb.PREEMPTION_OUTCOME_FITS)
     budgets: dict[tuple[str, str], pb.BrokenBudget] = {}
-    for each in answers:
-        total.victims.extend(each.victims)
-        total.awaited.extend(each.awaited)
-        for budget in each.broken_budgets:
+    for answer in answers:
+        total.victims.extend(answer.victims)
+        total.awaited.extend(answer.awaited)
+        for budget in answer.broken_budgets:
             if (key := (budget.namespace, budget.name)) in budgets:
                 budgets[key].evictions += budget.evictions
                 total.broken_budget_count -= 1
             else:
                 total.broken_budgets.append(budget)
                 budgets[key] = total.broken_budgets[-1]
-        total.victim_count += each.victim_count
-        total.awaited_count += each.awaited_count
-        total.broken_budget_count += each.broken_budget_count
-        total.budget_violations += each.budget_violations
+        total.victim_count += answer.victim_count
+        total.awaited_count += answer.awaited_count
+        total.broken_budget_count += answer.broken_budget_count
+        total.budget_violations += answer.budget_violations
     if total.victim_count or total.awaited_count:
         total.outcome = pb.PREEMPTION_OUTCOME_EVICTS if total.victim_count else pb.PREEMPTION_OUTCOME_WAITS
         total.message = f"Preemption would make {counted(total.victim_count, 'eviction')}."
@@ -85,9 +85,9 @@ def merged(answers: Iterable[pb.PreviewPreemptionResponse]) -> pb.PreviewPreempt
 def _table(title: str, items: Sequence[pb.Victim], count: int) -> list[str]:
     if not count:
         return []
-    where = "NODE" if all(each.kind == "Pod" for each in items) else "ON"
+    where = "NODE" if all(item.kind == "Pod" for item in items) else "ON"
     head = ["NAMESPACE", "NAME", where, "PRIORITY", "OWNER", "EVICTED-WITH"]
-    rows = [[each.namespace, each.name, each.candidate, str(each.priority), each.owner, each.unit] for each in items]
+    rows = [[item.namespace, item.name, item.candidate, str(item.priority), item.owner, item.unit] for item in items]
     kept = [at for at in range(len(head)) if any(row[at] for row in rows)]
     table = Table([head[at] for at in kept], [[row[at] for at in kept] for row in rows])
     return [f"{title}:", *(f"  {line}" for line in (*(table.lines() if rows else ()), *_left_out(len(items), count)))]
@@ -113,7 +113,7 @@ def _left_out(shown: int, count: int) -> list[str]:
 def _placement(answer: pb.PreviewPreemptionResponse) -> list[str]:
     if not answer.placements:
         return []
-    where = "NODE" if all(each.kind == "Pod" for each in answer.placements) else "ON"
-    table = Table(["NAME", where], [[each.name, each.candidate] for each in answer.placements])
+    where = "NODE" if all(placement.kind == "Pod" for placement in answer.placements) else "ON"
+    table = Table(["NAME", where], [[placement.name, placement.candidate] for placement in answer.placements])
     left = [f"{counted(answer.unplaced)} would stay Pending."] if answer.unplaced else []
     return ["Placement:", *(f"  {line}" for line in (*table.lines(), *left))]

@@ -44,15 +44,15 @@ async def previewed(client: Client, session: Session, what: Preemptor, profile: 
 
 def simulated(report: "SimulationReport") -> Preview:
     """Present a simulation with preemption as one preview. `simulation` in the JSON has each workload's result."""
-    total = preemption_text.merged(each.preemption for each in report.results())
+    total = preemption_text.merged(result.preemption for result in report.results())
     if not report.answer.fits:
         total.outcome = pb.PREEMPTION_OUTCOME_UNSCHEDULABLE
     total.verdict.CopyFrom(report.verdict)
     data = _data(total) | {"simulation": report.data()}
     data["placements"] = [
-        {"workload": result.title, "candidate": each.candidate, "count": each.count}
+        {"workload": result.title, "candidate": placement.candidate, "count": placement.count}
         for result in report.results()
-        for each in result.placements
+        for placement in result.placements
     ]
     return Preview(report.lines(wide=True), data, report.verdict)
 

@@ -32,8 +32,8 @@ def _sort_maps(content: dict[str, Any], descriptor: Any) -> None:
         if nested.GetOptions().map_entry:
             content[name] = dict(sorted(value.items()))
         else:
-            for each in value if isinstance(value, list) else [value]:
-                _sort_maps(each, nested)
+            for child in value if isinstance(value, list) else [value]:
+                _sort_maps(child, nested)
 
 
 def print_data(content: Mapping[str, Any], form: str) -> None:

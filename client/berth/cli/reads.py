@@ -90,8 +90,8 @@ async def _all_verdicts(
 def _verdicts(row: "placement_pb.FilterRow") -> Iterator[tuple[str, str, str, str]]:
     if row.feasible:
         yield row.candidate.name, "fits", "", ""
-    for each in row.rejections:
-        yield row.candidate.name, each.reason, each.plugin, each.detail
+    for rejection in row.rejections:
+        yield row.candidate.name, rejection.reason, rejection.plugin, rejection.detail
 
 
 @click.command(epilog=_SCORE_EXAMPLES)
@@ -145,13 +145,13 @@ def score(
 
 def ranking(rows: Any, *, raw: bool = False) -> Table:
     """Build a table with each plugin's weighted score for each candidate. `raw` adds the raw scores."""
-    plugins = list(dict.fromkeys(each.plugin for row in rows for each in row.scores))
+    plugins = list(dict.fromkeys(result.plugin for row in rows for result in row.scores))
 
     def cell(row: "pb.ScoredCandidate", plugin: str) -> str:
-        found = next((each for each in row.scores if each.plugin == plugin), None)
-        if found is None:
+        of_plugin = next((result for result in row.scores if result.plugin == plugin), None)
+        if of_plugin is None:
             return ""
-        return f"{found.weighted} ({found.raw})" if raw else str(found.weighted)
+        return f"{of_plugin.weighted} ({of_plugin.raw})" if raw else str(of_plugin.weighted)
 
     def verdict(row: "pb.ScoredCandidate") -> str:
         if not row.HasField("rejection"):

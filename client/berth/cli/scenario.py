@@ -55,17 +55,17 @@ class Scenario:
             raise click.UsageError("give --count or --copies, not both")
         if self.update and (self.count or self.copies or self.preempt):
             raise click.UsageError("--update cannot be used with --count, --copies or --preempt")
-        if self.count and (title := next((each.title for each in workloads if each.translated), "")):
+        if self.count and (title := next((workload.title for workload in workloads if workload.translated), "")):
             if self.names or len(workloads) > 1:
                 raise click.UsageError(f"--count cannot copy {title} separately; use --copies for the whole input")
             return replace(self, count=None, copies=self.count).run(profile)
-        automatic = sum(not each.count for each in self.add)
+        automatic = sum(not addition.count for addition in self.add)
         if automatic > 1 or (automatic and "max" in (self.count, self.copies)):
             raise click.UsageError("--add: give `auto` once, and not together with `max`")
-        for origin in (each.origin for each in self.application.entries if self.copies and each.origin.exclusive):
+        for origin in (entry.origin for entry in self.application.entries if self.copies and entry.origin.exclusive):
             origin.caveats.append("the exclusive topology between copies, which may share a domain")
-        manifests = [each.manifest for each in self.application.entries]
-        drained = ["Pod" if each.is_node else "Run" for each in self.drain]
+        manifests = [entry.manifest for entry in self.application.entries]
+        drained = ["Pod" if drained.is_node else "Run" for drained in self.drain]
         session = self.session.about(*subjects_of(*self.names, *manifests), *drained)
         return session.call(lambda client: self.ask(client, profile))
 
@@ -73,10 +73,10 @@ class Scenario:
         """Like `run`, with an open client and valid arguments."""
         application = self.application
         try:
-            if all(each.count for each in self.add):
+            if all(addition.count for addition in self.add):
                 report = await self._once(client, profile, 0)
             else:
-                room = _MAX_ADDED - sum(each.count for each in self.add)
+                room = _MAX_ADDED - sum(addition.count for addition in self.add)
                 report = await _fewest(lambda added: self._once(client, profile, added), room, int(self.copies or 1))
         except InvalidArgumentError as error:
             loose = application.without_gangs() if is_not_watched(error) else application
@@ -121,7 +121,7 @@ class Scenario:
         application = self.application
         # If no existing object is named, `--add pods=2` adds Runtime Pods to the namespace of the first manifest.
         first = application.entries[0].origin if application.entries and not self.names else self.session.settings
-        named = [whatif.step(await self._named(client, each), self.count) for each in self.names]
+        named = [whatif.step(await self._named(client, name), self.count) for name in self.names]
         answer = await client.simulate(
             *named,
             *application.steps(self.count),
@@ -150,14 +150,19 @@ class Scenario:
             return whatif.node(spec.name) if spec.is_node else whatif.runtime_pod(spec.name, namespace=namespace)
 
         gone = [
-            key(each) if isinstance(each, CandidateSpec) else await self._named(client, each) for each in self.without
+            key(named) if isinstance(named, CandidateSpec) else await self._named(client, named)
+            for named in self.without
         ]
         return [
-            *(whatif.add(key(each), each.count, each.capacity) for each in self.add if each.count),
-            *(whatif.add(key(each), automatic, each.capacity) for each in self.add if automatic and not each.count),
-            *(whatif.resize(key(each), each.capacity) for each in self.resize),
-            *(whatif.cordon(key(each)) for each in self.cordon),
-            *(whatif.drain(key(each)) for each in self.drain),
+            *(whatif.add(key(addition), addition.count, addition.capacity) for addition in self.add if addition.count),
+            *(
+                whatif.add(key(addition), automatic, addition.capacity)
+                for addition in self.add
+                if automatic and not addition.count
+            ),
+            *(whatif.resize(key(resized), resized.capacity) for resized in self.resize),
+            *(whatif.cordon(key(cordoned)) for cordoned in self.cordon),
+            *(whatif.drain(key(drained)) for drained in self.drain),
             *map(whatif.without, gone),
         ]
 
@@ -176,10 +181,10 @@ async def _fewest(attempt: Callable[[int], Awaitable[SimulationReport]], room: i
     if best.answer.fits:
         return replace(best, conclusion="nothing needs to be added")
     # More than one candidate for each Pod or Run cannot help.
-    most = max(min(room, copies * sum(each.items_requested for each in best.results())), 1)
+    most = max(min(room, copies * sum(result.items_requested for result in best.results())), 1)
     low = high = 0
     while not best.answer.fits:
-        if any(each.reason == LIMIT_REACHED for each in best.results()):
+        if any(result.reason == LIMIT_REACHED for result in best.results()):
             return replace(best, conclusion=f"the search reached a limit after adding {high}")
         if high == most:
             return replace(best, conclusion=f"adding {high} like {best.answer.added[-1].like} is not enough")

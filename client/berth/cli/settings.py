@@ -53,17 +53,17 @@ def settings_from(environment: Mapping[str, str], given: Mapping[str, str | None
     """
     path = config_path(environment)
     context = context or environment.get("BERTH_CONTEXT")
-    found = _of_file(path, context, required="BERTH_CONFIG" in environment)
+    resolved = _of_file(path, context, required="BERTH_CONFIG" in environment)
     for name in (field.name for field in fields(Settings)):
         value = given.get(name) or environment.get(f"BERTH_{name.upper()}")
         if value:
-            found = replace(found, **{name: value})
-    if bool(found.cert_file) != bool(found.key_file):
-        missing = "key-file" if found.cert_file else "cert-file"
+            resolved = replace(resolved, **{name: value})
+    if bool(resolved.cert_file) != bool(resolved.key_file):
+        missing = "key-file" if resolved.cert_file else "cert-file"
         raise CliError(f"{missing}: a certificate and its key go together; set both or neither")
-    if (found.cert_file or found.token_file) and not found.ca_file:
+    if (resolved.cert_file or resolved.token_file) and not resolved.ca_file:
         raise CliError("ca-file: client certificates and tokens need TLS; set the CA file of the server")
-    return found
+    return resolved
 
 
 def names_server(environment: Mapping[str, str], context: str | None) -> bool:

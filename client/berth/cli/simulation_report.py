@@ -50,7 +50,7 @@ class SimulationReport:
     def _with_failing_sets(self) -> Iterator[tuple[pb.SimulationResult, list[pb.SimulationResult]]]:
         """Yield each of `results`, with a result for each of its Pod sets that does not fit."""
         workloads, left = self.application.workloads, iter(self.answer.results)
-        named = islice(left, len(self.answer.results) - sum(len(each.parts) for each in workloads))
+        named = islice(left, len(self.answer.results) - sum(len(workload.parts) for workload in workloads))
         yield from ((result, []) for result in named)
         for workload in workloads:
             steps = list(islice(left, len(workload.parts)))
@@ -78,29 +78,33 @@ class SimulationReport:
         """
         results = self.results()
         workloads = [
-            {"title": each.title, "fits": each.fits, "itemsRequested": each.items_requested}
-            | {"itemsPlaced": each.items_placed}
-            | ({"caveats": found} if (found := _caveats(each)) else {})
-            | ({"rolloutCompletes": each.rollout.completes} if each.HasField("rollout") else {})
+            {"title": result.title, "fits": result.fits, "itemsRequested": result.items_requested}
+            | {"itemsPlaced": result.items_placed}
+            | ({"caveats": caveats} if (caveats := _caveats(result)) else {})
+            | ({"rolloutCompletes": result.rollout.completes} if result.HasField("rollout") else {})
             | ({"failingPodSets": [_pod_set_data(pod_set) for pod_set in failing]} if failing else {})
-            for each, failing in self._with_failing_sets()
+            for result, failing in self._with_failing_sets()
         ]
-        names = [dict(zip(("kind", "namespace", "name"), each.name, strict=True)) for each in self.application.left_out]
+        names = [
+            dict(zip(("kind", "namespace", "name"), skipped.name, strict=True)) for skipped in self.application.left_out
+        ]
         left_out = {"leftOut": names} if names else {}
         return {**fields_of(self.answer), "workloads": workloads, **left_out, "verdict": self._last_line(results)}
 
     def lines(self, *, wide: bool = False, remedies: bool = False) -> list[str]:
         """Return the details of each workload, a table if there are several, and the verdict."""
-        results, found = self.results(), ["The last copy that was tried:"] if self.copies else []
-        found += [f"{each.title}: {each.message}" for each in self.answer.refused]
+        results, heading = self.results(), ["The last copy that was tried:"] if self.copies else []
+        heading += [f"{refusal.title}: {refusal.message}" for refusal in self.answer.refused]
         for lines in self.details(wide=wide, remedies=remedies):
-            found += lines
-        found += ["{} {}/{}: left out, and may create Pods".format(*each.name) for each in self.application.left_out]
-        found += self.remedies()
+            heading += lines
+        heading += [
+            "{} {}/{}: left out, and may create Pods".format(*skipped.name) for skipped in self.application.left_out
+        ]
+        heading += self.remedies()
         if not self.counting:
-            found += ["", *_table(results), ""] if len(results) > 1 else []
-            found.append(self._last_line(results))
-        return list(map(printable, found))
+            heading += ["", *_table(results), ""] if len(results) > 1 else []
+            heading.append(self._last_line(results))
+        return list(map(printable, heading))
 
     def remedies(self) -> list[str]:
         """Return the lines about the changes with which everything would fit."""
@@ -113,26 +117,29 @@ class SimulationReport:
 
     def _last_line(self, results: Sequence[pb.SimulationResult]) -> str:
         if self.copies:
-            least = "at least " if any(each.reason == simulation_text.LIMIT_REACHED for each in results) else ""
+            least = "at least " if any(result.reason == simulation_text.LIMIT_REACHED for result in results) else ""
             line = f"{least}{self.answer.copies} whole {'copy fits' if self.answer.copies == 1 else 'copies fit'}"
         else:
-            placed, wanted = sum(each.items_placed for each in results), sum(each.items_requested for each in results)
-            nouns = sorted({"Run" if is_runs(each) else "Pod" for each in results}) or ["Pod"]
-            noun = " and ".join(each + "s" * (wanted != 1) for each in nouns)
+            placed, wanted = (
+                sum(result.items_placed for result in results),
+                sum(result.items_requested for result in results),
+            )
+            nouns = sorted({"Run" if is_runs(result) else "Pod" for result in results}) or ["Pod"]
+            noun = " and ".join(noun + "s" * (wanted != 1) for noun in nouns)
             workloads = f"{group_text.counted(len(results), 'workload')} {'fits' if len(results) == 1 else 'fit'}"
-            line = f"{sum(each.fits for each in results)} of {workloads}"
+            line = f"{sum(result.fits for result in results)} of {workloads}"
             line += "" if self.counting else f" ({placed} of {wanted} {noun})"
-        if self.preempts and (victims := sum(each.preemption.victim_count for each in results)):
+        if self.preempts and (victims := sum(result.preemption.victim_count for result in results)):
             line += f", after {group_text.counted(victims, 'eviction')}"
         if stuck := sum(map(simulation_text.is_stuck, results)):
             line += f", but {group_text.counted(stuck, 'rollout')} would get stuck"
-        if uncertain := sum(bool(_caveats(each)) for each in results):
+        if uncertain := sum(bool(_caveats(result)) for result in results):
             line += f", {uncertain} with caveats"
         if refused := len(self.answer.refused):
             line += f", {group_text.counted(refused, 'object')} refused"
         if left_out := len(self.application.left_out):
             line += f", {group_text.counted(left_out, 'object')} left out"
-        if self.adds and (existing := sum(each.existing for each in results)):
+        if self.adds and (existing := sum(result.existing for result in results)):
             running = f"{group_text.counted(existing, 'Pod')} that already run{'s' * (existing == 1)}"
             line += f"; counted in addition to {running}, see simulate --update"
         return f"{line}; {self.conclusion}" if self.conclusion else line
@@ -141,23 +148,23 @@ class SimulationReport:
 def _merged(workload: Workload, results: Sequence[pb.SimulationResult]) -> pb.SimulationResult:
     """Add up the steps of a workload. The explanation is that of the first step that does not fit."""
     merged = pb.SimulationResult()
-    merged.CopyFrom(next((each for each in results if not each.fits), results[0]))
+    merged.CopyFrom(next((result for result in results if not result.fits), results[0]))
     if workload.name is not None:
         merged.title = workload.title
         merged.kind, merged.namespace, merged.name = workload.name
     if len(results) > 1:
-        merged.requested = merged.items_requested = min(sum(each.items_requested for each in results), 2**31 - 1)
-        merged.existing = sum(each.existing for each in results)
-        merged.placed = merged.items_placed = sum(each.items_placed for each in results)
+        merged.requested = merged.items_requested = min(sum(result.items_requested for result in results), 2**31 - 1)
+        merged.existing = sum(result.existing for result in results)
+        merged.placed = merged.items_placed = sum(result.items_placed for result in results)
         places = Counter[str]()
-        for each in results:
-            places.update({place.candidate: place.count for place in each.placements})
+        for result in results:
+            places.update({place.candidate: place.count for place in result.placements})
         del merged.placements[:]
         merged.placements.extend(pb.CandidateCount(candidate=name, count=n) for name, n in sorted(places.items()))
-        _merge_preemptions(merged, [each.preemption for each in results])
+        _merge_preemptions(merged, [result.preemption for result in results])
     shown = _caveats(merged)
-    others = dict.fromkeys([*workload.caveats, *(caveat for each in results for caveat in _caveats(each))])
-    merged.caveats.extend(each for each in others if each not in shown)
+    others = dict.fromkeys([*workload.caveats, *(caveat for result in results for caveat in _caveats(result))])
+    merged.caveats.extend(caveat for caveat in others if caveat not in shown)
     return merged
 
 
@@ -181,7 +188,7 @@ def _pod_set_data(result: pb.SimulationResult) -> dict[str, str]:
 
 
 def _merge_preemptions(into: pb.SimulationResult, previews: Sequence[PreviewPreemptionResponse]) -> None:
-    relevant = [each for each in previews if each.victim_count or each.awaited_count]
+    relevant = [preview for preview in previews if preview.victim_count or preview.awaited_count]
     if len(relevant) == 1:
         into.preemption.CopyFrom(relevant[0])
     elif relevant:
@@ -189,17 +196,20 @@ def _merge_preemptions(into: pb.SimulationResult, previews: Sequence[PreviewPree
 
 
 def _caveats(result: pb.SimulationResult) -> list[str]:
-    members = (each for member in group_text.members_of(result.group) for each in member.caveats)
+    members = (caveat for member in group_text.members_of(result.group) for caveat in member.caveats)
     return list(dict.fromkeys([*result.caveats, *result.diagnosis.caveats, *members]))
 
 
 def is_runs(result: pb.SimulationResult) -> bool:
     """Whether the result is about Runs, and not about Pods."""
-    return result.kind == "Run" or any(each.kind == "Run" for each in group_text.members_of(result.group))
+    return result.kind == "Run" or any(member.kind == "Run" for member in group_text.members_of(result.group))
 
 
 def _table(results: Sequence[pb.SimulationResult]) -> Iterator[str]:
-    rows = [[*_kind_and_name(each), f"{each.items_placed}/{each.items_requested}", _fits(each)] for each in results]
+    rows = [
+        [*_kind_and_name(result), f"{result.items_placed}/{result.items_requested}", _fits(result)]
+        for result in results
+    ]
     return Table(["KIND", "NAME", "PLACED", "FITS"], rows).lines()
 
 

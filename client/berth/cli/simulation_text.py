@@ -65,7 +65,10 @@ def _verdict(result: pb.SimulationResult) -> str:
 def _details(result: pb.SimulationResult, *, wide: bool) -> Iterator[str]:
     if result.placements:
         shown = result.placements[: None if wide else MOST_CANDIDATES]
-        names = ", ".join(f"{each.candidate} ({each.count})" if each.count > 1 else each.candidate for each in shown)
+        names = ", ".join(
+            f"{placement.candidate} ({placement.count})" if placement.count > 1 else placement.candidate
+            for placement in shown
+        )
         hidden = len(result.placements) - len(shown)
         yield Line(f"on {names} and {hidden} more", hint="; see -o wide") if hidden else f"on {names}"
     if result.group.HasField("root") and group_text.is_blocked(result.group):

@@ -72,10 +72,10 @@ class _Sampler:
         frame, namespace = Frame(await client.server_info(), self._namespace), self._namespace
         if "Run" in listed_kinds(frame.info):
             with optional(frame.notes, "Runtime Pods"):
-                frame.candidates += [each async for each in listing.candidates(client, namespace=namespace)]
+                frame.candidates += [row async for row in listing.candidates(client, namespace=namespace)]
         if "pods" in frame.info.counts:
             with optional(frame.notes, "Nodes"):
-                frame.candidates += [each async for each in listing.candidates(client, kind="Pod")]
+                frame.candidates += [row async for row in listing.candidates(client, kind="Pod")]
         else:
             frame.notes.append("Not shown: Pods and Nodes, which this server does not watch.")
         with optional(frame.notes, "the queue"):

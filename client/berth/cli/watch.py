@@ -37,14 +37,14 @@ def _detail(row: "pb.Decision", _now: object) -> str:
     placements = row.placements or row.nominations
     if not placements:
         return row.diagnosis.message
-    names = sorted({each.candidate.name for each in placements})
+    names = sorted({placement.candidate.name for placement in placements})
     where = f"on {_some(names, len(names))}"
     where = where if len(placements) == 1 else f"{len(placements)} members {where}"
     if not row.nominations:
         return where
     if not row.victim_count:
         return f"{where}, after terminating Pods have gone"
-    victims = [f"{each.namespace}/{each.name}" for each in row.victims]
+    victims = [f"{victim.namespace}/{victim.name}" for victim in row.victims]
     return (
         f"{where}; evicts {_some(victims, row.victim_count) if victims else f'{row.victim_count} in other namespaces'}"
     )

@@ -145,8 +145,8 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
     from berth.errors import InvalidArgumentError  # noqa: PLC0415 - imports gRPC
     from berth.v1.resources_pb2 import VERDICT_CODE_REFUSED, VERDICT_CODE_UNSCHEDULABLE  # noqa: PLC0415 - imports protobuf
 
-    found = single_items(application) if len(application.workloads) == 1 else None
-    single = (tree_of(found) or found[0]) if found else None
+    items = single_items(application) if len(application.workloads) == 1 else None
+    single = (tree_of(items) or items[0]) if items else None
 
     async def ask(client: "Client") -> Explanation:
         first = None
@@ -175,4 +175,4 @@ def _of_files(session: Session, application: "Application", profile: str) -> "Ex
             of_first["wouldFitIf"] = [text for result in report.answer.results[:1] for text in result.would_fit_if]
         return Explanation(report.lines(remedies=True), data | of_first, report.verdict)
 
-    return session.about(*subjects_of(*(each.manifest for each in application.entries))).call(ask)
+    return session.about(*subjects_of(*(entry.manifest for entry in application.entries))).call(ask)

@@ -130,31 +130,31 @@ def _show(findings: Iterable[Finding], summary: Summary, output: Format) -> int:
 
     def noted() -> Iterator[Finding]:
         nonlocal code
-        for each in findings:
-            if each.severity == "error":
-                code = max(code, 2 if each.unreadable else 1)
-            yield each
+        for finding in findings:
+            if finding.severity == "error":
+                code = max(code, 2 if finding.unreadable else 1)
+            yield finding
 
     if output == "json":
         for text in json_report(noted(), summary):
             click.echo(text)
         return code
     colour = "NO_COLOR" not in os.environ
-    for each in noted():
+    for note in noted():
         if output == "github":
-            click.echo(line_for_github(each))
+            click.echo(line_for_github(note))
             continue
-        warning = each.severity == "warning"
+        warning = note.severity == "warning"
         stream = sys.stderr if warning else sys.stdout
-        click.echo(line_of_text(each, colour=colour and stream.isatty()), err=warning)
+        click.echo(line_of_text(note, colour=colour and stream.isatty()), err=warning)
     click.echo(str(summary), err=True)
     return code
 
 
 def _rules(name: str, skip: Iterable[str], release: Release) -> Rules:
-    for each in skip:
-        if getattr(release.rules, each):
-            raise click.UsageError(f"--skip: servers of Kubernetes {release.name} always check {each}")
+    for rule in skip:
+        if getattr(release.rules, rule):
+            raise click.UsageError(f"--skip: servers of Kubernetes {release.name} always check {rule}")
     return replace(rules_of(name), **dict.fromkeys(skip, False))
 
 

@@ -99,7 +99,7 @@ class InspectionCalls(Transport):
             preempt=preempt,
             remedies=remedies,
             update=update,
-            objects=[to_item(each).manifest for each in (*objects, *applied)],
+            objects=[to_item(item).manifest for item in (*objects, *applied)],
             read=read_options(profile, max_view_age, any_replica=any_replica),
         )
         answer: simulation_pb.SimulateResponse = await self._call(lambda to: to.inspection.Simulate, request)
@@ -275,15 +275,17 @@ def _flattened(
     steps: list[simulation_pb.SimulationStep] = []
     objects: list[Mapping[str, Any]] = []
     caveats: list[list[str]] = []
-    for each in given:
-        if isinstance(each, Iterable) and not isinstance(each, str | Mapping):
+    for entry in given:
+        if isinstance(entry, Iterable) and not isinstance(entry, str | Mapping):
             from berth.application import of_manifests  # noqa: PLC0415 - imports yaml, which is optional
 
-            found = of_manifests(each)
-            steps += found.steps()
-            objects += found.objects
-            caveats += [[*workload.caveats, *found.warnings] for workload in found.workloads for _ in workload.parts]
+            converted = of_manifests(entry)
+            steps += converted.steps()
+            objects += converted.objects
+            caveats += [
+                [*workload.caveats, *converted.warnings] for workload in converted.workloads for _ in workload.parts
+            ]
         else:
-            steps.append(each if isinstance(each, simulation_pb.SimulationStep) else whatif.step(each))
+            steps.append(entry if isinstance(entry, simulation_pb.SimulationStep) else whatif.step(entry))
             caveats.append([])
     return steps, objects, caveats

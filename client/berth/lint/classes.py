@@ -23,28 +23,28 @@ class Classes:
         for body in bodies:
             try:
                 part = {name: value for name, value in body.items() if name not in ("apiVersion", "kind")}
-                found = read_part(PriorityClass, part, unknown="drop")
+                priority_class = read_part(PriorityClass, part, unknown="drop")
             except DecodeError:
                 continue  # reported when the class itself is reviewed
-            self._by_name.setdefault(found.name, found)
-        self._defaults = [each for each in self._by_name.values() if each.global_default]
+            self._by_name.setdefault(priority_class.name, priority_class)
+        self._defaults = [priority_class for priority_class in self._by_name.values() if priority_class.global_default]
 
     def concerning(self, body: dict[str, Any]) -> tuple[list[PriorityClass], list[str]]:
         """Return the classes needed to review an object, and the names of those that are not in the input."""
         spec = body.get("spec")
         if not isinstance(spec, dict):
             return self._defaults, []
-        found, missing = list(self._defaults), []
+        defaults, missing = list(self._defaults), []
         for part in _parts(spec):
             name = part.get("priorityClassName")
             if not isinstance(name, str) or not name or name in _SYSTEM:
                 continue
             if name in self._by_name:
-                found.append(self._by_name[name])
+                defaults.append(self._by_name[name])
             elif name not in missing:
                 missing.append(name)
-                found.append(_assumed(name, part))
-        return found, missing
+                defaults.append(_assumed(name, part))
+        return defaults, missing
 
 
 def _assumed(name: str, part: dict[str, Any]) -> PriorityClass:
@@ -65,4 +65,4 @@ def _parts(spec: dict[str, Any]) -> Iterable[dict[str, Any]]:
         for field in ("podGroupTemplates", "compositePodGroupTemplates"):
             templates = part.get(field)
             if isinstance(templates, list):
-                pending += [each for each in templates if isinstance(each, dict)]
+                pending += [template for template in templates if isinstance(template, dict)]

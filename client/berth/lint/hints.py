@@ -10,7 +10,11 @@ from berth.workload.codec import field_names
 
 _PART: Final = re.compile(r"\[([^\]]*)\]|([^.\[\]]+)")
 _KNOWN: Final = frozenset[str]().union(
-    *(field_names(each) for each in vars(models).values() if isinstance(each, type) and issubclass(each, models.Model))
+    *(
+        field_names(model)
+        for model in vars(models).values()
+        if isinstance(model, type) and issubclass(model, models.Model)
+    )
 )
 _UNIONS: Final = {
     "basic": "`{basic: {}}`",
@@ -55,9 +59,9 @@ def instead(field: str, body: dict[str, Any]) -> str:
     if isinstance(value, str) and name in ("schedulingPolicy", "disruptionMode") and value.lower() in _UNIONS:
         return f"; write {_UNIONS[value.lower()]}"
     if isinstance(value, dict) and name in ("schedulingPolicy", "disruptionMode"):
-        empty = [each for each in value if value[each] is None and each in ("basic", "single", "all")]
+        empty = [key for key in value if value[key] is None and key in ("basic", "single", "all")]
         if empty:
-            return "; " + " or ".join(f"write `{each}: {{}}`" for each in empty)
+            return "; " + " or ".join(f"write `{key}: {{}}`" for key in empty)
     return ""
 
 

@@ -86,7 +86,7 @@ def _group(one: Object, by_key: dict[Key, Object]) -> Iterator[Found]:
         yield _found(one, "spec.workloadRef.workloadName", f"Workload {name} is not in the input", "warning")
         return
     field = "podGroupTemplates" if one.kind == "PodGroup" else "compositePodGroupTemplates"
-    templates = {_at(each, "name"): each for each in _templates(_at(workload.body, "spec"), field)}
+    templates = {_at(template, "name"): template for template in _templates(_at(workload.body, "spec"), field)}
     if template not in templates:
         yield _found(
             one, "spec.workloadRef.templateName", f"Workload {name} has no template {template} for a {one.kind}"
@@ -101,7 +101,7 @@ def _differing(spec: Any, template: Any) -> Iterator[str]:
     if isinstance(ours, dict) and isinstance(theirs, dict) and ours.keys() != theirs.keys():
         yield "schedulingPolicy"
     # Compare only the fields that the template sets, so that defaults do not count as differences.
-    yield from (each for each in _COPIED if _at(template, each) and _at(spec, each) != _at(template, each))
+    yield from (name for name in _COPIED if _at(template, name) and _at(spec, name) != _at(template, name))
 
 
 def _templates(spec: Any, field: str) -> Iterator[Any]:

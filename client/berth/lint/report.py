@@ -35,14 +35,14 @@ def json_report(findings: Iterable[Finding], summary: Summary) -> Iterator[str]:
     """Yield one JSON object with `findings` and `summary`. The summary is read after the findings are consumed."""
     shown: list[dict[str, Any]] = [
         {
-            "file": each.source,
-            "line": each.line,
-            "object": each.label,
-            "field": each.field,
-            "severity": each.severity,
-            "message": each.message,
+            "file": finding.source,
+            "line": finding.line,
+            "object": finding.label,
+            "field": finding.field,
+            "severity": finding.severity,
+            "message": finding.message,
         }
-        for each in findings
+        for finding in findings
     ]
     counts = {
         "objects": summary.objects,
@@ -55,4 +55,4 @@ def json_report(findings: Iterable[Finding], summary: Summary) -> Iterator[str]:
 
 
 def _escaped(text: str, escapes: dict[str, str]) -> str:
-    return "".join(escapes.get(each, each) for each in text)
+    return "".join(escapes.get(char, char) for char in text)

@@ -24,23 +24,23 @@ def lint(
         summary: Updated with each object's result. It is complete once the iterator is exhausted.
         strict: Report an object without rules as an error instead of skipping it.
     """
-    found: list[Object] = []
-    for each in documents:
-        if isinstance(each, Fault):
+    parsed: list[Object] = []
+    for document in documents:
+        if isinstance(document, Fault):
             summary.unreadable += 1
-            yield Finding(each.source, each.line, "", "", each.problem, unreadable=True)
+            yield Finding(document.source, document.line, "", "", document.problem, unreadable=True)
         else:
-            found += objects(each)
-    if not found and not summary.unreadable:
+            parsed += objects(document)
+    if not parsed and not summary.unreadable:
         yield Finding("input", 0, "", "", "contains no objects", unreadable=True)
-    classes = Classes(one.body for one in found if one.kind == "PriorityClass" and isinstance(one.body, dict))
+    classes = Classes(one.body for one in parsed if one.kind == "PriorityClass" and isinstance(one.body, dict))
     related: dict[int, list[Finding]] = {}
-    for one, about in cross_checks(found):
+    for one, about in cross_checks(parsed):
         related.setdefault(id(one), []).append(about)
-    for one in found:
+    for one in parsed:
         identity = _identity(one, target)
         findings = [*_judged(one, identity, classes, target, strict=strict), *related.get(id(one), ())]
-        if findings and any(each.severity == "error" for each in findings):
+        if findings and any(problem.severity == "error" for problem in findings):
             summary.refused += 1
         elif isinstance(identity, Identity) and not identity.known:
             summary.skipped[identity.kind] += 1

@@ -35,5 +35,5 @@ def distance(word: str, other: str) -> int:
 def nearest(word: str, words: Iterable[str]) -> str | None:
     """Return the closest of `words` within two edits (one for a word of up to four letters), or None."""
     reach = 2 if len(word) > 4 else 1
-    found = min(((distance(word, each), each) for each in words), default=(_FAR, ""))
-    return found[1] if found[0] <= reach else None
+    closest = min(((distance(word, known), known) for known in words), default=(_FAR, ""))
+    return closest[1] if closest[0] <= reach else None

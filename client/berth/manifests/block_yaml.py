@@ -36,12 +36,12 @@ class UnusualError(Exception):
 
 @lru_cache(maxsize=2**14)
 def _parsed(line: str) -> _Line:
-    if (found := _LINE.fullmatch(line)) is None:
-        found = _LINE.match(line)
-        assert found is not None
-        spaces, dash, key, plain, double, single, empty, other = *found.groups()[:3], None, None, None, None, "?"
+    if (match := _LINE.fullmatch(line)) is None:
+        match = _LINE.match(line)
+        assert match is not None
+        spaces, dash, key, plain, double, single, empty, other = *match.groups()[:3], None, None, None, None, "?"
     else:
-        spaces, dash, key, plain, double, single, empty, other = found.groups()
+        spaces, dash, key, plain, double, single, empty, other = match.groups()
     if not (key or dash) or len(spaces) > _MOST_INDENT:
         raise UnusualError
     if key is not None and (len(key) > _LONGEST_KEY or resolve(key) != key):
@@ -113,11 +113,11 @@ def _read(lines: list[str], aliases: Aliases | None, *, ends_line: bool) -> Any:
 
 def _complex(lines: list[str], aliases: Aliases | None, *, ends_line: bool, is_keyed: bool) -> Any:
     """Return the value of one entry with the full parser."""
-    found = yaml_value("\n".join(lines) + "\n" * ends_line, aliases)
-    if isinstance(found, list) and len(found) == 1:
+    parsed = yaml_value("\n".join(lines) + "\n" * ends_line, aliases)
+    if isinstance(parsed, list) and len(parsed) == 1:
         if not is_keyed:
-            return found[0]
-        found = found[0]
-    if not (is_keyed and isinstance(found, dict) and len(found) == 1):
+            return parsed[0]
+        parsed = parsed[0]
+    if not (is_keyed and isinstance(parsed, dict) and len(parsed) == 1):
         raise UnusualError
-    return next(iter(found.values()))
+    return next(iter(parsed.values()))

@@ -127,7 +127,7 @@ def _values(chunk: str, aliases: Aliases, *, json_only: bool, unique_keys: bool)
         return
     if bare[0] in "{[" or json_only:
         try:
-            found = json_values(chunk, unique_keys=unique_keys)
+            values = json_values(chunk, unique_keys=unique_keys)
         except NotJsonError:
             if json_only:
                 raise
@@ -135,9 +135,9 @@ def _values(chunk: str, aliases: Aliases, *, json_only: bool, unique_keys: bool)
             yaml_value(chunk.replace("\t", " "))  # the YAML parser reads JSON too, and reports both lines
             raise
         else:
-            ends = [*(start for start, _ in found[1:]), len(chunk)]
+            ends = [*(start for start, _ in values[1:]), len(chunk)]
             line = last = 0
-            for (start, value), end in zip(found, ends, strict=True):
+            for (start, value), end in zip(values, ends, strict=True):
                 line += chunk.count("\n", last, start)
                 last = start
                 yield line, value, chunk[start:end]

@@ -32,17 +32,17 @@ def half_of_a_pair(value: Any) -> str | None:
     """Return the path of a string or key that has a lone surrogate, or None. UTF-8 cannot encode such a string."""
     pending: list[tuple[str, Any]] = [("", value)]
     while pending:
-        path, each = pending.pop()
-        match each:
-            case str() if _HALF.search(each):
+        path, node = pending.pop()
+        match node:
+            case str() if _HALF.search(node):
                 return path or "the value"
             case dict():
-                for key, member in each.items():
+                for key, member in node.items():
                     if isinstance(key, str) and _HALF.search(key):
                         return f"{path}[{ascii(key)[1:-1]}]"
                     pending.append((f"{path}.{key}" if path else str(key), member))
             case list() | tuple():
-                pending += ((f"{path}[{index}]", member) for index, member in enumerate(each))
+                pending += ((f"{path}[{index}]", member) for index, member in enumerate(node))
     return None
 
 
@@ -52,8 +52,8 @@ def is_deeper(value: Any, levels: int) -> bool:
     for _ in range(levels):
         level = [
             child
-            for each in level
-            for child in (each.values() if type(each) is dict else each)
+            for node in level
+            for child in (node.values() if type(node) is dict else node)
             if type(child) in _CONTAINERS
         ]
         if not level:

@@ -33,4 +33,4 @@ def shown(text: str) -> str:
     """Escape control characters, newlines and lone surrogates, so that the text prints safely on one line."""
     if text.isprintable():
         return text
-    return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)

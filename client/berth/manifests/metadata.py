@@ -10,15 +10,15 @@ def with_texts(metadata: dict[str, Any]) -> dict[str, Any]:
     """Return the metadata with each null label or annotation replaced by "". The input is not modified."""
     changed: dict[str, Any] = {}
     for name in _MAPS:
-        found = metadata.get(name)
-        if isinstance(found, dict) and None in found.values():
-            changed[name] = {key: "" if value is None else value for key, value in found.items()}
+        given = metadata.get(name)
+        if isinstance(given, dict) and None in given.values():
+            changed[name] = {key: "" if value is None else value for key, value in given.items()}
     return {**metadata, **changed} if changed else metadata
 
 
 def no_texts(metadata: dict[str, Any]) -> Iterator[tuple[str, Any]]:
     """Yield the path, such as `labels[version]`, and the value of each label or annotation that is not a string."""
     for name in _MAPS:
-        found = metadata.get(name)
-        if isinstance(found, dict):
-            yield from ((f"{name}[{key}]", value) for key, value in found.items() if not isinstance(value, str | None))
+        given = metadata.get(name)
+        if isinstance(given, dict):
+            yield from ((f"{name}[{key}]", value) for key, value in given.items() if not isinstance(value, str | None))

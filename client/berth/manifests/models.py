@@ -52,25 +52,25 @@ def is_snake_case(manifest: Mapping[str, Any]) -> bool:
 def _plain(value: Any) -> Any:
     match value:
         case Mapping():
-            return {key: _plain(each) for key, each in value.items()}
+            return {key: _plain(child) for key, child in value.items()}
         case list() | tuple():
-            return [_plain(each) for each in value]
+            return [_plain(child) for child in value]
         case datetime():
             return (value.astimezone(UTC) if value.tzinfo else value).replace(tzinfo=None).isoformat() + "Z"
         case date():
             return value.isoformat()
     if (names := getattr(value, "attribute_map", None)) is not None:
-        return {key: _plain(each) for name, key in names.items() if (each := getattr(value, name)) is not None}
+        return {key: _plain(field) for name, key in names.items() if (field := getattr(value, name)) is not None}
     return value
 
 
 def _camel(value: Any) -> Any:
     if isinstance(value, list):
-        return [_camel(each) for each in value]
+        return [_camel(child) for child in value]
     if not isinstance(value, dict):
         return value
-    named = ((field_name(key), each) for key, each in value.items() if each is not None)
-    return {key: each if _has_free_keys(key, each) else _camel(each) for key, each in named}
+    named = ((field_name(key), child) for key, child in value.items() if child is not None)
+    return {key: child if _has_free_keys(key, child) else _camel(child) for key, child in named}
 
 
 def _has_free_keys(field: str, value: Any) -> bool:
@@ -78,12 +78,12 @@ def _has_free_keys(field: str, value: Any) -> bool:
     return (
         isinstance(value, dict)
         and (field in _FREE_KEYS or field == "selector")
-        and all(isinstance(each, str | int | float) for each in value.values())
+        and all(isinstance(child, str | int | float) for child in value.values())
     )
 
 
 def field_name(attribute: str) -> str:
     """Return the API's name for an attribute of a model: `hostIP` for `host_ip`."""
     first, *others = attribute.lstrip("_").split("_")
-    rest = "".join(each[:1].upper() + each[1:] for each in others)
+    rest = "".join(word[:1].upper() + word[1:] for word in others)
     return first + _ACRONYMS.sub(lambda word: word[0].upper(), rest)

@@ -43,7 +43,7 @@ class Object(Struct, frozen=True):
     @property
     def label(self) -> str:
         """A label for messages: `Kind/name`. An object without a name is identified by its position in the source."""
-        place = f"#{self.document.number}" + "".join(f"[{each}]" for each in self.path if isinstance(each, int))
+        place = f"#{self.document.number}" + "".join(f"[{step}]" for step in self.path if isinstance(step, int))
         return shown(f"{self.kind}/{self.name or place}") if self.kind else place
 
     def line_of(self, path: Path = ()) -> int:

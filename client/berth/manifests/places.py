@@ -25,13 +25,13 @@ def lines_of(text: str) -> dict[Path, int]:
     A field's line is the line of its key. Fields that come from a YAML alias are not listed, so `line_at` returns the
     line of their nearest listed ancestor.
     """
-    found: dict[Path, int] = {}
+    lines: dict[Path, int] = {}
     try:
         for path, line in _fields(text.replace("\t", " ")):  # JSON allows tabs where YAML does not
-            found.setdefault(path, line)
+            lines.setdefault(path, line)
     except yaml.YAMLError:
         pass  # keep the lines found before the error
-    return found
+    return lines
 
 
 def line_at(lines: dict[Path, int], path: Path) -> int:

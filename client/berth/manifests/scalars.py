@@ -38,8 +38,8 @@ def resolve(text: str) -> Any:
         return _WORDS[text]
     if _NOT_JSON.fullmatch(text):
         raise UnreadableError(0, f"JSON has no {text}")
-    found = _number(text.replace("_", "")) if text[0] in "+-.0123456789" else None
-    return text if found is None else found
+    number = _number(text.replace("_", "")) if text[0] in "+-.0123456789" else None
+    return text if number is None else number
 
 
 def whole(number: float) -> int | float:

@@ -97,8 +97,8 @@ class _Reader:
             # Skip hidden folders: a mounted ConfigMap keeps a second copy of its files there.
             folders[:] = [name for name in folders if not name.startswith(".")] if recursive else []
             paths += [Path(parent, name) for name in names]
-        paths = [each for each in sorted(paths) if self._wanted(str(each), each.name)]
-        yield from (_fault(str(each.filename), each) for each in errors)
+        paths = [path for path in sorted(paths) if self._wanted(str(path), path.name)]
+        yield from (_fault(str(error.filename), error) for error in errors)
         if not paths and not errors:
             yield Fault(shown(folder), 0, "no *.yaml, *.yml or *.json file in this folder")
         for path in paths:
@@ -176,7 +176,7 @@ class _Reader:
             return spool
 
     def _wanted(self, name: str, inner: str) -> bool:
-        if any(each.startswith(".") and each != ".." for each in PurePosixPath(inner).parts):
+        if any(part.startswith(".") and part != ".." for part in PurePosixPath(inner).parts):
             return False
         if inner.lower().removesuffix(".gz").endswith(_SUFFIXES):
             return True

@@ -71,8 +71,8 @@ class Cluster:
 
     def get(self, manifest: Manifest) -> dict[str, Any]:
         """Return the current version of the object with this kind, namespace and name."""
-        found: dict[str, Any] = self._loop.run(self._server.get(manifest))
-        return found
+        stored: dict[str, Any] = self._loop.run(self._server.get(manifest))
+        return stored
 
     def patch_status(self, manifest: Manifest, status: Manifest) -> None:
         """Merge `status` into the object's status: `{"phase": "Succeeded"}` ends a Run or a Pod."""

@@ -108,7 +108,7 @@ class Inventory:
 
     def groupings(self) -> list[str]:
         """Return the label keys and the other groupings, the most telling first."""
-        keys = {key for each in self.candidates for key in self.labels.get(each.node, ())} - {_HOSTNAME}
+        keys = {key for candidate in self.candidates for key in self.labels.get(candidate.node, ())} - {_HOSTNAME}
         topology = sorted((key for key in keys if key.endswith(("rack", "zone"))), key=lambda key: (key[-4:], key))
         own = [POOL, NODE] if self.kind == "Run" else []
         return [*own, *topology, NOTHING, *sorted(keys.difference(topology))]
@@ -169,22 +169,22 @@ def map_of(inventory: Inventory, resource: str = "", by: str = "", *, search: st
     by = by or inventory.groupings()[0]
     held, kept = _reserved(inventory.reservations, resource)
     domains: defaultdict[str | None, list[Tile]] = defaultdict(list)
-    for each in (each for each in inventory.candidates if search in each.candidate.name):
-        use, uid = each.resources.get(resource), each.candidate.uid
+    for candidate in (summary for summary in inventory.candidates if search in summary.candidate.name):
+        use, uid = candidate.resources.get(resource), candidate.candidate.uid
         capacity, total = (use.capacity, use.used) if use is not None else (0, 0)
         # The server counts held capacity as used, and capacity that is kept for a waiting item as free.
         used = max(total - held[uid], 0)
         reserved = total - used + min(kept[uid], max(capacity - total, 0))
-        unavailable = each.restriction if each.available else each.reason or "Unavailable"
-        tile = Tile(each.candidate.name, each.namespace, capacity, used, reserved, unavailable)
-        domains[inventory.value(each, by)].append(tile)
+        unavailable = candidate.restriction if candidate.available else candidate.reason or "Unavailable"
+        tile = Tile(candidate.candidate.name, candidate.namespace, capacity, used, reserved, unavailable)
+        domains[inventory.value(candidate, by)].append(tile)
     ordered = sorted(domains, key=lambda value: (value is None, value))
     return Map(inventory.kind, resource, by, [Domain(value, domains[value]) for value in ordered])
 
 
 def _reserved(reservations: Iterable[pb.Reservation], resource: str) -> tuple[Counter[str], Counter[str]]:
     held, kept = Counter[str](), Counter[str]()
-    for each in reservations:
-        amounts = kept if each.state == pb.RESERVATION_STATE_STANDING else held
-        amounts[each.candidate.uid] += each.requests.get(resource, 0)
+    for reservation in reservations:
+        amounts = kept if reservation.state == pb.RESERVATION_STATE_STANDING else held
+        amounts[reservation.candidate.uid] += reservation.requests.get(resource, 0)
     return held, kept

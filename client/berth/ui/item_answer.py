@@ -30,8 +30,8 @@ class ItemAnswer:
 
 async def read(client: Client, session: Session, item: Item, profile: str, rows: int) -> ItemAnswer:
     """Explain the item, with the plugins' results for `rows` candidates."""
-    found = await explained(client, session, item, profile, matrix_rows=rows)
-    assert found.answer is not None
+    explanation = await explained(client, session, item, profile, matrix_rows=rows)
+    assert explanation.answer is not None
     # The preview has a section of its own.
-    blocks = [block for block in outline(found.lines) if block.role != "preview"]
-    return ItemAnswer(found.answer, blocks, found.preview, found.verdict)
+    blocks = [block for block in outline(explanation.lines) if block.role != "preview"]
+    return ItemAnswer(explanation.answer, blocks, explanation.preview, explanation.verdict)

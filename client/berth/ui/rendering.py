@@ -48,7 +48,7 @@ def percent(part: float, whole: float = 1) -> int:
 def stylesheet() -> str:
     """Return the style sheet, with a class for each length of a bar, because the policy forbids inline styles."""
     lengths = "".join(f".p{each}{{--p:{each}%}}.r{each}{{--r:{each}%}}" for each in range(101))
-    slots = "".join(f".s{each}{{--slots:{each}}}" for each in range(2, 17))
+    slots = "".join(f".s{slots}{{--slots:{slots}}}" for slots in range(2, 17))
     return f"{(STATIC / 'berth.css').read_text(encoding='utf-8')}{lengths}{slots}\n"
 
 

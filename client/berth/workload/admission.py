@@ -102,13 +102,13 @@ def resolve_priority(group: ResolvedT, classes: PriorityClasses, gates: frozense
         Forbidden: the class is unknown, or the group sets a priority (even 0) or policy that differs from the class's.
     """
     spec = group.spec
-    found = classes.resolve(spec.priority_class_name)
-    if spec.priority is not None and spec.priority != found.value:
-        raise Forbidden(f"priority {spec.priority} must match {found.value}, the value of the priority class")
-    policy = found.preemption_policy or PREEMPT_LOWER_PRIORITY
+    priority = classes.resolve(spec.priority_class_name)
+    if spec.priority is not None and spec.priority != priority.value:
+        raise Forbidden(f"priority {spec.priority} must match {priority.value}, the value of the priority class")
+    policy = priority.preemption_policy or PREEMPT_LOWER_PRIORITY
     if Gate.PREEMPTION_POLICY in gates and spec.preemption_policy not in (None, policy):
         raise Forbidden(f"preemptionPolicy must match {policy}, the policy of the priority class")
-    spec = replace(spec, priority_class_name=found.name, priority=found.value)
+    spec = replace(spec, priority_class_name=priority.name, priority=priority.value)
     if Gate.PREEMPTION_POLICY in gates:
         spec = replace(spec, preemption_policy=policy)
     return replace(group, spec=spec)
@@ -135,11 +135,11 @@ def _protected(group: ResolvedT, finalizer: str) -> ResolvedT:
 def _resolved_pod(pod: Pod, classes: PriorityClasses) -> Pod:
     """Resolve a Pod's priority like a group's. A Pod has no default policy that could conflict with its class."""
     spec = pod.spec
-    found = classes.resolve(spec.priority_class_name)
-    if spec.priority is not None and spec.priority != found.value:
-        raise Forbidden(f"priority {spec.priority} must match {found.value}, the value of the priority class")
-    policy = found.preemption_policy or PREEMPT_LOWER_PRIORITY
+    priority = classes.resolve(spec.priority_class_name)
+    if spec.priority is not None and spec.priority != priority.value:
+        raise Forbidden(f"priority {spec.priority} must match {priority.value}, the value of the priority class")
+    policy = priority.preemption_policy or PREEMPT_LOWER_PRIORITY
     if spec.preemption_policy not in (None, policy):
         raise Forbidden(f"preemptionPolicy must match {policy}, the policy of the priority class")
-    resolved = replace(spec, priority_class_name=found.name, priority=found.value, preemption_policy=policy)
+    resolved = replace(spec, priority_class_name=priority.name, priority=priority.value, preemption_policy=policy)
     return replace(pod, spec=resolved)

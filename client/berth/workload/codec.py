@@ -125,7 +125,7 @@ def wrong_type(value: object, kind: Any, path: str) -> DecodeError | None:
             return DecodeError(path, f"expected a tuple, not {describe(value)}")
         inner = typing.get_args(kind)[0]
         below = ((item, inner, f"{path}[{index}]") for index, item in enumerate(value))
-        return next(filter(None, (wrong_type(*each) for each in below)), None)
+        return next(filter(None, (wrong_type(*pair) for pair in below)), None)
     if isinstance(kind, type) and issubclass(kind, Model):
         if not isinstance(value, kind):
             return DecodeError(path, f"expected {kind.__name__}, not {describe(value)}")
@@ -136,7 +136,7 @@ def wrong_type(value: object, kind: Any, path: str) -> DecodeError | None:
             for item, info in known
             if item is not None or _without_none(info.type) == info.type
         )
-        return next(filter(None, (wrong_type(*each) for each in said)), None)
+        return next(filter(None, (wrong_type(*pair) for pair in said)), None)
     wants = Mapping if origin is Mapping else datetime if kind is datetime else object
     return None if isinstance(value, wants) else DecodeError(path, f"expected {wants.__name__}, not {describe(value)}")
 

@@ -74,7 +74,7 @@ _V1_38 = Release(
     rules=Rules(all_needs_gang=True, gang_needs_gang=True, all_needs_all=True, one_preemption_policy=True),
 )
 
-RELEASES: Mapping[str, Release] = {each.name: each for each in (_V1_37, _V1_38)}
+RELEASES: Mapping[str, Release] = {release.name: release for release in (_V1_37, _V1_38)}
 """The releases by name, oldest first."""
 NEWEST = _V1_38
 ALL = NEWEST.all_gates

@@ -31,7 +31,7 @@ class Rules:
 
     def __or__(self, other: "Rules") -> "Rules":
         """Return the union of two rule sets."""
-        return Rules(**{each.name: getattr(self, each.name) or getattr(other, each.name) for each in fields(self)})
+        return Rules(**{rule.name: getattr(self, rule.name) or getattr(other, rule.name) for rule in fields(self)})
 
 
 SERVER = Rules()

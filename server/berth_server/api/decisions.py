@@ -69,22 +69,26 @@ class Result(msgspec.Struct, frozen=True, gc=False):
     @property
     def size(self) -> int:
         """The number of items that the result lists."""
-        found = self.preemption
+        preemption = self.preemption
         return (
-            len(self.placements) if found is None else len(found.nominations) + len(found.victims) + len(found.ignored)
+            len(self.placements)
+            if preemption is None
+            else len(preemption.nominations) + len(preemption.victims) + len(preemption.ignored)
         )
 
     def __str__(self) -> str:
-        found, placements = self.diagnosis, self.placements
+        diagnosis, placements = self.diagnosis, self.placements
         if self.preemption is not None:
-            nominated = ", ".join(f"{each.name} on {each.candidate}" for each in self.preemption.nominations)
+            nominated = ", ".join(
+                f"{nomination.name} on {nomination.candidate}" for nomination in self.preemption.nominations
+            )
             return f"preempts {len(self.preemption.victims)} victims for {nominated}"
         if not placements:
-            return f"unschedulable: {found.message}"
-        if not found.considered:
-            return ", ".join(f"{each.name} on {each.candidate}" for each in placements)
-        rejected = "".join(f", {each.count} {each.reason}" for each in found.reasons)
-        return f"on {placements[0].candidate} ({found.feasible}/{found.considered} feasible{rejected})"
+            return f"unschedulable: {diagnosis.message}"
+        if not diagnosis.considered:
+            return ", ".join(f"{placement.name} on {placement.candidate}" for placement in placements)
+        rejected = "".join(f", {reason.count} {reason.reason}" for reason in diagnosis.reasons)
+        return f"on {placements[0].candidate} ({diagnosis.feasible}/{diagnosis.considered} feasible{rejected})"
 
 
 class Decision(msgspec.Struct, frozen=True, gc=False):

@@ -66,12 +66,12 @@ def decode(token: str, scope: str) -> str:
     if not token:
         return ""
     try:
-        found, separator, after = base64.b64decode(token, altchars=b"-_", validate=True).decode().partition(_SEPARATOR)
+        prefix, separator, after = base64.b64decode(token, altchars=b"-_", validate=True).decode().partition(_SEPARATOR)
     except ValueError:  # not ASCII, base64 or UTF-8
-        separator, found, after = "", "", ""
+        separator, prefix, after = "", "", ""
     if not separator:
         raise _no_token()
-    if found != scope:
+    if prefix != scope:
         raise PlacementError(
             Reason.STALE_EPOCH,
             "the list has changed since page_token was issued: start again without a token.",
@@ -108,8 +108,8 @@ async def smallest(
     best: list[tuple[str, T]] = []
     every = iter(list(things))
     while chunk := list(islice(every, STEP)):
-        found = [(name, thing) for thing in chunk if wants(thing) and (name := key(thing)) > after]
-        best = nsmallest(size + 1, [*best, *found], key=itemgetter(0))
+        matching = [(name, thing) for thing in chunk if wants(thing) and (name := key(thing)) > after]
+        best = nsmallest(size + 1, [*best, *matching], key=itemgetter(0))
         await asyncio.sleep(0)
     page_of, rest = best[:size], best[size:]
     return [thing for _, thing in page_of], encode(scope, page_of[-1][0]) if rest else ""

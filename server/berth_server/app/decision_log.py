@@ -15,15 +15,15 @@ async def log_decisions(service: PlacementService, log: Log) -> None:
         since_id = answer.resume_id
         if answer.gap is not None:
             log.warning("decisions were made faster than they could be logged", missed=answer.gap.missed)
-        for each in answer.decisions:
-            placements = each.result.placements
+        for decision in answer.decisions:
+            placements = decision.result.placements
             log.info(
                 "decision",
-                decision_id=each.id,
-                namespace=each.namespace,
-                item=f"{each.kind}/{each.name}",
-                run_uid=each.uid,
-                generation=each.generation,
-                result=f"{len(placements)} members reserved" if len(placements) > 1 else str(each.result),
+                decision_id=decision.id,
+                namespace=decision.namespace,
+                item=f"{decision.kind}/{decision.name}",
+                run_uid=decision.uid,
+                generation=decision.generation,
+                result=f"{len(placements)} members reserved" if len(placements) > 1 else str(decision.result),
             )
             await pause()

@@ -92,7 +92,7 @@ async def _cluster(
             if not await serves(connection, api):
                 unserved.add(followed.api)
             yield _served(followed, api.version, served=followed.api not in unserved)
-        if all(each.api in unserved for each in kinds.followed.values() if each.role is Role.ITEM):
+        if all(followed.api in unserved for followed in kinds.followed.values() if followed.role is Role.ITEM):
             remedy = "Install kruntimes, or set kinds.pod.mode to read or schedule."
             yield Finding("kinds", State.WARNING, "there is nothing to schedule: Pods are off", remedy)
         if config.pods.mode == "schedule" and not await _has_workload_api(connection):
@@ -169,13 +169,13 @@ def _clock(here: int, there: int | None) -> Finding:
 
 
 async def _leases(settings: Settings, checkup: Checkup, namespace: str, now: int) -> AsyncIterator[Finding]:
-    found = await checkup.leases(settings.lease_name, namespace)
+    leases = await checkup.leases(settings.lease_name, namespace)
     title = f"{namespace}/{settings.lease_name}"
     if not settings.leader_elect:
         yield Finding("lease", State.OK, "not used: --leader-elect off")
-    elif found is None:
+    elif leases is None:
         return  # the missing right has its own finding
-    elif (own := found.get(namespace)) is None or not own.holder:
+    elif (own := leases.get(namespace)) is None or not own.holder:
         yield Finding("lease", State.OK, f"{title} has no holder: the first replica to start will lead")
     elif _age(own, now) < ALIVE_SECONDS:
         yield Finding("lease", State.OK, f"{title} is held by {_holder(own, now)}")
@@ -241,7 +241,7 @@ def _certificate(path: Path) -> Finding:
     except (OSError, ValueError) as error:
         problem = problem_of(error) if isinstance(error, OSError) else error
         return Finding("certificate", State.FAILED, f"{path}: {problem}", "Pass a PEM certificate file.")
-    ends = min(each.not_valid_after_utc for each in chain)
+    ends = min(certificate.not_valid_after_utc for certificate in chain)
     days = (ends - datetime.now(UTC)).days
     if days < 0:
         return Finding(

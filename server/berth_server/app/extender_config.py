@@ -47,7 +47,7 @@ def scheduler_configuration(settings: Settings, config: Config, side: SchedulerS
     custom = engines[settings.extender_profile or next(iter(engines))][POD].profile.only_custom()
     verbs: dict[str, Any] = {"filterVerb": "filter", "bindVerb": "bind"}
     # With the sum of the weights, a plugin counts as much in kube-scheduler as in Berth. Without one, a call is saved.
-    if weight := sum(each for _, each in custom.scores):
+    if weight := sum(score_weight for _, score_weight in custom.scores):
         verbs |= {"prioritizeVerb": "prioritize", "weight": weight}
     transport: dict[str, Any] = {"nodeCacheCapable": True, "httpTimeout": "5s"}
     if settings.tls is not None:

@@ -72,7 +72,9 @@ class Candidacy:
         """Release the Lease for a fast handover. If a write may still be applied, let the Lease expire instead."""
         if self._elector.election.state is not LeaderState.LEADING:
             return
-        open_writes = sum(each.state in {State.BINDING, State.UNCONFIRMED} for each in service.reservations)
+        open_writes = sum(
+            reservation.state in {State.BINDING, State.UNCONFIRMED} for reservation in service.reservations
+        )
         open_writes += len(service.claim_writer.unsettled)
         open_writes += 0 if service.preemption is None else service.preemption.open_writes
         if open_writes:

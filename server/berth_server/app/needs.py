@@ -32,8 +32,8 @@ def needed_rights(settings: Settings, config: Config, kinds: Kinds, lease_namesp
                 yield NeededRight("delete", kinds.followed["Pod"].api)
                 if config.preemption.taint_nodes:
                     yield NeededRight("patch", kinds.followed["Node"].api)
-            for each in kinds.followed.values():
-                yield from (NeededRight(verb, each.api, subresource) for verb, subresource in each.writes)
+            for resource in kinds.followed.values():
+                yield from (NeededRight(verb, resource.api, subresource) for verb, subresource in resource.writes)
         for followed in kinds.followed.values():
             if followed.role is Role.GROUP:
                 yield NeededRight("patch", followed.api, "status")

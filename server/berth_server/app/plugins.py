@@ -19,19 +19,21 @@ from berth_server.observability.metrics import Metrics
 
 def profiles_of(config: Config, kinds: Sequence[Kind]) -> dict[str, dict[str, Profile]]:
     """Build every profile for each kind, with its custom plugins. Raises ProfileError."""
-    profiles = {each.name: _of_kinds(each, kinds) for each in config.profiles}
+    profiles = {profile.name: _of_kinds(profile, kinds) for profile in config.profiles}
     for later in config.profiles[1:]:
         for choice in later.plugins:
-            if any(isinstance(each.custom.get(choice.name), QueueOrder) for each in profiles[later.name].values()):
+            if any(
+                isinstance(profile.custom.get(choice.name), QueueOrder) for profile in profiles[later.name].values()
+            ):
                 first = config.profiles[0].name
                 raise ProfileError(f"{choice.path}: only the first profile orders the queue; move it to {first}")
     return profiles
 
 
 def _of_kinds(config: ProfileConfig, kinds: Sequence[Kind]) -> dict[str, Profile]:
-    custom = {kind.name: [each for each in _load(config, kinds) if kind.name in each.kinds] for kind in kinds}
+    custom = {kind.name: [plugin for plugin in _load(config, kinds) if kind.name in plugin.kinds] for kind in kinds}
     # A custom plugin is valid, but unused, if it is disabled or if its kinds are off.
-    used = {*_built_in(kinds), *(each.NAME for of_kind in custom.values() for each in of_kind)}
+    used = {*_built_in(kinds), *(plugin.NAME for of_kind in custom.values() for plugin in of_kind)}
     choices = [choice for choice in config.plugins if choice.name in used]
     profiles = build_all(config.name, choices, {kind.name: kind.plugins for kind in kinds}, custom)
     return {
@@ -59,7 +61,7 @@ def keep_metadata(config: Config, kinds: Sequence[Kind]) -> None:
     """Make each kind keep the metadata that the custom plugins of any profile read. Raises ProfileError."""
     plugins = [plugin for profile in config.profiles for plugin in _load(profile, kinds)]
     for kind in kinds:
-        kind.decoding.kept = KeptMetadata(each.reads for each in plugins if kind.name in each.kinds)
+        kind.decoding.kept = KeptMetadata(plugin.reads for plugin in plugins if kind.name in plugin.kinds)
 
 
 def names_in(engines: Engines) -> set[str]:
@@ -69,8 +71,8 @@ def names_in(engines: Engines) -> set[str]:
 
 def reads_in(engines: Engines) -> list[tuple[str, Reads]]:
     """Return the name of each custom plugin, with what it reads."""
-    plugins = (each for profile in _profiles(engines) for each in profile.custom.values())
-    return list(dict.fromkeys((each.NAME, each.reads) for each in plugins))
+    plugins = (plugin for profile in _profiles(engines) for plugin in profile.custom.values())
+    return list(dict.fromkeys((plugin.NAME, plugin.reads) for plugin in plugins))
 
 
 def observe_plugins(engines: Engines, metrics: Metrics, log: Log) -> None:

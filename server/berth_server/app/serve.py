@@ -183,7 +183,7 @@ def _address(settings: Settings, server: RpcServer) -> str:
     """Return the address at which clients reach this replica, or an empty string if there is none."""
     if settings.advertise is not None:
         return str(settings.advertise)
-    reachable = (each for each in server.addresses if isinstance(each, TcpAddress) and not each.is_wildcard)
+    reachable = (address for address in server.addresses if isinstance(address, TcpAddress) and not address.is_wildcard)
     return str(next(reachable, ""))
 
 

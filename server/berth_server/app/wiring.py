@@ -154,7 +154,7 @@ def groups_of(settings: Settings, config: Config) -> tuple[Followed, ...]:
     default = OFF if settings.cluster == KUBERNETES else NEWEST
     pod_group = config.groups.pod_group or default
     composite = config.groups.composite_pod_group or (OFF if pod_group == OFF else default)
-    pod_group, composite = ("" if each == OFF else each for each in (pod_group, composite))
+    pod_group, composite = ("" if version == OFF else version for version in (pod_group, composite))
     return follows(pod_group=pod_group, composite_pod_group=composite)
 
 
@@ -165,14 +165,19 @@ def engines_of(config: Config, kinds: Kinds, tracer: Tracer | None = None) -> En
     except ProfileError as error:
         raise StartError(str(error)) from None
     return {
-        name: {kind: Engine(each) if tracer is None else TracedEngine(each, tracer) for kind, each in of_kinds.items()}
+        name: {
+            kind: Engine(profile) if tracer is None else TracedEngine(profile, tracer)
+            for kind, profile in of_kinds.items()
+        }
         for name, of_kinds in profiles.items()
     }
 
 
 def metrics_of(registry: CollectorRegistry, kinds: Kinds, engines: Engines) -> Metrics:
     """Build the metrics, with a series for each watched resource and each rejection reason of a filter plugin."""
-    rejections = {pair for each in engines.values() for engine in each.values() for pair in engine.profile.reasons}
+    rejections = {
+        pair for of_kinds in engines.values() for engine in of_kinds.values() for pair in engine.profile.reasons
+    }
     # Three resources have the plural `podgroups`.
     resources = {
         name: followed.api.resource if name in FOREIGN_KINDS else followed.api.plural
@@ -271,7 +276,7 @@ def _access_control(
         return None
     from berth_server.kube.reviews import Reviews  # noqa: PLC0415 - imports aiohttp
 
-    users = {name: User(each.user, groups=each.groups) for name, each in config.certificates.items()}
+    users = {name: User(user.user, groups=user.groups) for name, user in config.certificates.items()}
     reviews = Reviews(connection)
     return AccessControl(Authenticator(reviews, clock, log, users), Authorizer(reviews, clock, log))
 

@@ -44,7 +44,7 @@ class AuditedService:
         self, batch: Sequence[requests.PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
         """See ports.Service. Logs one line for each plan, or one line if the whole batch fails."""
-        owner = next((each.owner for each in batch if isinstance(each, requests.PlanRequest)), "")
+        owner = next((request.owner for request in batch if isinstance(request, requests.PlanRequest)), "")
         outcomes = await self._logging_failure(
             "plan_batch", owner, self._service.plan_batch(batch, independent=independent), {}
         )
@@ -71,7 +71,7 @@ class AuditedService:
         """See ports.Service. Logs one line for the whole group."""
         about = _named(request.what)
         answer = await self._logging_failure("bind_group", request.owner, self._service.bind_group(request), about)
-        bound = sum(isinstance(each.result, results.BindResult) for each in answer.members)
+        bound = sum(isinstance(member.result, results.BindResult) for member in answer.members)
         outcome = "Bound" if bound == len(answer.members) else "PartlyBound"
         self._audit("bind_group", request.owner, outcome, {**about, "members": str(bound)})
         return answer
@@ -120,8 +120,8 @@ class AuditedService:
         popped = await self._logging_failure(
             "pop", audited_caller(), self._service.pop(max_items=max_items, wait=wait, lease=lease), {}
         )
-        for each in popped:
-            self._audit("pop", audited_caller(), "Popped", {**_item(each.item), "attempt_id": each.attempt_id})
+        for attempt in popped:
+            self._audit("pop", audited_caller(), "Popped", {**_item(attempt.item), "attempt_id": attempt.attempt_id})
         return popped
 
     async def done(self, attempt_id: str) -> None:
@@ -159,15 +159,15 @@ class AuditedService:
         self._audit("plan", request.owner, type(decided).__name__, about)
 
     def _reserved(self, reservation_id: str) -> dict[str, str]:
-        found = self._service.reservation(reservation_id)
-        if found is None:
+        reservation = self._service.reservation(reservation_id)
+        if reservation is None:
             return {"reservation": reservation_id}
         return {
-            "namespace": found.namespace,
-            "item": f"{found.kind}/{found.name}",
-            "run_uid": found.uid,
-            "candidate": found.candidate.name,
-            **_ids(found),
+            "namespace": reservation.namespace,
+            "item": f"{reservation.kind}/{reservation.name}",
+            "run_uid": reservation.uid,
+            "candidate": reservation.candidate.name,
+            **_ids(reservation),
         }
 
     def _audit(self, verb: str, owner: str, outcome: str, about: dict[str, str]) -> None:

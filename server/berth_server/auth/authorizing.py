@@ -54,11 +54,13 @@ class AuthorizingService:
         self, batch: Sequence[requests.PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
         """See ports.Service. If any request is denied, the whole batch is denied."""
-        plans = [each for each in batch if isinstance(each, requests.PlanRequest)]
-        for right in dict.fromkeys(_planning(each).within(each.item.namespace) for each in plans):
+        plans = [request for request in batch if isinstance(request, requests.PlanRequest)]
+        for right in dict.fromkeys(_planning(plan).within(plan.item.namespace) for plan in plans):
             await self._authorizer.check(right)
         outcomes = await self._service.plan_batch(batch, independent=independent)
-        return [each if isinstance(each, results.Failure) else await self._redacted(each) for each in outcomes]
+        return [
+            outcome if isinstance(outcome, results.Failure) else await self._redacted(outcome) for outcome in outcomes
+        ]
 
     async def plan_group(self, request: requests.PlanGroupRequest) -> group_results.PlanGroupResult:
         """See ports.Service. A group and its members share a namespace, so one check covers them."""
@@ -187,11 +189,11 @@ class AuthorizingInspection:
                 await self._authorizer.check(rights.ITEMS.within(change.what.namespace))
         answer = await self._inspection.simulate(request)
         outcomes, remedies = [], await self._of_remedies(answer.remedies)
-        for each in answer.results:
-            shown = [await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace)) for pool in each.pools]
-            outcomes.append(await self._of_step(each if all(shown) else simulated(each)))
+        for result in answer.results:
+            shown = [await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace)) for pool in result.pools]
+            outcomes.append(await self._of_step(result if all(shown) else simulated(result)))
             remedies = remedies if all(shown) else []
-        evicted = [await self._of_step(each) for each in answer.evicted]
+        evicted = [await self._of_step(step) for step in answer.evicted]
         return replace(answer, results=outcomes, evicted=evicted, remedies=remedies)
 
     async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:

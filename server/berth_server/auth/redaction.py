@@ -17,7 +17,7 @@ from berth_server.objects.advice import Cause, Remedy
 
 def counts(diagnosis: results.Diagnosis) -> results.Diagnosis:
     """Return the diagnosis with only the count of each reason, without candidate names or amounts."""
-    reasons = [results.ReasonCount(each.plugin, each.reason, each.count) for each in diagnosis.reasons]
+    reasons = [results.ReasonCount(reason.plugin, reason.reason, reason.count) for reason in diagnosis.reasons]
     return replace(diagnosis, reasons=reasons)
 
 
@@ -64,7 +64,7 @@ def simulated(result: StepResult) -> StepResult:
 
 def namespaces_of(answer: PreviewResult) -> set[str]:
     """Return the namespaces of the victims and awaited items. A budget shares the namespace of its victims."""
-    return {each.namespace for each in (*answer.evictions.victims, *answer.evictions.awaited)}
+    return {victim.namespace for victim in (*answer.evictions.victims, *answer.evictions.awaited)}
 
 
 def previewed(answer: PreviewResult, visible: Container[str]) -> PreviewResult:
@@ -72,9 +72,9 @@ def previewed(answer: PreviewResult, visible: Container[str]) -> PreviewResult:
     gone = answer.evictions
     shown = replace(
         gone,
-        victims=[each for each in gone.victims if each.namespace in visible],
-        awaited=[each for each in gone.awaited if each.namespace in visible],
-        budgets=[each for each in gone.budgets if each.namespace in visible],
+        victims=[victim for victim in gone.victims if victim.namespace in visible],
+        awaited=[victim for victim in gone.awaited if victim.namespace in visible],
+        budgets=[budget for budget in gone.budgets if budget.namespace in visible],
     )
     return replace(answer, evictions=shown)
 
@@ -84,8 +84,8 @@ def _group(answer: GroupResult) -> GroupResult:
         answer,
         domains=(),
         nearest_miss=None,
-        members=[_member(each) for each in answer.members],
-        children=[_group(each) for each in answer.children],
+        members=[_member(member) for member in answer.members],
+        children=[_group(child) for child in answer.children],
     )
 
 

@@ -52,7 +52,7 @@ class DriveSettings:
 def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> DriveSettings:
     """Return the settings; an empty flag selects the default. Raises ConfigError with all errors."""
     faults: list[str] = []
-    given = {name: each for name, each in given_values(DriveSettings, flags, environ).items() if each.raw}
+    given = {name: value for name, value in given_values(DriveSettings, flags, environ).items() if value.raw}
     values = parse_values(DriveSettings, given, faults)
     if ("tls_cert_file" in given) != ("tls_key_file" in given):
         faults.append("--tls-cert-file and --tls-key-file: set both or neither")

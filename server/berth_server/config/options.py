@@ -43,7 +43,7 @@ def option(default: T, parse: Callable[[Any], T], metavar: str, text: str, *, in
 
 def options_of(settings: type[Any]) -> dict[str, Setting]:
     """Return the options of a settings class by field name."""
-    return {each.name: each.metadata[Setting] for each in fields(settings)}
+    return {declared.name: declared.metadata[Setting] for declared in fields(settings)}
 
 
 def flag_of(name: str) -> str:

@@ -80,6 +80,6 @@ def _extender_faults(settings: Settings, config: Config) -> Iterator[str]:
         yield "--extender-listen: a reader knows no reservations and cannot bind: leave out one of it and --role"
     if config.pods.mode == "off":
         yield "--extender-listen: the extender needs Pods: set kinds.pod.mode to read or schedule"
-    names = [each.name for each in config.profiles]
+    names = [profile.name for profile in config.profiles]
     if settings.extender_profile not in ("", *names):
         yield f"--extender-profile: no profile {settings.extender_profile!r}; known profiles: {', '.join(names)}"

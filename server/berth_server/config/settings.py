@@ -213,5 +213,5 @@ class Settings:
         return tls and TlsFiles(tls.certificate, tls.key, self.extender_client_ca_file or tls.client_ca)
 
 
-FILE_SETTINGS: Final = {camel_case(name): name for name, each in options_of(Settings).items() if each.in_file}
+FILE_SETTINGS: Final = {camel_case(name): name for name, setting in options_of(Settings).items() if setting.in_file}
 """The field name for each key of the configuration file."""

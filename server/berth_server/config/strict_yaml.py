@@ -67,8 +67,8 @@ def _duplicates(node: yaml.Node, path: str, seen: set[int]) -> Iterator[tuple[st
         return
     seen.add(id(node))
     if isinstance(node, yaml.SequenceNode):
-        for index, each in enumerate(node.value):
-            yield from _duplicates(each, f"{path}[{index}]", seen)
+        for index, child in enumerate(node.value):
+            yield from _duplicates(child, f"{path}[{index}]", seen)
     elif isinstance(node, yaml.MappingNode):
         names: set[str] = set()
         for key, value in node.value:

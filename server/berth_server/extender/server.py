@@ -87,8 +87,8 @@ class _Reloading:
 
     def _stamp(self) -> list[tuple[int, int, int]]:
         files = self._files
-        found = [path.stat() for path in (files.certificate, files.key, files.client_ca) if path is not None]
-        return [(budget.st_mtime_ns, budget.st_ino, budget.st_size) for budget in found]
+        stats = [path.stat() for path in (files.certificate, files.key, files.client_ca) if path is not None]
+        return [(budget.st_mtime_ns, budget.st_ino, budget.st_size) for budget in stats]
 
 
 def _bound(address: TcpAddress) -> socket.socket:

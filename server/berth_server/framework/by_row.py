@@ -46,22 +46,22 @@ RowScores = list[tuple[RowScore, int, Prepared]]
 
 def row_chain(profile: Profile, filters: Iterable[SpeakingFilter]) -> RowChain | None:
     """Return the filters as a RowChain, or None if one of them is not a RowFilter."""
-    found = []
+    results = []
     for plugin, offset, prepared in filters:
         if plugin.NAME not in profile.row_filters:
             return None
-        found.append((profile.row_filters[plugin.NAME], offset, prepared))
-    return RowChain(found)
+        results.append((profile.row_filters[plugin.NAME], offset, prepared))
+    return RowChain(results)
 
 
 def row_scores(profile: Profile, scores: Iterable[tuple[IncrementalScore, int, Prepared]]) -> RowScores | None:
     """Return the scores as RowScores, or None if one is not a RowScore or is scaled relative to other rows."""
-    found = []
+    results = []
     for plugin, weight, prepared in scores:
         if plugin.SCALED or plugin.NAME not in profile.row_scores:
             return None
-        found.append((profile.row_scores[plugin.NAME], weight, prepared))
-    return found
+        results.append((profile.row_scores[plugin.NAME], weight, prepared))
+    return results
 
 
 def row_leading(

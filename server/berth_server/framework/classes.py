@@ -143,7 +143,7 @@ class ClassCache:
         if custom:
             requests = (
                 requests,
-                *[each.class_key(cycle.item) for name, each in custom.items() if name not in volatile],
+                *[plugin.class_key(cycle.item) for name, plugin in custom.items() if name not in volatile],
             )
         free: Hashable | None = None
         for way in range(WAYS):
@@ -177,7 +177,7 @@ class ClassCache:
         newest = next(reversed(self._classes.values()), known)
         if newest.columns is not known.columns:
             # Drop the classes of old layouts. They can never match again, and they keep the old columns in memory.
-            for old in [at for at, each in self._classes.items() if not each.pool.has_layout(each.columns)]:
+            for old in [at for at, known in self._classes.items() if not known.pool.has_layout(known.columns)]:
                 del self._classes[old]
         self._classes[slot] = known
         if len(self._classes) > MAX_CLASSES:
@@ -195,7 +195,7 @@ def _stable(cycle: Cycle, volatile: Container[str]) -> dict[str, Prepared | None
 
 def _with_volatile(cycle: Cycle, known: _Class, totals: Scored, volatile: Container[str]) -> tuple[int, Sequence[int]]:
     """Apply the volatile filters and scores to the results of the class. Return what `ClassCache.decide` does."""
-    filters = [each for each in cycle.cycle_state.filters if each[0].NAME in volatile]
+    filters = [step for step in cycle.cycle_state.filters if step[0].NAME in volatile]
     codes = merge_codes(filters, cycle.view, ALL, known.codes, known.custom)
     # `merge_codes` returns its argument if nothing more is rejected, and then the class's counts and totals still hold.
     counts = known.counts if codes is known.codes else np.bincount(codes).tolist()
@@ -228,10 +228,10 @@ def _compute(cycle: Cycle, cycle_state: CycleState) -> _Class | None:
         chain, leading = row_chain(cycle.profile, cycle_state.filters), row_leading(cycle.profile, leader)
         by_row = None if chain is None or leading is None else (chain, *leading)
     else:
-        found = scored(cycle.profile, cycle_state, view)
-        if found is None:
+        ranked = scored(cycle.profile, cycle_state, view)
+        if ranked is None:
             return None
-        totals, codes = found
+        totals, codes = ranked
     return _Class(
         _key(cycle_state.speaking, cycle.item),
         cycle_state,

@@ -116,16 +116,16 @@ class Cycle:
 
     def reserve(self, row: int) -> Assumptions:
         """Run the Reserve plugins on a feasible row, and return their assumptions. This changes nothing."""
-        found: Assumptions = ()
+        assumptions: Assumptions = ()
         for reserver in self.profile.reservers:
             for plugin, _, prepared in self.cycle_state.filters:
                 if plugin is reserver:
-                    found += guarded(reserver.NAME, reserver.reserve, prepared, self.view, row)
-        return found
+                    assumptions += guarded(reserver.NAME, reserver.reserve, prepared, self.view, row)
+        return assumptions
 
     def reservers(self) -> list[SpeakingFilter]:
         """Return the filters of the Reserve plugins that apply to the item."""
-        return [each for each in self.cycle_state.filters if each[0] in self.profile.reservers]
+        return [step for step in self.cycle_state.filters if step[0] in self.profile.reservers]
 
     def reserve_if_possible(self, row: int) -> Assumptions:
         """Like `reserve` on any row. Return nothing if a Reserve plugin rejects it; other filters do not count."""
@@ -137,14 +137,14 @@ class Cycle:
 
         A custom filter sees only the rows that pass the built-in filters, or that could once other items are gone.
         """
-        found = np.zeros((len(self.cycle_state.filters), len(self.view.columns.availability[rows])), np.uint8)
-        for line, (plugin, offset, prepared) in zip(found, self.cycle_state.filters, strict=True):
+        codes = np.zeros((len(self.cycle_state.filters), len(self.view.columns.availability[rows])), np.uint8)
+        for line, (plugin, offset, prepared) in zip(codes, self.cycle_state.filters, strict=True):
             if (custom := self.profile.custom_filters.get(plugin.NAME)) is not None:
-                verdict = self._custom_verdicts(custom, prepared, rows, found)
+                verdict = self._custom_verdicts(custom, prepared, rows, codes)
             else:
                 verdict = guarded(plugin.NAME, plugin.filter, prepared, self.view, rows)
             line[:] = shifted(verdict, offset)
-        return found
+        return codes
 
     def detail(self, row: int, code: int) -> str:
         """Explain why `row` was rejected with `code`."""
@@ -214,9 +214,9 @@ class Cycle:
         _, weight, prepared = self.cycle_state.scores[position]
         if measures is None:
             measures = guarded(leader.NAME, leader.measure, prepared, self.view, ALL, codes == 0)
-        feasible = measures if len(rows) == len(codes) else [each[rows] for each in measures]
-        found = guarded(leader.NAME, leader.leader_beside, prepared, self.view, feasible, others, weight)
-        return self.score(rows).best() if found is None else int(rows[found])
+        feasible = measures if len(rows) == len(codes) else [measure[rows] for measure in measures]
+        leader_row = guarded(leader.NAME, leader.leader_beside, prepared, self.view, feasible, others, weight)
+        return self.score(rows).best() if leader_row is None else int(rows[leader_row])
 
     def scores_of(self, plugin: Score, prepared: Prepared, rows: Rows) -> Int64s:
         """Return one plugin's normalized scores of `rows`. Raises PluginError if a score is out of range."""
@@ -256,8 +256,8 @@ def _all_rows(count: int) -> Rows:
 
 def _checked(plugin: str, values: Any, count: int) -> Int64s:
     if not isinstance(values, np.ndarray) or values.dtype != np.int64 or values.shape != (count,):
-        found = f"{values.dtype}{list(values.shape)}" if isinstance(values, np.ndarray) else type(values).__name__
-        raise PluginError(plugin, f"a score must be int64[{count}], not {found}")
+        described = f"{values.dtype}{list(values.shape)}" if isinstance(values, np.ndarray) else type(values).__name__
+        raise PluginError(plugin, f"a score must be int64[{count}], not {described}")
     # Read as unsigned, negative values are larger than all others, so one pass checks both bounds.
     unsigned = values.view(np.uint64)
     if unsigned.item(unsigned.argmax()) > MAX_NODE_SCORE:

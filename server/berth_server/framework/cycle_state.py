@@ -110,9 +110,9 @@ def on_feasible(
         return call(prepared, view, rows)
     feasible = np.flatnonzero(rejected == 0)
     part = call(prepared, view, feasible + (rows.start or 0) if isinstance(rows, slice) else rows[feasible])
-    found = np.zeros(len(rejected), part.dtype)
-    found[feasible] = part
-    return found
+    spread = np.zeros(len(rejected), part.dtype)
+    spread[feasible] = part
+    return spread
 
 
 def guarded(plugin: str, call: Callable[..., Any], *arguments: Any) -> Any:

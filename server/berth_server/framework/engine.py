@@ -64,9 +64,9 @@ class Engine:
 
     def decide(self, cycle: Cycle) -> Choice:
         """Choose a row for the cycle's item, with the class cache if possible."""
-        found = self.classes.decide(cycle) if cycle.view.shared else None
-        if found is not None:
-            return Choice(*found)
+        decided = self.classes.decide(cycle) if cycle.view.shared else None
+        if decided is not None:
+            return Choice(*decided)
         codes = cycle.filter()
         counts = np.bincount(codes).tolist() if np.count_nonzero(codes) else [len(codes)]
         return Choice(cycle.choose(codes), counts)

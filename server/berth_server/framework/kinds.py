@@ -19,12 +19,12 @@ class Kinds:
         Raises TypeError if two kinds decode the same resource in incompatible ways.
         """
         self._by_name = {kind.name: kind for kind in kinds}
-        self.followed = merged([*(each for kind in kinds for each in kind.decoding.follows), *beside])
-        self.decoder = Decoder(each.struct for each in self.followed.values())
+        self.followed = merged([*(followed for kind in kinds for followed in kind.decoding.follows), *beside])
+        self.decoder = Decoder(followed.struct for followed in self.followed.values())
         self._followers: dict[str, list[tuple[Kind, Followed]]] = {resource: [] for resource in self.followed}
         for kind in kinds:
-            for each in kind.decoding.follows:
-                self._followers[each.kind].append((kind, each))
+            for followed in kind.decoding.follows:
+                self._followers[followed.kind].append((kind, followed))
 
     def __getitem__(self, name: str) -> Kind:
         return self._by_name[name]

@@ -18,11 +18,11 @@ class KeptMetadata:
 
     def __init__(self, reads: Iterable[Reads] = ()) -> None:
         every = list(reads)
-        self._labels = sorted({key for each in every for key in each.item_labels})
-        self._annotations = sorted({key for each in every for key in each.item_annotations})
-        self._of_candidates = sorted({key for each in every for key in each.candidate_annotations})
-        self._name = any(each.item_name for each in every)
-        self._created = any(each.item_created for each in every)
+        self._labels = sorted({key for reads in every for key in reads.item_labels})
+        self._annotations = sorted({key for reads in every for key in reads.item_annotations})
+        self._of_candidates = sorted({key for reads in every for key in reads.candidate_annotations})
+        self._name = any(reads.item_name for reads in every)
+        self._created = any(reads.item_created for reads in every)
         self._of_items = bool(self._labels or self._annotations or self._name or self._created)
 
     def added_to(self, seen: T, resource: Resource) -> T | Item | Candidate:

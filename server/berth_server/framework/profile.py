@@ -178,7 +178,7 @@ def build(
         raise ProfileError("the registry lists one plugin twice")
     chosen: dict[str, PluginConfig] = {}
     for choice in choices:
-        if choice.name not in known and all(choice.name != each.NAME for each in custom):
+        if choice.name not in known and all(choice.name != plugin.NAME for plugin in custom):
             raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(known)}")
         chosen[choice.name] = choice
     filters: list[Filter] = []
@@ -211,15 +211,15 @@ def build(
         add(plugin, choice, given)
         if isinstance(plugin, Configurable):
             disabled_filters += plugin.disabled_checks
-    for each in custom:
-        if isinstance(each, CustomFilter):
-            _check_reasons(each, chosen[each.NAME].path, filters)
-        add(each, chosen[each.NAME], each.arguments)
+    for added in custom:
+        if isinstance(added, CustomFilter):
+            _check_reasons(added, chosen[added.NAME].path, filters)
+        add(added, chosen[added.NAME], added.arguments)
     # isinstance with a Protocol is slow, so it runs here and not in every cycle.
     leaders = tuple(plugin if isinstance(plugin, ArgmaxScore) else None for plugin, _ in scores)
     patched = tuple(plugin if isinstance(plugin, IncrementalScore) else None for plugin, _ in scores)
     fixed = frozenset(plugin.NAME for plugin in filters if isinstance(plugin, Fixed) and plugin.FIXED)
-    customs = {each.NAME: each for each in custom}
+    customs = {plugin.NAME: plugin for plugin in custom}
     volatile: list[Plugin] = [plugin for plugin in filters if not plugin.ROW_LOCAL and plugin.NAME not in customs]
     volatile += [plugin for plugin, _ in scores if plugin not in patched]
     return Profile(
@@ -239,7 +239,7 @@ def build(
         reservers=tuple(plugin for plugin in filters if isinstance(plugin, Reserve)),
         arguments=arguments,
         custom=customs,
-        custom_filters={each.NAME: each for each in filters if isinstance(each, CustomFilter)},
+        custom_filters={plugin.NAME: plugin for plugin in filters if isinstance(plugin, CustomFilter)},
         queue_order=_queue_order(custom, chosen),
         disabled_filters=tuple(disabled_filters),
     )
@@ -257,8 +257,8 @@ def build_all(
     ProfileError as `build` does.
     """
     chosen, own = list(choices), {kind: (custom or {}).get(kind, ()) for kind in registries}
-    names = {kind: [*map(_name_of, registries[kind]), *(each.NAME for each in own[kind])] for kind in registries}
-    known = dict.fromkeys(each for of_kind in names.values() for each in of_kind)
+    names = {kind: [*map(_name_of, registries[kind]), *(plugin.NAME for plugin in own[kind])] for kind in registries}
+    known = dict.fromkeys(name for of_kind in names.values() for name in of_kind)
     for choice in chosen:
         if choice.name not in known:
             raise ProfileError(f"{choice.path}: unknown plugin {choice.name!r}; known plugins: {', '.join(known)}")
@@ -272,12 +272,12 @@ def _check_reasons(plugin: CustomFilter, path: str, earlier: Sequence[Filter]) -
     for other in earlier:
         if shared := set(plugin.REASONS) & set(other.REASONS):
             raise ProfileError(f"{path}: the reason {min(shared)} already belongs to {other.NAME}; rename it")
-    if sum(len(each.REASONS) for each in (*earlier, plugin)) > _MAX_REASONS:
+    if sum(len(other.REASONS) for other in (*earlier, plugin)) > _MAX_REASONS:
         raise ProfileError(f"{path}: the filters of this profile have more than {_MAX_REASONS} reasons")
 
 
 def _queue_order(custom: Sequence[Custom], chosen: Mapping[str, PluginConfig]) -> QueueOrder | None:
-    orders = {each.NAME: each for each in custom if isinstance(each, QueueOrder)}
+    orders = {plugin.NAME: plugin for plugin in custom if isinstance(plugin, QueueOrder)}
     if len(orders) > 1:
         first, second, *_ = orders
         raise ProfileError(f"{chosen[second].path}: {first} already orders the queue; keep only one of the two")

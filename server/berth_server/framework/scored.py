@@ -102,11 +102,11 @@ class Scored:
         is_rescaled = False
         for rows in parts:
             before = codes[rows].copy()
-            found = merge_codes(self.chain.moving, view, rows, self.fixed_codes[rows], self.custom)
-            codes[rows] = found
+            merged = merge_codes(self.chain.moving, view, rows, self.fixed_codes[rows], self.custom)
+            codes[rows] = merged
             for (plugin, _, prepared), keys in zip(self.moving, self.moving_keys, strict=True):
-                keys[rows] = _score(plugin, prepared, view, rows, found, self.custom)
-            feasible = found == 0
+                keys[rows] = _score(plugin, prepared, view, rows, merged, self.custom)
+            feasible = merged == 0
             # One row can move an end, and with it the normalized score of every other row. That takes a new key, or a
             # row that joins or leaves the feasible ones. Otherwise only this row's total changes.
             if self.is_scaled and (self.moves_ends or ((before == 0) != feasible).any()):
@@ -165,12 +165,12 @@ class Scored:
 
     def _moving_sum(self, rows: Rows | slice) -> Any:
         ends = self.ends[len(self.fixed) :]
-        found: Any = None
+        result: Any = None
         for (plugin, weight, _), keys, (low, high) in zip(self.moving, self.moving_keys, ends, strict=True):
             scores = guarded(plugin.NAME, plugin.scale, keys[rows], low, high)
             weighted = scores if weight == 1 else scores * weight
-            found = weighted if found is None else found + weighted
-        return 0 if found is None else found
+            result = weighted if result is None else result + weighted
+        return 0 if result is None else result
 
 
 def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Scored, Codes] | None:
@@ -185,8 +185,8 @@ def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Score
             return None
         scores.append((plugin, weight, prepared))
     chain = Chain(
-        [each for each in cycle_state.filters if each[0].NAME in profile.fixed],
-        [each for each in cycle_state.filters if each[0].NAME not in profile.fixed],
+        [step for step in cycle_state.filters if step[0].NAME in profile.fixed],
+        [step for step in cycle_state.filters if step[0].NAME not in profile.fixed],
     )
     size = len(view.columns)
     # The fixed results are kept apart, so that a patch can restart from them when a row's usage falls again.
@@ -194,8 +194,8 @@ def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Score
     if size > 1 and np.count_nonzero(fixed_codes) == size - 1:
         # The item is tied to one candidate, as each Pod of a DaemonSet is. There is nothing to score or cache.
         return None
-    fixed = [each for each in scores if each[0].FIXED]
-    moving = [each for each in scores if not each[0].FIXED]
+    fixed = [score for score in scores if score[0].FIXED]
+    moving = [score for score in scores if not score[0].FIXED]
     by_row, by_score = row_chain(profile, chain.moving), row_scores(profile, moving)
     # Patches write into the codes and the moving keys. Without copies, those could be `fixed_codes` or a plugin's own.
     codes = merge_codes(chain.moving, view, _ALL, fixed_codes, profile.custom).copy()

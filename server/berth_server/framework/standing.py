@@ -35,7 +35,9 @@ class StandingReservations:
     ROW_LOCAL: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = (REASON,)
     RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {REASON: Lifted.AT_ONCE}
-    HINTS: ClassVar[QueueingHints] = {REASON: frozenset({ADDED, *(QueueingHint(each, Scope.POOL) for each in _FREED)})}
+    HINTS: ClassVar[QueueingHints] = {
+        REASON: frozenset({ADDED, *(QueueingHint(change, Scope.POOL) for change in _FREED)})
+    }
 
     def prepare(self, item: Item, view: View) -> _Kept | None:
         """Skip the filter unless a standing reservation applies to the item."""
@@ -68,8 +70,8 @@ class StandingReservations:
     def detail(self, prepared: _Kept, view: View, row: int, code: int) -> str:
         """Name the owner, unless it is in another namespace, and the run time that backfill allows."""
         del code
-        there = [each for each in prepared.standings if view.columns.uids[row] in each.kept]
-        first, window = min(there, key=lambda each: each.order), int(min(each.window for each in there))
+        there = [standing for standing in prepared.standings if view.columns.uids[row] in standing.kept]
+        first, window = min(there, key=lambda standing: standing.order), int(min(standing.window for standing in there))
         owner = first.title if first.namespace == prepared.item.namespace else f"a {first.kind} of another namespace"
         backfill = f"; a maximum run time of {window}s or less may use it" if window else ""
         return f"reserved for {owner}, which has waited long{backfill}"
@@ -81,13 +83,13 @@ class StandingReservations:
 
 def _kept(view: View) -> Int64s:
     """Return the capacity that `view.standings` keep, as int64[resources, rows]. The pool caches it."""
-    key, columns = " ".join(("kept", *(each.uid for each in view.standings))), view.columns
+    key, columns = " ".join(("kept", *(standing.uid for standing in view.standings))), view.columns
     if key not in view.pool.derived:
         kept = view.pool.derived[key] = np.zeros(columns.used.shape, np.int64)
-        for uid, requests in (pair for each in view.standings for pair in each.kept.items()):
+        for uid, requests in (pair for standing in view.standings for pair in standing.kept.items()):
             for name, amount in requests if uid in columns.row_of_uid else ():
                 if name in columns.resources:
                     cell = columns.resources[name], columns.row_of_uid[uid]
                     kept[cell] = min(int(kept[cell]) + amount, MAX_UNITS)
-    found: Int64s = view.pool.derived[key]
-    return found
+    cached: Int64s = view.pool.derived[key]
+    return cached

@@ -19,9 +19,9 @@ def refresh(service: PlacementService) -> None:
     metrics.pending["unschedulable"].set(counts["unschedulable"])
     metrics.pending["gated"].set(
         sum(
-            service.kinds.of(each).eligibility.is_ours(each) and service.kinds.of(each).eligibility.is_gated(each)
-            for each in service.state.items.values()
-            if not each.assigned
+            service.kinds.of(item).eligibility.is_ours(item) and service.kinds.of(item).eligibility.is_gated(item)
+            for item in service.state.items.values()
+            if not item.assigned
         )
     )
     metrics.standing.set(len(service.state.standings))

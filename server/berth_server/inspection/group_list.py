@@ -26,10 +26,10 @@ async def summaries(reader: Reader, groups: Sequence[Group]) -> list[GroupSummar
     """Describe the groups, yielding to the event loop at intervals. A group that is deleted meanwhile is left out."""
     pause, rows = ShortSteps(reader.clock), []
     faults: dict[str, str] = {}  # cached by root UID, and valid until the next pause
-    for each in groups:
+    for listed in groups:
         if await pause():
             faults.clear()
-        if (group := reader.state.groups.get(each.uid)) is not None:
+        if (group := reader.state.groups.get(listed.uid)) is not None:
             rows.append(_summary(reader, group, faults))
     return rows
 
@@ -40,15 +40,15 @@ def _summary(reader: Reader, group: Group, faults: dict[str, str]) -> GroupSumma
     state, message = _of_tree(reader, group, faults) or _of_members(reader, group, first)
     since = _since(group, state, first)
     # Use a set, because the walk repeats groups whose parents form a cycle.
-    leaves = [headcount(reader.state, each) for each in set(Trees(reader).below(group)) if each.kind == POD_GROUP]
+    leaves = [headcount(reader.state, leaf) for leaf in set(Trees(reader).below(group)) if leaf.kind == POD_GROUP]
     return GroupSummary(
         group=group,
         state=state,
         message=message,
         state_age=None if since is None else max(reader.clock.wall() - since, 0) / SECOND,
-        assigned=sum(each.active for each in leaves),
-        reserved=sum(each.coming for each in leaves),
-        pending=sum(each.waiting for each in leaves),
+        assigned=sum(leaf.active for leaf in leaves),
+        reserved=sum(leaf.coming for leaf in leaves),
+        pending=sum(leaf.waiting for leaf in leaves),
         created_at=instant(group.arrival) if group.arrival else None,
     )
 

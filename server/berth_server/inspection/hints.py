@@ -46,15 +46,15 @@ def _for_rejections(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
     if against.min() > 1:
         # Take the candidate with the fewest rejections, and combine the remedies for all of them.
         row = int(against.argmin())
-        found = [
+        phrases = [
             next(_for_reason(state, kind, cycle, np.array([row]), int(code)), "") for code in verdicts[:, row] if code
         ]
-        return [" and ".join(dict.fromkeys(found))] if all(found) else []
+        return [" and ".join(dict.fromkeys(phrases))] if all(phrases) else []
     alone = np.flatnonzero(against == 1)
     codes = verdicts[:, alone].max(axis=0)
     counts = np.bincount(codes)
     order = sorted(np.flatnonzero(counts).tolist(), key=lambda code: (-counts[code], code))
-    every = (each for code in order for each in _for_reason(state, kind, cycle, alone[codes == code], code))
+    every = (phrase for code in order for phrase in _for_reason(state, kind, cycle, alone[codes == code], code))
     return list(dict.fromkeys(every))
 
 

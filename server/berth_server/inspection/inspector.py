@@ -241,7 +241,7 @@ class Inspector:
         partly_bound, preemption = 0, service.preemption_planner.config
         async for group in ShortSteps(service.clock).each(list(state.groups)):
             partly_bound += rank_of(state, service.kinds, group) is not Rank.FRESH
-        by_state = dict.fromkeys((f"reservations_{each.value.lower()}" for each in State), 0)
+        by_state = dict.fromkeys((f"reservations_{phase.value.lower()}" for phase in State), 0)
         for reservation in service.reservations:
             by_state[f"reservations_{reservation.state.value.lower()}"] += 1
         return {

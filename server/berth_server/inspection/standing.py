@@ -12,33 +12,33 @@ from berth_server.state.cluster import ClusterState
 
 def standing_rows(state: ClusterState, namespace: str, selector: Selector) -> Iterator[results.ReservationInfo]:
     """Yield a row for each candidate of each standing reservation that has a matching member."""
-    for each in state.standings:
-        members = filter(None, map(state.items.get, each.members))
-        if namespace not in ("", each.namespace) or not any(selector.matches(item.labels) for item in members):
+    for standing in state.standings:
+        members = filter(None, map(state.items.get, standing.members))
+        if namespace not in ("", standing.namespace) or not any(selector.matches(item.labels) for item in members):
             continue
-        for uid in each.kept.keys() & state.candidates.keys():
+        for uid in standing.kept.keys() & state.candidates.keys():
             yield results.ReservationInfo(
                 id="",
-                kind=each.kind,
-                namespace=each.namespace,
-                name=each.name,
-                uid=each.uid,
+                kind=standing.kind,
+                namespace=standing.namespace,
+                name=standing.name,
+                uid=standing.uid,
                 candidate=state.candidates[uid].ref,
-                requests=dict(each.kept[uid]),
+                requests=dict(standing.kept[uid]),
                 state=results.ReservationState.STANDING,
-                held_until=None if each.expected_start is None else instant(each.expected_start),
+                held_until=None if standing.expected_start is None else instant(standing.expected_start),
                 owner="queue",
-                created_at=instant(each.created_at),
+                created_at=instant(standing.created_at),
             )
 
 
 def standing_notes(state: ClusterState, item: Item, now: int) -> list[str]:
     """Return a sentence if capacity is kept for the item. `now` is in wall microseconds."""
-    found = state.standings.of_member(item.uid)
-    names = sorted(state.candidates[uid].name for uid in (found.kept if found else ()) if uid in state.candidates)
-    if found is None or not names:
+    standing = state.standings.of_member(item.uid)
+    names = sorted(state.candidates[uid].name for uid in (standing.kept if standing else ()) if uid in state.candidates)
+    if standing is None or not names:
         return []
     where = names[0] + (f" and {len(names) - 1} more" if len(names) > 1 else "")
-    start = found.expected_start
+    start = standing.expected_start
     when = "" if start is None else f" By declared run times, all of it is free in {max(start - now, 0) // SECOND}s."
-    return [f"{found.title} has a standing reservation: capacity that is freed on {where} is kept for it.{when}"]
+    return [f"{standing.title} has a standing reservation: capacity that is freed on {where} is kept for it.{when}"]

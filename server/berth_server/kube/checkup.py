@@ -81,14 +81,14 @@ class Checkup:
         because denied requests raise alarms in audit logs.
         """
         if await self.may(NeededRight("list", LEASES, name=name)):
-            found = _decoded(await self._get(LEASES.path(), fieldSelector=f"metadata.name={name}"))
-            namespaces = [each["metadata"]["namespace"] for each in found.get("items") or ()]
+            page = _decoded(await self._get(LEASES.path(), fieldSelector=f"metadata.name={name}"))
+            namespaces = [lease["metadata"]["namespace"] for lease in page.get("items") or ()]
         elif await self.may(NeededRight("get", LEASES, namespace=namespace, name=name)):
             namespaces = [namespace]
         else:
             return None
-        records = {each: await LeaseClient(self._connection, each, name).read(_SECONDS) for each in namespaces}
-        return {each: record for each, record in records.items() if record is not None}
+        records = {space: await LeaseClient(self._connection, space, name).read(_SECONDS) for space in namespaces}
+        return {space: record for space, record in records.items() if record is not None}
 
     async def objects(self, api: Api, **params: str) -> AsyncIterator[dict[str, Any]]:
         """Yield the objects of a resource in all namespaces, a page at a time. One that is not served has none."""

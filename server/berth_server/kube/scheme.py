@@ -34,7 +34,7 @@ class Scheme:
     def __init__(self, followed: Mapping[str, Followed], decoder: Decoder) -> None:
         self.followed = followed
         self.decoder = decoder
-        every: Iterable[Api] = (*_KNOWN, *(each.api for each in followed.values()))
+        every: Iterable[Api] = (*_KNOWN, *(resource.api for resource in followed.values()))
         self._apis = {api.name: api for api in every}
 
     def api(self, name: str) -> Api:

@@ -40,7 +40,7 @@ class Listed:
     @property
     def undecodable(self) -> int:
         """The number of objects that cannot be decoded."""
-        return sum(len(each.undecodable) for each in self.parts)
+        return sum(len(part.undecodable) for part in self.parts)
 
 
 class SnapshotStore:
@@ -107,10 +107,12 @@ class Lister:
         """List all resources concurrently, so that the lists show nearly the same moment. Raises a KubeError."""
         try:
             async with asyncio.TaskGroup() as group:
-                tasks = {kind: group.create_task(self._listed(each)) for kind, each in self.scheme.followed.items()}
+                tasks = {
+                    kind: group.create_task(self._listed(followed)) for kind, followed in self.scheme.followed.items()
+                }
         except ExceptionGroup as errors:
             # Not `except*`: before Python 3.11.4, it wraps what its handler raises in another group.
-            if all(isinstance(each, KubeError) for each in errors.exceptions):
+            if all(isinstance(exception, KubeError) for exception in errors.exceptions):
                 raise errors.exceptions[0] from None
             raise
         return SnapshotStore({kind: task.result() for kind, task in tasks.items()})

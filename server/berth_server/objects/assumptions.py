@@ -29,6 +29,8 @@ Assumptions = tuple[Assumption, ...]
 def of_copy(assumed: Assumptions, copy: int) -> Assumptions:
     """Rename the imagined claims of a group, so that the next copy of that group gets claims of its own."""
     return tuple(
-        replace(each, claim=(each.claim[0], f"{each.claim[1]}/{copy}")) if each.claim[1].startswith(OF_GROUP) else each
-        for each in assumed
+        replace(assumption, claim=(assumption.claim[0], f"{assumption.claim[1]}/{copy}"))
+        if assumption.claim[1].startswith(OF_GROUP)
+        else assumption
+        for assumption in assumed
     )

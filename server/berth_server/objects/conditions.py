@@ -60,14 +60,14 @@ def read_conditions(raw: bytes) -> dict[str, OwnCondition]:
     """Return the conditions of `raw` (a JSON list, null or empty) by their type."""
     read = [
         OwnCondition(
-            type=str(each.get("type")),
-            status=str(each.get("status")),
-            reason=str(each.get("reason") or ""),
-            message=str(each.get("message") or ""),
+            type=str(condition.get("type")),
+            status=str(condition.get("status")),
+            reason=str(condition.get("reason") or ""),
+            message=str(condition.get("message") or ""),
         )
-        for each in _decoded(raw)
+        for condition in _decoded(raw)
     ]
-    return {each.type: each for each in read}
+    return {condition.type: condition for condition in read}
 
 
 def transition_time(raw: bytes, of: str, status: str) -> int | None:
@@ -75,9 +75,9 @@ def transition_time(raw: bytes, of: str, status: str) -> int | None:
 
     Return None if the condition is missing, has another status, or has no valid `lastTransitionTime`.
     """
-    for each in _decoded(raw):
-        stamp = each.get("lastTransitionTime")
-        if (each.get("type"), each.get("status")) == (of, status) and isinstance(stamp, str):
+    for condition in _decoded(raw):
+        stamp = condition.get("lastTransitionTime")
+        if (condition.get("type"), condition.get("status")) == (of, status) and isinstance(stamp, str):
             return micros(stamp)
     return None
 
@@ -91,7 +91,7 @@ def with_own(
     """
     conditions = _decoded(raw)
     for condition in own:
-        before = next((each for each in conditions if each.get("type") == condition.type), None)
+        before = next((known for known in conditions if known.get("type") == condition.type), None)
         if condition.final and before is not None and before.get("status") == TRUE:
             continue
         moved = before is None or before.get("status") != condition.status

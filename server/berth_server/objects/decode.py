@@ -94,12 +94,12 @@ def version_of(resource: Resource) -> int:
 def _undecodable(kind: str, data: bytes | msgspec.Raw, fault: str) -> Undecodable:
     """Describe a decoding failure, and identify the object if its metadata is readable."""
     try:
-        found = _identity(data)
+        identity = _identity(data)
     except msgspec.DecodeError:
         return Undecodable(f"{kind}: {fault}")
-    path = "/".join(part for part in (found.namespace, found.name) if part)
-    is_whole = found.name and found.uid and is_version(found.resource_version)
-    return Undecodable(f"{kind} {path}: {fault}" if path else f"{kind}: {fault}", found if is_whole else None)
+    path = "/".join(part for part in (identity.namespace, identity.name) if part)
+    is_whole = identity.name and identity.uid and is_version(identity.resource_version)
+    return Undecodable(f"{kind} {path}: {fault}" if path else f"{kind}: {fault}", identity if is_whole else None)
 
 
 def _identity(data: bytes | msgspec.Raw) -> Identity:

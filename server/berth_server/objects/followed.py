@@ -143,11 +143,11 @@ def merged(every: Iterable[Followed]) -> dict[str, Followed]:
 
     Raises TypeError if a resource is declared with two structs and neither is a subclass of the other.
     """
-    found: dict[str, Followed] = {}
+    by_kind: dict[str, Followed] = {}
     for wanted in every:
-        other = found.get(wanted.kind)
-        found[wanted.kind] = wanted if other is None else _merged(other, wanted)
-    return found
+        other = by_kind.get(wanted.kind)
+        by_kind[wanted.kind] = wanted if other is None else _merged(other, wanted)
+    return by_kind
 
 
 def _merged(one: Followed, other: Followed) -> Followed:

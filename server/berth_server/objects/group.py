@@ -23,7 +23,7 @@ class ClaimEntry:
         name, claim, template = (
             raw.get(key) or "" for key in ("name", "resourceClaimName", "resourceClaimTemplateName")
         )
-        is_valid = all(isinstance(each, str) for each in (name, claim, template)) and bool(claim) != bool(template)
+        is_valid = all(isinstance(value, str) for value in (name, claim, template)) and bool(claim) != bool(template)
         return ClaimEntry(name, claim, template) if name and is_valid else None
 
 

@@ -13,8 +13,8 @@ class PriorityClasses:
 
     def __init__(self, manifests: Mapping[str, Mapping[str, Any]]) -> None:
         every = {**{name: {"value": value} for name, value in SYSTEM_CLASSES.items()}, **manifests}
-        self._valid = {name: each for name, each in every.items() if _is_int32(each.get("value"))}
-        defaults = [(each["value"], name) for name, each in self._valid.items() if each.get("globalDefault")]
+        self._valid = {name: body for name, body in every.items() if _is_int32(body.get("value"))}
+        defaults = [(body["value"], name) for name, body in self._valid.items() if body.get("globalDefault")]
         self.default = min(defaults)[1] if defaults else None
         """The name of the class with `globalDefault`. If there are several, the lowest priority wins."""
 
@@ -25,11 +25,15 @@ class PriorityClasses:
 
     def fields(self, name: str) -> dict[str, Any] | None:
         """Return the fields that a class sets in a spec, or None if there is no such class."""
-        found = self._valid.get(name)
-        if found is None:
+        priority_class = self._valid.get(name)
+        if priority_class is None:
             return None
-        policy = {"preemptionPolicy": found["preemptionPolicy"]} if found.get("preemptionPolicy") in _POLICIES else {}
-        return {"priorityClassName": name, "priority": found["value"], **policy}
+        policy = (
+            {"preemptionPolicy": priority_class["preemptionPolicy"]}
+            if priority_class.get("preemptionPolicy") in _POLICIES
+            else {}
+        )
+        return {"priorityClassName": name, "priority": priority_class["value"], **policy}
 
 
 def _is_int32(value: object) -> bool:

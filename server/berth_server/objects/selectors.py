@@ -114,15 +114,15 @@ def _match_labels(raw: object, path: str, faults: Faults) -> list[Requirement] |
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)
         return None
-    found = []
+    requirements = []
     for key, value in raw.items():
         if not isinstance(value, str):
             faults.unsupported(f"{path}.{key}", value)
         elif problem := _key_problem(key) or _value_problem(value):
             faults.invalid(INVALID_AFFINITY, path, problem)
         else:
-            found.append(Requirement(key, Operator.IN, frozenset((value,))))
-    return found if len(found) == len(raw) else None
+            requirements.append(Requirement(key, Operator.IN, frozenset((value,))))
+    return requirements if len(requirements) == len(raw) else None
 
 
 def _match_expressions(raw: object, path: str, faults: Faults) -> list[Requirement] | None:
@@ -132,8 +132,8 @@ def _match_expressions(raw: object, path: str, faults: Faults) -> list[Requireme
         faults.unsupported(path, raw)
         return None
     compiled = [_requirement(one, f"{path}[{index}]", faults) for index, one in enumerate(raw)]
-    found = [requirement for requirement in compiled if requirement is not None]
-    return found if len(found) == len(raw) else None
+    requirements = [requirement for requirement in compiled if requirement is not None]
+    return requirements if len(requirements) == len(raw) else None
 
 
 def _requirement(raw: object, path: str, faults: Faults) -> Requirement | None:
@@ -188,13 +188,13 @@ def _values(raw: object, path: str, faults: Faults) -> frozenset[str] | None:
     if not isinstance(raw, list):
         faults.unsupported(path, raw)
         return None
-    found = [value for value in raw if isinstance(value, str)]
-    if len(found) != len(raw):
+    texts = [value for value in raw if isinstance(value, str)]
+    if len(texts) != len(raw):
         index = next(index for index, value in enumerate(raw) if not isinstance(value, str))
         faults.unsupported(f"{path}[{index}]", raw[index])
         return None
-    for index, value in enumerate(found):
+    for index, value in enumerate(texts):
         if problem := _value_problem(value):
             faults.invalid(INVALID_AFFINITY, f"{path}[{index}]", problem)
             return None
-    return frozenset(found)
+    return frozenset(texts)

@@ -20,7 +20,7 @@ def replaced(message: bytes, path: Sequence[int], values: Sequence[bytes]) -> by
     if len(path) > 1:
         values = [replaced(b"".join(body for number, _, body in fields if number == path[0]), path[1:], values)]
     kept = b"".join(whole for number, whole, _ in fields if number != path[0])
-    return kept + b"".join(_field(path[0], each) for each in values)
+    return kept + b"".join(_field(path[0], value) for value in values)
 
 
 def _fields(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:

@@ -101,9 +101,9 @@ def _text_tail(stream: TextIO) -> list[Processor]:
 
 def _with_trace(trace_id: Callable[[], str]) -> Processor:
     def add(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
-        found = trace_id()
-        if found:
-            event["trace_id"] = found
+        current = trace_id()
+        if current:
+            event["trace_id"] = current
         return event
 
     return add

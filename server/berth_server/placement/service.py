@@ -270,7 +270,7 @@ class PlacementService:
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
         """See ports.Service."""
-        self._begin(writes=any(isinstance(each, PlanRequest) and not each.dry_run for each in batch))
+        self._begin(writes=any(isinstance(request, PlanRequest) and not request.dry_run for request in batch))
         return await self._planner.plan_batch(batch, independent=independent)
 
     async def plan_group(self, request: PlanGroupRequest) -> PlanGroupResult:
@@ -309,8 +309,8 @@ class PlacementService:
 
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
         """See ports.Service."""
-        found = self.reservations.get(reservation_id)
-        return None if found is None else reservation_info(self.clock, found)
+        held = self.reservations.get(reservation_id)
+        return None if held is None else reservation_info(self.clock, held)
 
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
         """See ports.Service."""
@@ -334,8 +334,10 @@ class PlacementService:
 
     def _signature(self, uid: str) -> Signature:
         """Return the values that determine whether a queued item or tree fits, or None if it must be tried alone."""
-        found = self._filter_signature(uid)
-        return found if found is None or self.preemption is None else (*found, self.preemption.class_key(uid))
+        signature = self._filter_signature(uid)
+        return (
+            signature if signature is None or self.preemption is None else (*signature, self.preemption.class_key(uid))
+        )
 
     def _filter_signature(self, uid: str) -> Signature:
         item = self.state.items.get(uid)
@@ -372,6 +374,6 @@ def _hints(kinds: Kinds, engines: Engines) -> QueueingHints:
     hints = {kind.messages.none: frozenset({ADDED}) for kind in kinds}
     # A caveat comes from the item itself, a related object such as an unbound claim, or another item's affinity term.
     changes = ChangeKind.RELATED_CHANGED, ChangeKind.TARGET_REMOVED
-    hints[IneligibleReason.NOT_JUDGED.value] = frozenset(QueueingHint(each, Scope.NAMESPACE) for each in changes)
-    profiles = [engine.profile for each in engines.values() for engine in each.values()]
+    hints[IneligibleReason.NOT_JUDGED.value] = frozenset(QueueingHint(change, Scope.NAMESPACE) for change in changes)
+    profiles = [engine.profile for of_kinds in engines.values() for engine in of_kinds.values()]
     return merged_hints([*(profile.hints for profile in profiles), hints, HINTS])

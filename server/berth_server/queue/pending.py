@@ -299,7 +299,7 @@ class PendingQueue:
 
     def rows(self) -> Iterator[PendingRow]:
         """Yield a row for every key, ordered by state: active, in flight, backoff, retry delay, unschedulable."""
-        return (self._places.row(*found) for found in self._places.listed() if found is not None)
+        return (self._places.row(*listed) for listed in self._places.listed() if listed is not None)
 
     def row(self, entry: Entry, position: int, pool_position: int) -> PendingRow:
         """Return the listing row of an entry."""

@@ -128,14 +128,14 @@ class SubQueues:
         uid = self._active.pop() if self._active else self._backoff.pop()
         return None if uid is None else self._or_earlier(self.entries[uid], now)
 
-    def _or_earlier(self, found: Entry, now: float) -> Entry:
+    def _or_earlier(self, entry: Entry, now: float) -> Entry:
         """Return `found`, or put it back and return the key in backoff that goes before it."""
-        uid = self.precedence.ahead_of(found.key, now)
-        first = found if uid is None else self.entries[uid]
-        found.is_early = False
-        if first is found or first.state is not KeyState.BACKOFF:
-            return found
-        self.enter(found, found.state)
+        uid = self.precedence.ahead_of(entry.key, now)
+        first = entry if uid is None else self.entries[uid]
+        entry.is_early = False
+        if first is entry or first.state is not KeyState.BACKOFF:
+            return entry
+        self.enter(entry, entry.state)
         self._unlist(first)
         first.is_early = True
         return first

@@ -135,7 +135,7 @@ def message_of(error: PlacementError) -> Detail:
     retry_after = rule.retry_after if error.retry_after is None else error.retry_after
     if retry_after is not None:
         details.append(_retry_info(retry_after))
-    return status_pb2.Status(code=rule.code.value[0], message=message, details=[_packed(each) for each in details])
+    return status_pb2.Status(code=rule.code.value[0], message=message, details=[_packed(detail) for detail in details])
 
 
 def of_bug(error: Exception, **context: Any) -> PlacementError:

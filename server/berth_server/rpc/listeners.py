@@ -62,11 +62,11 @@ def open_address(
 
 def _check_tcp(address: TcpAddress) -> None:
     try:
-        found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        addresses = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except OSError as error:
         raise ListenError(f"cannot listen on {address}: the host is unknown") from error
     absent = 0
-    for family, kind, protocol, _, where in found:
+    for family, kind, protocol, _, where in addresses:
         try:
             with socket.socket(family, kind, protocol) as probe:
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -74,7 +74,7 @@ def _check_tcp(address: TcpAddress) -> None:
         except OSError as error:
             # A name such as localhost may also resolve to an address family that this machine lacks.
             absent += error.errno in _NOT_HERE
-            if error.errno not in _NOT_HERE or absent == len(found):
+            if error.errno not in _NOT_HERE or absent == len(addresses):
                 raise _refusal(address, error) from error
 
 

@@ -74,7 +74,7 @@ class RemotePlacing:
                 tries += 1
             else:
                 until = self._clock.monotonic() + self._lease
-                return [_popped(each, until) for each in popped]
+                return [_popped(item, until) for item in popped]
 
     async def plan(self, request: PlanRequest) -> _Decided:
         """See ports.Placing."""

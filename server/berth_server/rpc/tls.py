@@ -116,7 +116,7 @@ def _bytes(path: Path) -> bytes:
 def _stamp(path: Path) -> tuple[int, int, int]:
     """Return a fingerprint that changes with the file, including when Kubernetes swaps a symlink to it."""
     try:
-        found = path.stat()
+        stat = path.stat()
     except OSError as error:
         raise ListenerTlsError(f"{path} can't be read: {problem_of(error)}") from None
-    return found.st_mtime_ns, found.st_ino, found.st_size
+    return stat.st_mtime_ns, stat.st_ino, stat.st_size

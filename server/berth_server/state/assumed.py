@@ -23,14 +23,14 @@ class Assumed(Generic[H]):
 
     def set(self, holder: H, assumed: Assumptions) -> None:
         """Replace a holder's assumptions. An empty tuple releases them."""
-        for each in self.by_holder.pop(holder, ()):
-            self._holders.get((each.plugin, each.claim), {}).pop(holder, None)
-            self._elect(each)
+        for assumption in self.by_holder.pop(holder, ()):
+            self._holders.get((assumption.plugin, assumption.claim), {}).pop(holder, None)
+            self._elect(assumption)
         if assumed:
             self.by_holder[holder] = assumed
-        for each in assumed:
-            self._holders.setdefault((each.plugin, each.claim), {})[holder] = each
-            self._elect(each)
+        for assumption in assumed:
+            self._holders.setdefault((assumption.plugin, assumption.claim), {})[holder] = assumption
+            self._elect(assumption)
 
     def of_holder(self, holder: H) -> Assumptions:
         """Return a holder's assumptions."""

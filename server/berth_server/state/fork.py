@@ -62,9 +62,9 @@ class Fork(ClusterState):
             for candidate, availability in candidates:
                 self.set_candidate(replace(candidate, unavailable=availability, silent=None))
                 yield
-            for each in related:
-                self.selectors.put(each)
-                self.references.put(each)
+            for thing in related:
+                self.selectors.put(thing)
+                self.references.put(thing)
                 yield
             for group in groups:
                 self.groups.put(group)

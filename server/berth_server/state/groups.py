@@ -74,8 +74,8 @@ class Groups:
         """Return the children of a CompositePodGroup in placement order: oldest first, then by name."""
         if group.kind != COMPOSITE_POD_GROUP:
             return []
-        found = (self._by_uid[uid] for uid in self._children.get((group.namespace, group.name), ()))
-        return sorted(found, key=lambda each: (each.arrival, each.name, each.kind))
+        below = (self._by_uid[uid] for uid in self._children.get((group.namespace, group.name), ()))
+        return sorted(below, key=lambda group: (group.arrival, group.name, group.kind))
 
     def members(self, group: Group) -> list[str]:
         """Return the sorted UIDs of a PodGroup's members."""

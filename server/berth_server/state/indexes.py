@@ -32,9 +32,9 @@ class Indexes:
         """Return the index of that type."""
         if index_type not in self._built:
             index = index_type()
-            for each in self._related.values():
-                if each.kind in index.KINDS:
-                    index.apply(None, each)
+            for thing in self._related.values():
+                if thing.kind in index.KINDS:
+                    index.apply(None, thing)
             self._built[index_type] = index
         return cast("T", self._built[index_type])
 

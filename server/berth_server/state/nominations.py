@@ -72,7 +72,7 @@ class Nominations:
             return NO_NOMINEES
         if rows:
             held, changed = held.copy(), list(rows)
-            held[:, changed] = _held_capacity(columns, [each for each in others.values() if each[0] in rows])[
+            held[:, changed] = _held_capacity(columns, [hold for hold in others.values() if hold[0] in rows])[
                 :, changed
             ]
         held.flags.writeable = False
@@ -82,14 +82,14 @@ class Nominations:
         """Return the nominees of at least this priority by UID, and their requests. The last answer is cached."""
         key = (priority, self._groups.version)
         if self._last is None or self._last[0] is not columns or self._last[1] != key:
-            found = {
+            by_uid = {
                 uid: (row, other)
                 for (kind, namespace, name), items in self._by_name.items()
                 if (kind, namespace) == columns.key[:2] and (row := columns.row_of_name.get(name)) is not None
                 for uid, other in items.items()
                 if self._groups.priority_of(other) >= priority
             }
-            self._last = columns, key, found, _held_capacity(columns, found.values())
+            self._last = columns, key, by_uid, _held_capacity(columns, by_uid.values())
         return self._last[2:]
 
     def on(self, candidate: Candidate) -> list[Item]:
@@ -120,13 +120,13 @@ class Nominations:
 
 def _held_capacity(columns: Columns, nominees: Iterable[Hold]) -> Int64s:
     """Return the sum of the nominees' requests, as int64[resources, candidates]."""
-    found = np.zeros(columns.used.shape, np.int64)
+    held = np.zeros(columns.used.shape, np.int64)
     for row, item in nominees:
         for resource, amount in item.requests:
             index = columns.resources.get(resource)
             if index is not None:
-                found[index, row] = min(found.item(index, row) + amount, _MOST)
-    return found
+                held[index, row] = min(held.item(index, row) + amount, _MOST)
+    return held
 
 
 def _held(item: Item) -> object:

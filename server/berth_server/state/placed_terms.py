@@ -42,13 +42,13 @@ class PlacedTerms:
     def on(self, row: int) -> list[Hashable]:
         """Return the terms of the other items on a row. A term occurs once for each item that has it."""
         uid, occupancy = self.pool.columns().uids[row], self.occupancy
-        found = Counter(
+        counts = Counter(
             term for item in occupancy.ledger.items_on(uid) for term in occupancy.where(item)[uid].target.terms
         )
         for sign, layer in ((1, self.added), (-1, self.removed)):
             for targets in layer.values():
                 for term in targets.terms():
                     if count := targets.having(term).get(uid):
-                        found[term] += sign * count
-        found.subtract(term for each in self.own if uid in each for term in each[uid].terms)
-        return list(found.elements())
+                        counts[term] += sign * count
+        counts.subtract(term for placed in self.own if uid in placed for term in placed[uid].terms)
+        return list(counts.elements())

@@ -32,8 +32,8 @@ class ReferenceIndex:
 
     def to(self, item_kind: str, kind: str, target: str) -> Collection[Referring]:
         """Return the values of the objects of one kind that refer to `target`."""
-        found = self._buckets.get((item_kind, kind, target))
-        return () if found is None else found.values()
+        bucket = self._buckets.get((item_kind, kind, target))
+        return () if bucket is None else bucket.values()
 
     def keys_to(self, item_kind: str, kind: str, target: str) -> Collection[RelatedKey]:
         """Like `to`, but return the keys of the objects."""

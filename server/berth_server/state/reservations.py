@@ -209,10 +209,12 @@ class Reservations:
         assert not taken, f"{taken[0].item.uid} is reserved already"
         common = terms.held_until, terms.wall, terms.profile
         held = []
-        for each in assignments:
-            new = Reservation(secrets.token_hex(16), each.item, each.candidate, terms.owner, each.attempt_id, *common)
+        for wanted in assignments:
+            new = Reservation(
+                secrets.token_hex(16), wanted.item, wanted.candidate, terms.owner, wanted.attempt_id, *common
+            )
             new.group = terms.group
-            held.append(self._hold(new, each.assumed))
+            held.append(self._hold(new, wanted.assumed))
         self._flush_events()
         return held
 
@@ -237,7 +239,7 @@ class Reservations:
         if self._state.generation - held[0].checked_generation < len(held):
             for reservation in held:
                 reservation.checked_generation = self._state.generation
-        self._by_group.setdefault(terms.group, {}).update((each.id, each) for each in held)
+        self._by_group.setdefault(terms.group, {}).update((reservation.id, reservation) for reservation in held)
         return held
 
     def commit(self, root: str, held_until: float) -> None:

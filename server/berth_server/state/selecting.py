@@ -26,13 +26,13 @@ class SelectorIndex:
         if not isinstance(related.value, Selector):
             return
         pairs = [
-            (each.key, *each.values)
-            for each in related.value.requirements or ()
-            if each.operator is Operator.IN and len(each.values) == 1
+            (requirement.key, *requirement.values)
+            for requirement in related.value.requirements or ()
+            if requirement.operator is Operator.IN and len(requirement.values) == 1
         ]
         if pairs:
             buckets = self._buckets.setdefault(related.key[:3], {})
-            pair = min(((key, value) for key, value in pairs), key=lambda each: len(buckets.get(each, ())))
+            pair = min(((key, value) for key, value in pairs), key=lambda label: len(buckets.get(label, ())))
             buckets.setdefault(pair, {})[related.name] = related.value
             self._filed[related.key] = pair
 
@@ -53,4 +53,4 @@ class SelectorIndex:
         if buckets is not None:
             for pair in labels.items():
                 if pair in buckets:
-                    yield from (each for each in buckets[pair].values() if each.matches(labels))
+                    yield from (selecting for selecting in buckets[pair].values() if selecting.matches(labels))

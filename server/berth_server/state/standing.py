@@ -71,7 +71,7 @@ class Standings:
         old = self._by_uid.pop(uid, None)
         if new is not None:
             self._by_uid[uid] = new
-        for key in {key for each in (old, new) if each is not None for key in each.pools} & pools.keys():
+        for key in {key for standing in (old, new) if standing is not None for key in standing.pools} & pools.keys():
             pools[key].standing_changed()
         is_same = old and new and (new.kept, new.assignments) == (old.kept, old.assignments)
         if old is None or (new and is_same and new.window <= old.window):
@@ -84,7 +84,7 @@ class Standings:
 
     def of_member(self, uid: str) -> Standing | None:
         """Return the reservation that is kept for the item with this UID, or None."""
-        return next((each for each in self._by_uid.values() if uid in each.members), None)
+        return next((standing for standing in self._by_uid.values() if uid in standing.members), None)
 
     def against(self, item: Item) -> tuple[Standing, ...]:
         """Return the reservations whose capacity the item may not use.
@@ -94,12 +94,12 @@ class Standings:
         """
         own, priority = self.of_member(item.uid), self._priority(item)
         return tuple(
-            each
-            for each in self._by_uid.values()
-            if item.pool in each.pools
-            and each.priority >= priority
-            and (own is None or each.order < own.order)
-            and not (item.max_run_time and item.max_run_time <= each.window)
+            standing
+            for standing in self._by_uid.values()
+            if item.pool in standing.pools
+            and standing.priority >= priority
+            and (own is None or standing.order < own.order)
+            and not (item.max_run_time and item.max_run_time <= standing.window)
         )
 
     def holds(self, standings: Iterable[Standing], columns: Columns, besides: Container[str]) -> list[Hold]:
@@ -114,7 +114,7 @@ class Standings:
 
     def __iter__(self) -> Iterator[Standing]:
         """Yield the reservations in queue order. They may change during the iteration."""
-        return iter(sorted(self._by_uid.values(), key=lambda each: each.order))
+        return iter(sorted(self._by_uid.values(), key=lambda standing: standing.order))
 
     def __len__(self) -> int:
         return len(self._by_uid)

@@ -106,28 +106,28 @@ class Targets:
 
         `besides` excludes the item that is being placed. It maps a candidate UID to that item's target there.
         """
-        found: set[str] = set()
+        uids: set[str] = set()
         for labels in self._label_sets(selector):
             if selector.matches(dict(labels)):
                 counts = self._by_labels[labels]
-                found.update(
+                uids.update(
                     candidate
                     for candidate, count in counts.items()
                     if count > (candidate in besides and besides[candidate].labels == labels)
                 )
-        return found
+        return uids
 
     def bearing(self, bears: Callable[[Any], bool], besides: Mapping[str, Target]) -> set[str]:
         """Return the UIDs of the candidates with a term that satisfies `bears`. See `matching` for `besides`."""
-        found: set[str] = set()
+        uids: set[str] = set()
         for term, counts in self._by_term.items():
             if bears(term):
-                found.update(
+                uids.update(
                     candidate
                     for candidate, count in counts.items()
                     if count > (besides[candidate].terms.count(term) if candidate in besides else 0)
                 )
-        return found
+        return uids
 
     def selected(self, selector: Selector) -> Iterator[TargetCounts]:
         """Yield the counts by candidate for each distinct label set that `selector` matches."""

@@ -137,7 +137,7 @@ class Trial:
         if left_out:
             used = used.copy()
             for candidate in {candidate for candidate, _ in left_out}:
-                self._show(used, view.columns, candidate, [each for at, each in left_out if at == candidate])
+                self._show(used, view.columns, candidate, [item for at, item in left_out if at == candidate])
         shown = used.view()
         shown.flags.writeable = False
         besides = {candidate: presence.target for candidate, presence in own.items()}

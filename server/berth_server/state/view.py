@@ -147,23 +147,23 @@ class View:
 
     def targets(self, selector: Selector) -> FoundTargets:
         """Find the assigned or reserved items in the item's namespace that match `selector`."""
-        found = self._targets.matching(selector, self._besides)
+        matching = self._targets.matching(selector, self._besides)
         overlay = self._overlay
         if overlay is not None and (removed := overlay.removed.get(self._place)) is not None:
-            found -= self._emptied(removed, [Selected(selector, leaving=True)])
+            matching -= self._emptied(removed, [Selected(selector, leaving=True)])
         if overlay is not None and overlay.targets is not None:
-            found |= overlay.targets.matching(selector, overlay.besides)
-        return self._found(found)
+            matching |= overlay.targets.matching(selector, overlay.besides)
+        return self._found(matching)
 
     def bearing(self, bears: Callable[[Any], bool]) -> FoundTargets:
         """Find the items in this item's namespace with an affinity term for which `bears` returns true."""
-        found = self._targets.bearing(bears, self._besides)
+        targets = self._targets.bearing(bears, self._besides)
         overlay = self._overlay
         if overlay is not None and (removed := overlay.removed.get(self._place)) is not None:
-            found -= self._emptied(removed, [Having(term) for term in self._targets.terms() if bears(term)])
+            targets -= self._emptied(removed, [Having(term) for term in self._targets.terms() if bears(term)])
         if overlay is not None and overlay.targets is not None:
-            found |= overlay.targets.bearing(bears, overlay.besides)
-        return self._found(found)
+            targets |= overlay.targets.bearing(bears, overlay.besides)
+        return self._found(targets)
 
     def counts(self, selector: Selector, namespace: str, *, leaving: bool = True) -> Int64s:
         """Count, for each row, the assigned or reserved items of a namespace that match `selector`.
@@ -175,10 +175,10 @@ class View:
     def namespaces(self) -> list[str]:
         """Return the namespaces that have an assigned or reserved item of this kind."""
         kind = self.pool.key.kind
-        found = [namespace for of, namespace in self._around.occupancy.targets if of == kind]
+        matching = [namespace for of, namespace in self._around.occupancy.targets if of == kind]
         if self._overlay is None:
-            return found
-        return sorted({*found, *(namespace for of, namespace in self._overlay.everywhere if of == kind)})
+            return matching
+        return sorted({*matching, *(namespace for of, namespace in self._overlay.everywhere if of == kind)})
 
     def terms(self, bears: Callable[[Any], bool], asker: Hashable) -> list[tuple[Any, Int64s]]:
         """Return each affinity term, from any namespace, that satisfies `bears`, with its count on each row.
@@ -241,13 +241,13 @@ class View:
     def facet(self, name: Hashable, compute: Callable[[Sequence[Candidate]], T]) -> T:
         """Return `compute(candidates)`, cached under `name` until a candidate's labels or status change."""
         facets = self.pool.facets
-        found: T | None = facets.get(name)
-        if found is None:
+        cached: T | None = facets.get(name)
+        if cached is None:
             if len(facets) >= _MAX_FACETS:
                 # Bound the cache, because users choose the label keys.
                 facets.clear()
-            found = facets[name] = compute(self.pool.candidates())
-        return found
+            cached = facets[name] = compute(self.pool.candidates())
+        return cached
 
     @property
     def bears(self) -> bool:
@@ -275,8 +275,8 @@ class View:
 
     def related(self, kind: str, namespace: str, name: str) -> Any:
         """Return the translated value of a related object, or None if there is no such object."""
-        found = self._around.related.get((self.pool.key.kind, kind, namespace, name))
-        return None if found is None else found.value
+        entry = self._around.related.get((self.pool.key.kind, kind, namespace, name))
+        return None if entry is None else entry.value
 
     def related_object(self, kind: str, namespace: str, name: str) -> Related | None:
         """Return a related object with its UID and version, or None if there is no such object."""
@@ -299,9 +299,9 @@ class View:
         if self._overlay is None:
             return self._around.assumed.of_plugin(plugin, {self._uid})
         stored = self._around.assumed
-        found = stored.of_plugin(plugin, {self._uid, *(stored.by_holder.keys() & self._overlay.evicted.keys())})
+        assumptions = stored.of_plugin(plugin, {self._uid, *(stored.by_holder.keys() & self._overlay.evicted.keys())})
         tried = self._overlay.assumed.of_plugin(plugin, {self._uid})
-        return {**found, **tried} if found and tried else tried or found
+        return {**assumptions, **tried} if assumptions and tried else tried or assumptions
 
     def is_forbidden(self, kind: str) -> bool:
         """Whether Berth cannot list this kind of object, so that `related` finds none even if some exist."""

@@ -27,15 +27,18 @@ async def show(source: Source, query: Query) -> Page:
     inventory = reading.value
     layout = map_of(inventory, query.get("resource", ""), query.get("by", ""), search=query.get("search", ""))
     if "domain" in query:
-        layout.domains = [each for each in layout.domains if (each.value or "") == query["domain"]]
+        layout.domains = [domain for domain in layout.domains if (domain.value or "") == query["domain"]]
     pages = layout.pages()
-    number = next((each for each in range(len(pages)) if str(each + 1) == query.get("page")), 0)
+    number = next((index for index in range(len(pages)) if str(index + 1) == query.get("page")), 0)
     named = query.get("in", ""), query.get("name")
-    chosen = next((each for each in inventory.candidates if (each.namespace, each.candidate.name) == named), None)
+    chosen = next(
+        (candidate for candidate in inventory.candidates if (candidate.namespace, candidate.candidate.name) == named),
+        None,
+    )
     reservations = [
-        (each, columns.word(ReservationState, each.state))
-        for each in inventory.reservations
-        if chosen is not None and each.candidate.uid == chosen.candidate.uid
+        (reservation, columns.word(ReservationState, reservation.state))
+        for reservation in inventory.reservations
+        if chosen is not None and reservation.candidate.uid == chosen.candidate.uid
     ]
     values = {"inventory": inventory, "map": layout, "kinds": kinds, "pages": pages, "number": number}
     values |= {"chosen": chosen, "reservations": reservations}
@@ -81,8 +84,8 @@ async def inventory_of(source: Source, kind: str, namespace: str) -> Reading[Inv
 
 async def read_inventory(source: Source, kind: str, namespace: str) -> Inventory:
     """Like `inventory_of`, without the cache."""
-    candidates = [each async for each in listing.candidates(source.client, kind=kind, namespace=namespace)]
-    labels = await node_labels(source, [each.node for each in candidates if kind == "Pod"])
+    candidates = [row async for row in listing.candidates(source.client, kind=kind, namespace=namespace)]
+    labels = await node_labels(source, [candidate.node for candidate in candidates if kind == "Pod"])
     notes = [labels.problem] if labels.problem else []
     reservations: list[Reservation] = []
     with optional(notes, "reservations"):

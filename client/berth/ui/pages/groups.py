@@ -83,13 +83,15 @@ async def _read(source: Source, namespace: str, named: groups.Named) -> Tree:
     with optional(tree.notes, "the map"):
         inventory = await read_inventory(source, member.kind, namespace if member.kind == "Run" else "")
         tree.notes += inventory.notes
-        lacking = [lack.resource for each in root.domains for why in each.diagnosis.reasons for lack in why.lacks]
+        lacking = [lack.resource for domain in root.domains for why in domain.diagnosis.reasons for lack in why.lacks]
         layout = map_of(inventory, next(iter(lacking), ""), root.topology_key)
-        by_value = {each.value: each for each in layout.domains}
-        layout.domains = [by_value[each.value] for each in _nearest(root) if each.value in by_value][:_MAP_DOMAINS]
+        by_value = {domain.value: domain for domain in layout.domains}
+        layout.domains = [by_value[domain.value] for domain in _nearest(root) if domain.value in by_value][
+            :_MAP_DOMAINS
+        ]
         if tree.plan.outcome == pb.GROUP_OUTCOME_FITS:
             members = group_text.members_of(tree.plan)
-            layout.mark(Counter(each.candidate.name for each in members if not each.scheduled))
+            layout.mark(Counter(member.candidate.name for member in members if not member.scheduled))
         tree.map = layout if layout.domains else None
     return tree
 
@@ -97,9 +99,9 @@ async def _read(source: Source, namespace: str, named: groups.Named) -> Tree:
 def _nearest(group: pb.GroupResult) -> list[pb.DomainResult]:
     """Return the chosen domain, then the others in which the group fits, then those that lack the fewest members."""
 
-    def rank(each: pb.DomainResult) -> tuple[bool, bool, bool, int]:
-        lacks = each.nearest_miss.members
-        return each.value != group.domain, each.outcome != pb.GROUP_OUTCOME_FITS, not lacks, lacks
+    def rank(domain: pb.DomainResult) -> tuple[bool, bool, bool, int]:
+        lacks = domain.nearest_miss.members
+        return domain.value != group.domain, domain.outcome != pb.GROUP_OUTCOME_FITS, not lacks, lacks
 
     return sorted(group.domains, key=rank)[:_MAX_DOMAINS]
 

@@ -23,9 +23,9 @@ class Page:
 
 async def first(rows: AsyncIterator[T], most: int) -> list[T]:
     """Return up to `most` rows, and fetch no further page."""
-    found = []
+    collected = []
     async for row in rows:
-        found.append(row)
-        if len(found) == most:
+        collected.append(row)
+        if len(collected) == most:
             break
-    return found
+    return collected

@@ -69,11 +69,11 @@ async def _read(source: Source, namespace: str, selector: str, only: str) -> Wai
     answer = await client.explain_pending(
         namespace=namespace, label_selector=selector, max_names=_MANY if only else _FEW
     )
-    causes = [each for each in answer.causes if only in ("", _key(each))]
+    causes = [cause for cause in answer.causes if only in ("", _key(cause))]
     notes = list(answer.notes)
     ages, now = {}, await source.now()
     for kind, rows in (("Pod", listing.pods), ("Run", listing.runs)):
-        if names := sorted({key.name for each in causes if each.kind == kind for key in each.items})[:_MANY]:
+        if names := sorted({key.name for cause in causes if cause.kind == kind for key in cause.items})[:_MANY]:
             async for row in rows(client, namespace=namespace, names=names, phases=["Pending"]):
                 ages[row.key.uid] = columns.age(row.created_at, now)
     queue: dict[str, pb.PendingItem] = {}

@@ -86,14 +86,14 @@ def _unpacked(packed: str) -> str:
 
 async def _simulated(source: Source, form: Query) -> dict[str, Any]:
     session = source.session_in(form["namespace"] or source.session.settings.namespace)
-    found = await asyncio.to_thread(_application, form["manifest"], session.settings.namespace)
+    parsed = await asyncio.to_thread(_application, form["manifest"], session.settings.namespace)
     drain = [candidate_specs.candidate(f"node/{name}") for name in form["drain"].replace(",", " ").split()]
-    if not found.entries and not drain:
+    if not parsed.entries and not drain:
         raise CliError("There is nothing to place. Paste a workload, or name a Node to drain.")
-    report = await Scenario(session, found, add=_added(form), drain=drain, remedies=True).ask(source.client, "")
-    results, notes = report.results(), list(found.warnings)
-    if found.skipped:
-        notes.append(f"Skipped, because they need no capacity: {', '.join(sorted(found.skipped))}.")
+    report = await Scenario(session, parsed, add=_added(form), drain=drain, remedies=True).ask(source.client, "")
+    results, notes = report.results(), list(parsed.warnings)
+    if parsed.skipped:
+        notes.append(f"Skipped, because they need no capacity: {', '.join(sorted(parsed.skipped))}.")
     maps = []
     with optional(notes, "the map"):
         maps = await _maps(source, report, drain)
@@ -128,20 +128,20 @@ def _added(form: Query) -> list[CandidateSpec]:
 async def _maps(source: Source, report: SimulationReport, drain: list[CandidateSpec]) -> list[Map]:
     """Return a map of the Nodes, and one of the Runtime Pods of each namespace that gets Runs."""
     pools: dict[tuple[str, str], list[SimulationResult]] = {("Pod", ""): []} if drain or report.answer.added else {}
-    for each in report.results():
-        namespace = each.group.root.namespace or each.namespace
-        pools.setdefault(("Run", namespace) if is_runs(each) else ("Pod", ""), []).append(each)
+    for outcome in report.results():
+        namespace = outcome.group.root.namespace or outcome.namespace
+        pools.setdefault(("Run", namespace) if is_runs(outcome) else ("Pod", ""), []).append(outcome)
     maps = []
     for (kind, namespace), results in pools.items():
         inventory = (await inventory_of(source, kind, namespace)).value
-        lacking = (lack.resource for each in results for why in each.diagnosis.reasons for lack in why.lacks)
-        keys = (each.group.root.topology_key for each in results if each.group.root.topology_key)
+        lacking = (lack.resource for result in results for why in result.diagnosis.reasons for lack in why.lacks)
+        keys = (result.group.root.topology_key for result in results if result.group.root.topology_key)
         layout = map_of(inventory, next(lacking, ""), next(keys, ""))
         if kind == "Pod":
-            _change(layout, report, {each.name for each in drain})
+            _change(layout, report, {drained.name for drained in drain})
         placed = Counter[str]()
         for result in results:
-            placed.update({each.candidate: each.count for each in result.placements})
+            placed.update({placement.candidate: placement.count for placement in result.placements})
         layout.mark(placed)
         layout.domains.sort(key=lambda domain: not any(tile.placed or tile.change for tile in domain.tiles))
         maps.append(layout)
@@ -150,9 +150,11 @@ async def _maps(source: Source, report: SimulationReport, drain: list[CandidateS
 
 def _change(layout: Map, report: SimulationReport, drained: set[str]) -> None:
     """Mark the drained Nodes, and put each new Node into the domain of the Node that it copies."""
-    added = {each.like: each.count for each in report.answer.added}
+    added = {addition.like: addition.count for addition in report.answer.added}
     for domain in layout.domains:
         for tile in list(domain.tiles):
             tile.change = "drained" if tile.name in drained else ""
             numbers = range(1, added.get(tile.name, 0) + 1)
-            domain.tiles += [Tile(f"{tile.name}-new-{each}", "", tile.capacity, 0, change="new") for each in numbers]
+            domain.tiles += [
+                Tile(f"{tile.name}-new-{number}", "", tile.capacity, 0, change="new") for number in numbers
+            ]

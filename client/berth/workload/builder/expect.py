@@ -36,5 +36,5 @@ def expect_claims(name: str, value: object, path: str = "") -> None:
     """
     if isinstance(value, str) or not isinstance(value, Sequence | None):
         raise BuilderError(f"{name}: expected a sequence of claims, not {describe(value)}", path)
-    for index, each in enumerate(value or ()):
-        expect(name, each, PodGroupResourceClaim, f"{path}[{index}]")
+    for index, element in enumerate(value or ()):
+        expect(name, element, PodGroupResourceClaim, f"{path}[{index}]")

@@ -25,11 +25,11 @@ def agreed_policy(class_name: str, policy: str | None, classes: PriorityClasses 
     if classes is None:
         return policy
     try:
-        found = classes.resolve(class_name)
+        resolved = classes.resolve(class_name)
     except Forbidden as unknown:
         raise BuilderError(str(unknown)) from None
-    wanted = found.preemption_policy or PREEMPT_LOWER_PRIORITY
+    wanted = resolved.preemption_policy or PREEMPT_LOWER_PRIORITY
     if policy not in (None, wanted):
-        named = f"of PriorityClass {found.name!r}" if found.name else "where there is no PriorityClass"
+        named = f"of PriorityClass {resolved.name!r}" if resolved.name else "where there is no PriorityClass"
         raise BuilderError(f"preemptionPolicy {policy!r} contradicts {wanted!r}, the policy {named}")
-    return wanted if found.name else policy
+    return wanted if resolved.name else policy

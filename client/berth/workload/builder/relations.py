@@ -33,10 +33,10 @@ def parents_of(root: WorkloadItem, above: Above | None = None) -> Mapping[str, A
         gang=root.name if config.policy is not None and config.policy.gang is not None else here.gang,
         all=root.name if config.disruption_mode is not None and config.disruption_mode.all is not None else here.all,
     )
-    found = {root.name: here}
+    places = {root.name: here}
     for child in root.children:
-        found |= parents_of(child, below)
-    return found
+        places |= parents_of(child, below)
+    return places
 
 
 def unlike_parents(item: WorkloadItem, config: SchedulingConfig, above: Above) -> Iterator[FieldError]:
@@ -55,10 +55,10 @@ def unlike_parents(item: WorkloadItem, config: SchedulingConfig, above: Above) -
 
 def unlike_classes(root: WorkloadItem, options: BuildOptions) -> Iterator[FieldError]:
     """Yield an error if the items differ in class or preemption policy. Unset counts as a distinct value."""
-    found = {_priority(place.item, resolve(place.item), options) for place in walk_items(root)}
-    if len({name for name, _ in found}) > 1:
+    priorities = {_priority(place.item, resolve(place.item), options) for place in walk_items(root)}
+    if len({name for name, _ in priorities}) > 1:
         yield invalid(root.path, None, "the priority class must be the same in all items")
-    elif len(found) > 1:
+    elif len(priorities) > 1:
         yield invalid(root.path, None, "the preemption policy must be the same in all items, or in none")
 
 

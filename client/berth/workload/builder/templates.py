@@ -55,10 +55,12 @@ def find_template(workload: Workload, kind: type[TemplateT], name: str) -> Templ
     Raises:
         BuilderError: there is no such template. The message lists the available ones.
     """
-    found = {place.template.name: place.template for place in walk_templates(workload) if type(place.template) is kind}
-    template = found.get(name)
+    by_name = {
+        place.template.name: place.template for place in walk_templates(workload) if type(place.template) is kind
+    }
+    template = by_name.get(name)
     if not isinstance(template, kind):
-        known = ", ".join(found) or "none"
+        known = ", ".join(by_name) or "none"
         raise BuilderError(f"Workload {workload.metadata.name!r} has no {kind.__name__} {name!r}; it has {known}")
     return template
 

@@ -66,10 +66,10 @@ def one_priority(spec: WorkloadSpec, path: str, case: Case) -> Errors:
 
     A template that leaves one of these fields unset differs from a template that sets it.
     """
-    found = set(priorities(spec))
-    if len({(name, number) for name, number, _ in found}) > 1:
+    distinct = set(priorities(spec))
+    if len({(name, number) for name, number, _ in distinct}) > 1:
         yield invalid(path, None, "priority and priorityClassName must be the same in all templates")
-    elif case.rules.one_preemption_policy and not case.update and len(found) > 1:
+    elif case.rules.one_preemption_policy and not case.update and len(distinct) > 1:
         problem = "preemptionPolicy must be the same in all templates, or in none"
         yield _refused("one_preemption_policy", path, None, problem, case)
 

@@ -111,19 +111,22 @@ class Console:
             before, items = items, await self._items()
             groups_before, groups = groups, await roots(self._service.kinds, self._inspector)
             clock = time.strftime("%H:%M:%S")
-            for line in (*news(before, items, clock), *(f"{clock}  {each}" for each in started(groups_before, groups))):
+            for line in (
+                *news(before, items, clock),
+                *(f"{clock}  {news_line}" for news_line in started(groups_before, groups)),
+            ):
                 self._out(line)
 
     async def _items(self) -> Items:
-        found: list[results.ItemSummary] = []
+        items: list[results.ItemSummary] = []
         for kind in self._service.kinds:
             token, more = "", True
             while more:
                 page = await self._inspector.list_items(ListQuery(kind=kind.name, page_size=PAGE, page_token=token))
-                found.extend(page.rows)
+                items.extend(page.rows)
                 token = page.next_page_token
                 more = bool(token)
-        return found
+        return items
 
     # --- tables ---------------------------------------------------------------------------------------------------
 
@@ -132,8 +135,8 @@ class Console:
         self._out(f"\n{title}\n")
         for kind in self._service.kinds:
             await self._picture_of(kind.name, [item for item in items if item.kind == kind.name], driven=driven)
-        trees = [each for each in groups if each.pending]
-        rows = [await waiting_row(self._service, each) for each in trees[:ROWS]]
+        trees = [group for group in groups if group.pending]
+        rows = [await waiting_row(self._service, tree) for tree in trees[:ROWS]]
         self._table(("WAITING GROUP", "MEMBERS", _WHERE_OR_WHY), rows, left_out=len(trees) - len(rows))
         runs = [item for item in items if item.kind == RUN] or items
         waiting = [item for item in runs if item.phase == "Pending"]
@@ -166,7 +169,7 @@ class Console:
             names = [*self._remarks(row), *there.get((namespace, name), ())]
             rows.append((f"{namespace}/{name}" if namespace else name, _use(row), names))
         candidates = self._service.state.candidates.values()
-        return rows, sum(each.pool.kind == kind for each in candidates)
+        return rows, sum(candidate.pool.kind == kind for candidate in candidates)
 
     def _remarks(self, row: results.CandidateSummary) -> Iterator[str]:
         """Yield the reasons why a candidate accepts no more items."""
@@ -252,10 +255,10 @@ def news(before: Items, after: Items, clock: str) -> Iterator[str]:
 
 def preemptions(decisions: Sequence[Decision]) -> Iterator[str]:
     """Yield a line for each decision to evict."""
-    for each in decisions:
-        if each.result.preemption is not None and (victims := each.result.preemption.victims):
-            clock = time.strftime("%H:%M:%S", time.localtime(each.wall / 1_000_000))
-            head = f"{clock}  {each.kind} {each.namespace}/{each.name} preempts: "
+    for decision in decisions:
+        if decision.result.preemption is not None and (victims := decision.result.preemption.victims):
+            clock = time.strftime("%H:%M:%S", time.localtime(decision.wall / 1_000_000))
+            head = f"{clock}  {decision.kind} {decision.namespace}/{decision.name} preempts: "
             yield head + some([f"{victim.namespace}/{victim.name}" for victim in victims], WIDTH - len(head))
 
 

@@ -21,13 +21,13 @@ _PAGE: Final = 1000
 
 async def roots(kinds: Kinds, inspector: Inspection) -> list[GroupSummary]:
     """List the root group of every tree. The list is empty if groups are off."""
-    found: list[GroupSummary] = []
+    groups: list[GroupSummary] = []
     token, more = "", POD_GROUP in kinds.followed
     while more:
         page = await inspector.list_groups(ListQuery(page_size=_PAGE, page_token=token))
-        found += [row for row in page.rows if not row.group.parent]
+        groups += [row for row in page.rows if not row.group.parent]
         token, more = page.next_page_token, bool(page.next_page_token)
-    return found
+    return groups
 
 
 async def waiting_row(service: PlacementService, row: GroupSummary) -> tuple[str, str, str]:

@@ -73,7 +73,7 @@ class Kubelet:
         with suppress(NotFoundError):
             await self._sleep(GATE_DELAY)
             raw = self._store.get(ref)
-            raw["spec"]["schedulingGates"] = [each for each in raw["spec"].get("schedulingGates") or () if each != GATE]
+            raw["spec"]["schedulingGates"] = [gate for gate in raw["spec"].get("schedulingGates") or () if gate != GATE]
             del self._lives[ref.uid]  # the Pod may be bound before this task has ended
             await self._store.update(raw)
 
@@ -100,7 +100,7 @@ class Kubelet:
 def _with_ready(raw: JSON, status: str, now: str) -> list[JSON]:
     there = (raw.get("status") or {}).get("conditions") or ()
     ready = {"type": "Ready", "status": status, "lastTransitionTime": now}
-    return [*(each for each in there if each.get("type") != "Ready"), ready]
+    return [*(condition for condition in there if condition.get("type") != "Ready"), ready]
 
 
 def _version(raw: JSON) -> int:

@@ -77,7 +77,7 @@ async def replay_file(
         for note in _plugin_notes(dump, service):
             warn(note)
         dump = _marked(dump, service.kinds) if given else dump
-        return [_row(each) for each in await replay(service, clock, dump, progress)]
+        return [_row(replayed) for replayed in await replay(service, clock, dump, progress)]
 
 
 def _marked(dump: Dump, kinds: Kinds) -> Dump:
@@ -94,14 +94,14 @@ def _plugin_notes(dump: Dump, service: PlacementService) -> Iterator[str]:
     """Yield a warning for each custom plugin that reads something that the dump does not have."""
     header = dump.header
     # Redaction keeps the labels of Nodes, and drops those of Runtime Pods.
-    unlabelled = {each.pool.kind for each, _ in dump.candidates if each.namespace}
+    unlabelled = {candidate.pool.kind for candidate, _ in dump.candidates if candidate.namespace}
     hidden = {name for of in service.reader.engines.values() for kind in unlabelled for name in of[kind].profile.custom}
     dumped = [plugin for profile in header.config.profiles for plugin in profile.plugins]
     for name, reads in reads_in(service.reader.engines):
         annotations = reads.item_annotations or reads.candidate_annotations
         if header.redacted and (annotations or reads.item_labels or (reads.candidate_labels and name in hidden)):
             yield f"plugin {name} reads labels or annotations that this dump hides; use `berth dump --no-redact`"
-        elif annotations and all(each.name != name for each in dumped):
+        elif annotations and all(plugin.name != name for plugin in dumped):
             yield f"plugin {name} reads annotations, and this dump has only those that its server's plugins read"
 
 

@@ -80,18 +80,21 @@ class Gaps:
         for subject in subjects:
             if subject != _MEMBERS and (problem := self._problem(subject)):
                 raise GapError(problem)
-        if subjects and all(each in _LISTS for each in subjects):
-            followed = [self._kinds.followed[_LISTS[each]] for each in subjects]
+        if subjects and all(subject in _LISTS for subject in subjects):
+            followed = [self._kinds.followed[_LISTS[subject]] for subject in subjects]
             if "groups" in subjects:
-                followed += [*self._groups(), *(self._kinds.followed[each.name] for each in self._kinds)]
+                followed += [*self._groups(), *(self._kinds.followed[kind.name] for kind in self._kinds)]
             return list(self._incomplete(followed))
-        served = [each.name for each in self._kinds if self._listed[each.name].absent is not Absence.NOT_SERVED]
-        asked = served if not subjects or _MEMBERS in subjects else [each for each in served if each in subjects]
+        served = [kind.name for kind in self._kinds if self._listed[kind.name].absent is not Absence.NOT_SERVED]
+        asked = served if not subjects or _MEMBERS in subjects else [name for name in served if name in subjects]
         problems = {name: self._problem(name) for name in asked}
         if all(problems.values()):
             raise GapError(self._problem(_POD))
         usable = [
-            each for name, problem in problems.items() if not problem for each in self._kinds[name].decoding.follows
+            followed
+            for name, problem in problems.items()
+            if not problem
+            for followed in self._kinds[name].decoding.follows
         ]
         wrong = [f"what is shown of {name}s may be wrong: {problem}" for name, problem in problems.items() if problem]
         if self.is_blind and _POD in asked:
@@ -127,7 +130,7 @@ class Gaps:
 
     def _incomplete(self, followed: list[Followed]) -> Iterator[str]:
         forbidden: dict[str, list[str]] = {}
-        for kind in dict.fromkeys(each.kind for each in followed):
+        for kind in dict.fromkeys(resource.kind for resource in followed):
             listed, resource = self._listed[kind], self._resource(kind)
             if listed.absent is Absence.FORBIDDEN:
                 forbidden.setdefault(_EFFECTS.get(kind, "they count as absent"), []).append(resource)
@@ -139,12 +142,18 @@ class Gaps:
             yield f"you may not list {' or '.join(resources)}, so {effect}"
 
     def _confined(self, followed: list[Followed]) -> Iterator[str]:
-        found = {each.api.resource: where for each in followed if (where := self._listed[each.kind].namespace)}
-        for namespace in set(found.values()):
-            yield f"you may list {', '.join(found)} only in namespace {namespace}, so other namespaces appear empty"
+        confined = {
+            resource.api.resource: where for resource in followed if (where := self._listed[resource.kind].namespace)
+        }
+        for namespace in set(confined.values()):
+            yield f"you may list {', '.join(confined)} only in namespace {namespace}, so other namespaces appear empty"
 
     def _groups(self) -> list[Followed]:
-        return [each for each in self._kinds.followed.values() if each.role is Role.GROUP or each.kind in FOREIGN_KINDS]
+        return [
+            followed
+            for followed in self._kinds.followed.values()
+            if followed.role is Role.GROUP or followed.kind in FOREIGN_KINDS
+        ]
 
     def _resource(self, kind: str) -> str:
         return self._kinds.followed[kind].api.resource

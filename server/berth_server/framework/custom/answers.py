@@ -158,11 +158,11 @@ class Answers(ABC):
         return answer
 
     def _slots(self, candidates: Sequence[Candidate]) -> _Slots:
-        values = [candidate_values(self._reads, each) for each in candidates]
+        values = [candidate_values(self._reads, candidate) for candidate in candidates]
         if self._width:
             return _Slots(np.arange(len(values)), values)
         numbers: dict[Values, int] = {}
-        return _Slots(np.array([numbers.setdefault(each, len(numbers)) for each in values], np.intp), list(numbers))
+        return _Slots(np.array([numbers.setdefault(value, len(numbers)) for value in values], np.intp), list(numbers))
 
     def _table(self, slots: _Slots, item: Values) -> _Table:
         if len(slots.tables) >= MAX_TABLES:
@@ -216,7 +216,7 @@ class ArrayAnswers(Answers):
     """The answers of an ArrayFilter or ArrayScore."""
 
     def _compute(self, item: Values, slots: _Slots, at: Rows, amounts: Int64s) -> Codes:
-        columns = [*(each.take(at) for each in slots.columns), *(each.copy() for each in amounts)]
+        columns = [*(column.take(at) for column in slots.columns), *(column.copy() for column in amounts)]
         answers: Codes = self._ask(self._views.item(item), self._views.candidates(columns, len(at)))
         return answers
 

@@ -57,7 +57,7 @@ def problem_of(error: BaseException) -> str:
         text = ""
     if not isinstance(error, BadAnswerError):
         text = f"{type(error).__name__}: {text}" if text else type(error).__name__
-    text = "".join(each if each.isprintable() else " " for each in text[: _MAX_PROBLEM + 1])
+    text = "".join(char if char.isprintable() else " " for char in text[: _MAX_PROBLEM + 1])
     return text if len(text) <= _MAX_PROBLEM else f"{text[: _MAX_PROBLEM - 3]}..."
 
 

@@ -29,7 +29,7 @@ def load(choices: Iterable[PluginConfig], built_in: Collection[str]) -> list[Ada
     """Return the enabled custom plugins among `choices`, in their order. `built_in` are the other plugins' names."""
     wanted = [choice for choice in choices if choice.name not in built_in]
     installed = entry_points(group=PLUGIN_GROUP) if wanted else ()
-    found = []
+    loaded = []
     for choice in wanted:
         points = [point for point in installed if point.name == choice.name]
         if not points:
@@ -41,8 +41,8 @@ def load(choices: Iterable[PluginConfig], built_in: Collection[str]) -> list[Ada
         if len(values := sorted({point.value for point in points})) > 1:
             raise ProfileError(f"{choice.path}: several packages have this plugin ({', '.join(values)}); keep only one")
         if choice.enabled:
-            found.append(_built(choice, _imported(choice, points[0])))
-    return found
+            loaded.append(_built(choice, _imported(choice, points[0])))
+    return loaded
 
 
 def _imported(choice: PluginConfig, point: EntryPoint) -> Any:
@@ -81,7 +81,7 @@ def _class_problem(cls: Any) -> str:
 
 
 def _is_list(value: object) -> bool:
-    return isinstance(value, list | tuple) and bool(value) and all(isinstance(each, str) for each in value)
+    return isinstance(value, list | tuple) and bool(value) and all(isinstance(element, str) for element in value)
 
 
 def _built(choice: PluginConfig, cls: Any) -> Adapter:
@@ -102,26 +102,26 @@ def _built(choice: PluginConfig, cls: Any) -> Adapter:
 
 def _arguments(choice: PluginConfig, cls: Any) -> dict[str, object]:
     """Return the profile's arguments by field name, converted to the fields' types."""
-    fields, types, found = _fields(cls), get_type_hints(cls), {}
+    fields, types, arguments = _fields(cls), get_type_hints(cls), {}
     for key, value in choice.arguments.items():
         path = choice.path_of(key)
         if key not in fields:
             known = ", ".join(fields) or "none"
             raise ProfileError(f"{path}: unknown argument of {choice.name}; known arguments: {known}")
         try:
-            found[fields[key].name] = msgspec.convert(value, types[fields[key].name])
+            arguments[fields[key].name] = msgspec.convert(value, types[fields[key].name])
         except msgspec.ValidationError as error:
             raise ProfileError(f"{path}: {error}") from None
     for key, field in fields.items():
-        if field.name not in found and field.default is field.default_factory is dataclasses.MISSING:
+        if field.name not in arguments and field.default is field.default_factory is dataclasses.MISSING:
             raise ProfileError(f"{choice.path}.arguments.{key}: is required")
-    return found
+    return arguments
 
 
 def _fields(cls: Any) -> Mapping[str, dataclasses.Field[Any]]:
     """Return the arguments by their names in the config file, which are in camelCase like all its keys."""
     return {
-        re.sub(r"(?<=[^_])_(.)", lambda found: found[1].upper(), field.name): field
+        re.sub(r"(?<=[^_])_(.)", lambda match: match[1].upper(), field.name): field
         for field in dataclasses.fields(cls)
         if field.init
     }

@@ -147,12 +147,12 @@ class _Layout:
                 self._empty[name] = _Keyed(field, {}, ())
 
     def attributes(self, values: Sequence[Any]) -> dict[str, Any]:
-        found = self._empty.copy()
+        filled = self._empty.copy()
         for place, name in self._fields:
-            found[name] = values[place]
+            filled[name] = values[place]
         for name, field, places in self._mappings:
-            found[name] = _Keyed(field, places, values)
-        return found
+            filled[name] = _Keyed(field, places, values)
+        return filled
 
 
 class Views:

@@ -133,14 +133,14 @@ class BatchPlacer:
 
     def _initial(self, shape: Shape) -> Int64s:
         cells = np.flatnonzero(self._rows != NO_ROW)
-        found = shape.keys(self._rows[cells])
-        feasible = cells[found[0] != INFEASIBLE]
+        order_keys = shape.keys(self._rows[cells])
+        feasible = cells[order_keys[0] != INFEASIBLE]
         # A scaled score depends on the other rows, so it can be left out only if it is equal within each domain.
         for raw in shape.scaled(self._rows[feasible]):
             if np.diff(raw)[np.diff(feasible // self._width) == 0].any():
                 raise IncomparableError
-        keys = np.full((len(found), len(self._rows)), INFEASIBLE, np.int64)
-        keys[:, cells] = found
+        keys = np.full((len(order_keys), len(self._rows)), INFEASIBLE, np.int64)
+        keys[:, cells] = order_keys
         return keys
 
 

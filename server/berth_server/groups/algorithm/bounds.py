@@ -30,29 +30,29 @@ _COMPARED: Final = 8
 
 def classify(members: Sequence[Item], *, by_labels: bool) -> list[list[Item]]:
     """Split members into classes of interchangeable ones."""
-    found: dict[Hashable, list[list[Item]]] = {}
+    by_key: dict[Hashable, list[list[Item]]] = {}
     for item in members:
         labels = frozenset(item.labels.items()) if by_labels else None
         # Specs are slow to compare, so a cheap key sorts the members first. Missing an equal class only costs time.
-        known = found.setdefault((item.pool, item.requests, item.nominated, labels), [])
-        alike = next((each for each in known[-_COMPARED:] if each[0].spec == item.spec), None)
+        known = by_key.setdefault((item.pool, item.requests, item.nominated, labels), [])
+        alike = next((others for others in known[-_COMPARED:] if others[0].spec == item.spec), None)
         if alike is None:
             known.append([item])
         else:
             alike.append(item)
-    return [each for known in found.values() for each in known]
+    return [items for known in by_key.values() for items in known]
 
 
 def copies(cycle: Cycle, most: int) -> Int64s:
     """Return for each row an upper bound on the copies of the item that its free capacity takes, up to `most`."""
     view = cycle.view
-    capacity, found = view.columns.capacity, np.full(len(view.columns), most, np.int64)
+    capacity, counts = view.columns.capacity, np.full(len(view.columns), most, np.int64)
     for resource, amount in cycle.profile.checked_requests(cycle.item):
         if amount and (index := view.columns.resources.get(resource)) is not None:
             fitting = np.maximum(capacity[index] - view.used[index], 0) // amount
             # Devices can provide a resource that the candidate does not list. If none do, a filter rejects the row.
-            np.minimum(found, fitting, out=found, where=capacity[index] > 0)
-    return found
+            np.minimum(counts, fitting, out=counts, where=capacity[index] > 0)
+    return counts
 
 
 def passing(cycle: Cycle, *, is_monotone: bool) -> Mask:
@@ -165,4 +165,8 @@ def _layout(view: View) -> _Layout:
 
 def _exclusions(cycle: Cycle) -> set[tuple[Hashable, str]]:
     excluding = (plugin for plugin, _, _ in cycle.cycle_state.filters if isinstance(plugin, Excluding))
-    return {each for plugin in excluding for each in guarded(plugin.NAME, plugin.exclusions, cycle.item, cycle.view)}
+    return {
+        exclusion
+        for plugin in excluding
+        for exclusion in guarded(plugin.NAME, plugin.exclusions, cycle.item, cycle.view)
+    }

@@ -125,18 +125,18 @@ class PlacementContext:
     def _domains(self, view: View, region: Region, label: str) -> Mapping[str, Rows]:
         """Group the rows of the region by their value of `label`."""
         key = (view.pool.key, view.columns.epoch, region, label)
-        found = self._rows.get(key)
-        if found is None:
+        cached = self._rows.get(key)
+        if cached is None:
             inside, domains = self.rows(view, region), view.topology(label)
             codes = domains.codes[inside]
             order = np.argsort(codes, kind="stable")
             edges = np.searchsorted(codes[order], np.arange(len(domains.values) + 1)).tolist()
-            found = self._rows[key] = {
+            cached = self._rows[key] = {
                 value: inside[order[edges[code] : edges[code + 1]]]
                 for value, code in domains.values.items()
                 if edges[code] < edges[code + 1]
             }
-        return found
+        return cached
 
     def placements(self, group: Tree, region: Region) -> list[Region]:
         """Return the regions in which to try the group: one per domain of its topology key in `region`, in name order.
@@ -148,37 +148,37 @@ class PlacementContext:
             return [region]
         views = [self.trial.view(item) for item in _one_a_pool(group)]
         pinned = self._pinned(group)
-        found: set[str] = set()
+        values: set[str] = set()
         for view in views:
-            found.update(self._domains(view, region, group.key))
+            values.update(self._domains(view, region, group.key))
         if pinned is not None:
             # A group without pending members stays in its domain and needs no candidate there.
-            found = {pinned} if pinned in found or not views else set()
-        return [(*region, (group.key, value)) for value in sorted(found)]
+            values = {pinned} if pinned in values or not views else set()
+        return [(*region, (group.key, value)) for value in sorted(values)]
 
     def nominated(self, leaf: Leaf, places: Sequence[Region]) -> Region | None:
         """Return the entry of `places` that contains the members' nominated candidates, or None unless it is unique."""
-        found: set[Region] = set()
+        regions: set[Region] = set()
         for pool, name in {(item.pool, self.kinds.of(item).eligibility.nominated(item)) for item in leaf.pending}:
             candidate = self._state.candidate_named(pool, name)
             value = None if candidate is None else topology_value(candidate, leaf.key, self._state.related)
             if value is not None:
-                found.add(((leaf.key, value),))
-        found.intersection_update(places)
-        return found.pop() if len(found) == 1 else None
+                regions.add(((leaf.key, value),))
+        regions.intersection_update(places)
+        return regions.pop() if len(regions) == 1 else None
 
     def _pinned(self, group: Tree) -> str | None:
         """Return the domain of the scheduled members, or None if no member is scheduled."""
-        found: set[str] = set()
+        values: set[str] = set()
         for uid in set(seats(group)):
             candidate = self._state.candidates.get(uid)
             value = None if candidate is None else topology_value(candidate, group.key, self._state.related)
             if value is None:
                 raise PinnedError(f"a scheduled member is on a candidate that is gone or has no label {group.key}")
-            found.add(value)
-        if len(found) > 1:
-            raise PinnedError(f"scheduled members are in {len(found)} domains of {group.key}")
-        return found.pop() if found else None
+            values.add(value)
+        if len(values) > 1:
+            raise PinnedError(f"scheduled members are in {len(values)} domains of {group.key}")
+        return values.pop() if values else None
 
 
 def _one_a_pool(group: Tree) -> Iterable[Item]:

@@ -44,13 +44,13 @@ class CountingEvaluator:
         outcomes = []
         for place, rows in subject.places.items():
             await subject.context.pause()
-            found = min(int(takes[rows].sum()), len(leaf.pending))
+            fitting = min(int(takes[rows].sum()), len(leaf.pending))
             first: tuple[Refused, ...] = ()
-            if found < len(leaf.pending):
-                first = (Refused(leaf.pending[found], subject.explain(cycle, rows, codes[rows], True)),)
-            outcome, load = leaf_outcome(leaf, place, found, self._refusals(found), first), Load()
-            if outcome.fits and found:
-                load.add(subject.context, cycle.item, found)
+            if fitting < len(leaf.pending):
+                first = (Refused(leaf.pending[fitting], subject.explain(cycle, rows, codes[rows], True)),)
+            outcome, load = leaf_outcome(leaf, place, fitting, self._refusals(fitting), first), Load()
+            if outcome.fits and fitting:
+                load.add(subject.context, cycle.item, fitting)
             outcomes.append((outcome, load))
         return outcomes
 
@@ -71,9 +71,9 @@ class CountingEvaluator:
             chosen += (await grid.place(self._shape, batch.stop - batch.start))[0].tolist()
         return chosen
 
-    def _refusals(self, found: int) -> int:
+    def _refusals(self, placed: int) -> int:
         """Count the members that are tried and rejected after the first `found` members have fit."""
-        return min(len(self._subject.leaf.pending) - found, self._subject.slack + 1)
+        return min(len(self._subject.leaf.pending) - placed, self._subject.slack + 1)
 
 
 def room(shapes: Shapes, rows: Rows | slice) -> Int64s:

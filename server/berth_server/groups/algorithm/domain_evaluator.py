@@ -93,11 +93,11 @@ class MixedEvaluator:
         """See DomainEvaluator."""
         for places in self._grids():
             await self._fill(places)
-        found = []
+        results = []
         for place in self._subject.places:
             await self._subject.context.pause()
-            found.append(self._outcome(place))
-        return found
+            results.append(self._outcome(place))
+        return results
 
     async def completed(self, outcome: Outcome) -> Outcome:
         """See DomainEvaluator."""

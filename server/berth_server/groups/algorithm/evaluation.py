@@ -55,12 +55,12 @@ async def evaluate(
     try:
         outcome = await evaluation.root(root)
         if search and outcome.verdict is OutcomeCode.UNSCHEDULABLE:
-            found = await search_for(context, root, evaluation.possible.get(id(root)))
-            if isinstance(found, Outcome):
+            searched = await search_for(context, root, evaluation.possible.get(id(root)))
+            if isinstance(searched, Outcome):
                 # The search stops at the minimum and leaves it in the trial, so a greedy pass can add the surplus.
-                outcome = merged(found, await evaluation.group(remainder(found), (), keep=False))
+                outcome = merged(searched, await evaluation.group(remainder(searched), (), keep=False))
             else:
-                outcome = replace(outcome, search=found)
+                outcome = replace(outcome, search=searched)
     except (PinnedError, PluginError) as error:
         return Outcome(root, OutcomeCode.ERROR, message=str(error))
     finally:
@@ -118,8 +118,8 @@ class _Evaluation:
             taken = await self._taken(group, await self._one_by_one(group, places), len(places))
         for some in chunks(taken.placed if keep else ()):
             await self._context.pause()
-            for each in some:
-                self._context.trial.place(each.item, each.candidate, each.assumed)
+            for member in some:
+                self._context.trial.place(member.item, member.candidate, member.assumed)
         return taken
 
     async def _in_all_places(self, leaf: Leaf, places: list[Region]) -> Outcome | None:
@@ -134,10 +134,10 @@ class _Evaluation:
             CountingEvaluator(subject) if len(shapes.distinct) == 1 else MixedEvaluator(subject)
         )
         try:
-            found = await evaluator.outcomes()
+            outcomes = await evaluator.outcomes()
         except IncomparableError:
             return None
-        taken = await self._taken(leaf, found, len(places)) if leaf.key else found[0][0]
+        taken = await self._taken(leaf, outcomes, len(places)) if leaf.key else outcomes[0][0]
         try:
             return await evaluator.completed(taken)
         except IncomparableError:
@@ -154,17 +154,17 @@ class _Evaluation:
         ranked = await best_first(self._context, members, left, is_whole=is_all_or_nothing(group))
         # Explanations are costly, and only those of the first place are reported.
         self.has_skipped, quiet = True, _Evaluation(self._context, unexplained, skip=True)
-        found: dict[Region, tuple[Outcome, Load]] = {}
+        by_place: dict[Region, tuple[Outcome, Load]] = {}
         for place in ranked or left:
-            outcome, _ = found[place] = await quiet._tentative(group, place)
+            outcome, _ = by_place[place] = await quiet._tentative(group, place)
             # The ranking assumes that all members fit. Once that is true of a place, no later one can score higher.
             is_complete = outcome.fits and outcome.found == len(members)
             if ranked and is_complete and not self._context.count_refused(outcome.placed):
                 break
-        if not any(outcome.fits for outcome, _ in found.values()):
+        if not any(outcome.fits for outcome, _ in by_place.values()):
             # A failure is described and explained by its first place.
-            found[places[0]] = await self._tentative(group, places[0])
-        return [found[place] for place in places if place in found]
+            by_place[places[0]] = await self._tentative(group, places[0])
+        return [by_place[place] for place in places if place in by_place]
 
     async def _tentative(self, group: Tree, place: Region) -> tuple[Outcome, Load]:
         """Try a group in one place, then undo its placements in the trial."""
@@ -184,7 +184,7 @@ class _Evaluation:
     async def _taken(self, group: Tree, found: Sequence[tuple[Outcome, Load]], places: int) -> Outcome:
         """Return the best feasible outcome, or the first if none is feasible, with a record of all places tried."""
         outcomes = [outcome for outcome, _ in found]
-        feasible = [number for number, each in enumerate(outcomes) if each.fits]
+        feasible = [number for number, outcome in enumerate(outcomes) if outcome.fits]
         if not feasible:
             first = outcomes[0]
             message = f"0/{places} placements are available, first placement status: {first.message}"
@@ -231,46 +231,46 @@ class _Evaluation:
             so_far = prospect(group.minimum, succeeded, left)
         if so_far is not Prospect.ENOUGH:
             return _short_of_groups(group, region, children, left)
-        placed: tuple[Placed, ...] = tuple(each for child in children for each in child.placed)
+        placed: tuple[Placed, ...] = tuple(member for child in children for member in child.placed)
         return Outcome(group, OutcomeCode.FITS, region, found=len(placed), placed=placed, children=tuple(children))
 
 
 def _tried(outcomes: list[Outcome], points: Mapping[int, int]) -> tuple[Tried, ...]:
     return tuple(
         Tried(
-            each.region,
-            each.verdict,
-            each.found,
-            each.message,
-            each.refused[0] if each.refused else None,
-            each.blocker,
+            outcome.region,
+            outcome.verdict,
+            outcome.found,
+            outcome.message,
+            outcome.refused[0] if outcome.refused else None,
+            outcome.blocker,
             points.get(number),
-            each.children,
+            outcome.children,
         )
-        for number, each in enumerate(outcomes)
+        for number, outcome in enumerate(outcomes)
     )
 
 
 def _without_places(outcome: Outcome, verdict: OutcomeCode, message: str) -> Outcome:
     """Turn the outcome of a group that fits into a failure without placements, and do the same for its children."""
-    children = tuple(_without_places(each, verdict, message) if each.fits else each for each in outcome.children)
+    children = tuple(_without_places(child, verdict, message) if child.fits else child for child in outcome.children)
     return replace(outcome, verdict=verdict, message=message, placed=(), children=children)
 
 
 def _short_of_groups(group: Composite, region: Region, children: list[Outcome], left: int) -> Outcome:
-    succeeded = sum(each.fits for each in children)
+    succeeded = sum(child.fits for child in children)
     message = short(group.minimum, succeeded, len(children) - succeeded, left)
     below = f'ancestor composite pod group "{group.name}" is unschedulable'
     outcome = failed(
         group,
         message,
         region,
-        found=sum(each.found for each in children),
+        found=sum(child.found for child in children),
         children=tuple(
-            _without_places(each, OutcomeCode.UNSCHEDULABLE, below) if each.fits else each for each in children
+            _without_places(child, OutcomeCode.UNSCHEDULABLE, below) if child.fits else child for child in children
         ),
     )
-    first = next((each for each in children if not each.fits), None)
+    first = next((child for child in children if not child.fits), None)
     if first is None:
         return outcome
     return replace(outcome, refused=first.refused, blocker=first.blocker or first.group.name)

@@ -51,7 +51,7 @@ def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outco
             return False
         if any(child.uid not in objects for child in state.groups.children(group)):
             return False
-    ours = {each.item.uid for each in outcome.placed}
+    ours = {member.item.uid for member in outcome.placed}
     needed = {leaf.group.uid: leaf.group.minimum - len(leaf.placed) for leaf in placed_leaves(outcome)}
     regions = {leaf.group.uid: leaf.region for leaf in placed_leaves(outcome)}
     for leaf in leaves(outcome.group):
@@ -86,26 +86,26 @@ def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]
     Unless `any_claims`, they must also get the same volumes and devices. `members` must not be empty. This modifies
     `context.trial`, so discard the trial afterwards. Raises PluginError.
     """
-    (region, *others), placed = {region for region, _ in members}, [each for _, each in members]
+    (region, *others), placed = {region for region, _ in members}, [member for _, member in members]
     shapes = Shapes(context, placed[0].item)
-    if not others and shapes.extend(each.item for each in placed) and len(shapes.distinct) == 1:
+    if not others and shapes.extend(member.item for member in placed) and len(shapes.distinct) == 1:
         # The members are alike and independent of each other, so one pass over their rows checks them all.
         kind, view = context.kinds.of(placed[0].item), context.trial.view(placed[0].item)
-        if any(unjudged(kind, each.item, view) for each in placed):
+        if any(unjudged(kind, member.item, view) for member in placed):
             return False
-        counts = Counter(shapes.view.columns.row_of_uid.get(each.candidate, -1) for each in placed)
+        counts = Counter(shapes.view.columns.row_of_uid.get(member.candidate, -1) for member in placed)
         if not counts.keys() <= set(context.rows(shapes.view, region).tolist()):
             return False
         return not filter_after(shapes, np.array(list(counts)), np.array(list(counts.values())) - 1).any()
-    for region, each in members:
-        cycle = context.cycle(each.item)
-        if recheck(context.kinds.of(each.item), cycle, each.candidate) is not None:
+    for region, member in members:
+        cycle = context.cycle(member.item)
+        if recheck(context.kinds.of(member.item), cycle, member.candidate) is not None:
             return False
-        row = cycle.view.columns.row_of_uid[each.candidate]
+        row = cycle.view.columns.row_of_uid[member.candidate]
         assumed = cycle.reserve(row)
-        if row not in context.rows(cycle.view, region) or not (any_claims or assumed == each.assumed):
+        if row not in context.rows(cycle.view, region) or not (any_claims or assumed == member.assumed):
             return False
-        context.trial.place(each.item, each.candidate, assumed)
+        context.trial.place(member.item, member.candidate, assumed)
     return True
 
 
@@ -118,22 +118,22 @@ async def caused_by_later(context: PlacementContext, placed: Sequence[Placed]) -
 
     This modifies `context.trial`, so discard the trial afterwards. Raises PluginError.
     """
-    dependent = [each for each in placed if not context.is_independent(each.item)]
+    dependent = [member for member in placed if not context.is_independent(member.item)]
     for some in chunks(placed if dependent else ()):
         await context.pause()
-        for each in some:
-            context.trial.place(each.item, each.candidate, each.assumed)
-    found = {}
-    for each in dependent:
+        for member in some:
+            context.trial.place(member.item, member.candidate, member.assumed)
+    by_pool = {}
+    for member in dependent:
         await context.pause()
-        context.trial.unplace(each.item.uid)
-        cycle = context.cycle(each.item)
-        row = cycle.view.columns.row_of_uid.get(each.candidate)
+        context.trial.unplace(member.item.uid)
+        cycle = context.cycle(member.item)
+        row = cycle.view.columns.row_of_uid.get(member.candidate)
         if row is not None:
             # Leave out rejections by row-local filters, such as capacity. Later members cannot cause those, so they
             # show that the cluster has changed since the evaluation and must not be waived.
             local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
             codes = cycle.filter_all(row)
-            found[each.item.uid] = tuple(code for code in codes if cycle.profile.reasons[code - 1][0] not in local)
-        context.trial.place(each.item, each.candidate, each.assumed)
-    return found
+            by_pool[member.item.uid] = tuple(code for code in codes if cycle.profile.reasons[code - 1][0] not in local)
+        context.trial.place(member.item, member.candidate, member.assumed)
+    return by_pool

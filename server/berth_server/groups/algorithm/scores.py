@@ -43,8 +43,8 @@ async def load_of(context: PlacementContext, placed: Sequence[Placed]) -> Load:
     load = Load()
     for some in chunks(placed):
         await context.pause()
-        for each in some:
-            load.add(context, each.item)
+        for member in some:
+            load.add(context, member.item)
     return load
 
 
@@ -92,7 +92,7 @@ def _fullness(
         (pool, resource, use): _totals(views[pool], rows[pool], resource, use)
         for pool, resource, use in {key for _, load in loads for key in load.amounts}
     }
-    found = []
+    results = []
     for number, (_, load) in enumerate(loads):
         asked: dict[tuple[str, str], int] = {}
         have: dict[tuple[str, str], int] = {}
@@ -100,9 +100,9 @@ def _fullness(
             key, (capacity, used) = (pool.kind, resource), totals[pool, resource, use]
             asked[key] = asked.get(key, 0) + used[number] + amount
             have[key] = have.get(key, 0) + capacity[number]
-        each = [min(asked[key], there) * MAX_SCORE // there for key, there in have.items() if there]
-        found.append(sum(each) // len(each) if each else 0)
-    return found
+        shares = [min(asked[key], there) * MAX_SCORE // there for key, there in have.items() if there]
+        results.append(sum(shares) // len(shares) if shares else 0)
+    return results
 
 
 def _totals(view: View, domains: Sequence[Rows], resource: str, use: str) -> tuple[list[int], list[int]]:

@@ -90,7 +90,9 @@ class _Searcher:
         labels_matter = (
             not self._is_monotone
             or any(item.terms for item in members)
-            or any(context.trial.view(item).bears_anywhere for item in {each.pool: each for each in members}.values())
+            or any(
+                context.trial.view(item).bears_anywhere for item in {member.pool: member for member in members}.values()
+            )
         )
         self._alike = {leaf.name: classify(leaf.pending, by_labels=labels_matter) for leaf in leaves(root)}
         # With two anti-affinity keys, one choice can block more candidates than another, so even equal members need
@@ -131,7 +133,7 @@ class _Searcher:
 
     async def place(self, layout: _Layout) -> list[Placed]:
         """Return the placements that complete a layout, in order, or none if there are none."""
-        classes = [_Class(leaf, at, each) for leaf, at in layout.leaves() for each in self._alike[leaf.name]]
+        classes = [_Class(leaf, at, alike) for leaf, at in layout.leaves() for alike in self._alike[leaf.name]]
         needed = {leaf.name: max(leaf.needed, 0) for leaf, _ in layout.leaves()}
         trial, seen = self._context.trial, set[Hashable]()
         # The depth is the number of members, so the search keeps its own stack instead of recursing. `stack` has the
@@ -153,7 +155,7 @@ class _Searcher:
             item = chosen.members[len(chosen.on)]
             chosen.on.append(candidate)
             # Members of a class are interchangeable, so many orders lead to one state. A known state has failed.
-            state = tuple(tuple(sorted(each.on)) for each in classes)
+            state = tuple(tuple(sorted(alike.on)) for alike in classes)
             if state in seen:
                 chosen.on.pop()
                 continue
@@ -178,29 +180,29 @@ class _Searcher:
         options: list[tuple[tuple[int, int], _Class, list[str]]] = []
         # For each leaf: how many members could still fit at most, beyond those that it needs.
         slack = {name: -count for name, count in needed.items()}
-        for each in classes:
-            left = len(each.members) - len(each.on)
-            if not left or not needed[each.leaf.name]:
+        for alike in classes:
+            left = len(alike.members) - len(alike.on)
+            if not left or not needed[alike.leaf.name]:
                 continue
             self._step()
             await self._context.pause()
-            cycle = self._context.cycle(each.members[len(each.on)])
-            rows = self._context.rows(cycle.view, each.region)
+            cycle = self._context.cycle(alike.members[len(alike.on)])
+            rows = self._context.rows(cycle.view, alike.region)
             feasible = rows[cycle.filter(rows) == 0]
             # With affinity or spread, a later member can make a rejected row feasible, so the bound must include it.
             usable = feasible if self._is_monotone else rows[passing(cycle, is_monotone=False)[rows]]
-            slack[each.leaf.name] += min(left, int(copies(cycle, left)[usable].sum()))
+            slack[alike.leaf.name] += min(left, int(copies(cycle, left)[usable].sum()))
             if len(feasible):
                 uids, size = cycle.view.columns.uids, sum(amount for _, amount in cycle.item.requests)
                 best_first = [uids[row] for row in feasible[cycle.score(feasible).order()].tolist()]
-                options.append(((len(feasible), -size), each, best_first))
+                options.append(((len(feasible), -size), alike, best_first))
         if min(slack.values(), default=0) < 0:
             return iter(())
         # The class with the fewest candidates fails soonest, which cuts off the most. Small members fill gaps later.
         options.sort(key=lambda option: option[0])
         # If order does not matter, it suffices to branch on one class whose leaf has no member to spare.
         required = [option for option in options if self._is_monotone and not slack[option[1].leaf.name]]
-        return ((each, uid) for _, each, uids in required[:1] or options for uid in uids)
+        return ((alike, uid) for _, alike, uids in required[:1] or options for uid in uids)
 
 
 def _places(context: PlacementContext, group: Tree, region: Region) -> list[Region]:
@@ -216,7 +218,7 @@ def _places(context: PlacementContext, group: Tree, region: Region) -> list[Regi
 def _outcome(layout: _Layout, placed: Sequence[Placed]) -> Outcome:
     """Describe a solved layout as the first attempt would have, so that callers need not tell the two apart."""
     ours = {id(item) for leaf, _ in layout.leaves() for item in leaf.pending}
-    placed = tuple(each for each in placed if id(each.item) in ours)
+    placed = tuple(member for member in placed if id(member.item) in ours)
     chosen = {id(child.group): _outcome(child, placed) for child in layout.children}
     below = () if isinstance(layout.group, Leaf) else layout.group.children
     children = tuple(chosen.get(id(child)) or failed(child, "left out to fit its parent's minimum") for child in below)

@@ -182,12 +182,12 @@ class Shape:
 
 def _repulsions(cycle: Cycle) -> dict[str, tuple[Codes, Codes]]:
     """Return the result of `Repeatable.repulsion` by plugin name, for the filters that have one."""
-    found = {
+    by_name = {
         plugin.NAME: guarded(plugin.NAME, repeatable.repulsion, prepared, cycle.item, cycle.view)
         for plugin, _, prepared in cycle.cycle_state.filters
         if (repeatable := cycle.profile.repeatable.get(plugin.NAME))
     }
-    return {name: each for name, each in found.items() if each is not None}
+    return {name: value for name, value in by_name.items() if value is not None}
 
 
 class Shapes:

@@ -24,18 +24,18 @@ async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, ex
     """Like `fill`, with the retries. If all fail, the result is that of the first attempt."""
     mark = context.trial.mark()
     first = await fill(context, leaf, region, explain)
-    if first.prospect is Prospect.ENOUGH or not first.refused or not any(each.assumed for each in first.placed):
+    if first.prospect is Prospect.ENOUGH or not first.refused or not any(member.assumed for member in first.placed):
         return first
     context.trial.undo(mark)
     # A claim is shared if a member that was refused would use it too. Evaluating that member alone reveals its claims.
     refused = first.refused[0].item
     somewhere = _best_first(context, refused, region)[:1]
-    shared = {each.claim for uid in somewhere for each in _assumed(context, refused, uid)}
-    chooser = next((each for each in first.placed if _choice(each.assumed, shared)), None)
+    shared = {assumption.claim for uid in somewhere for assumption in _assumed(context, refused, uid)}
+    chooser = next((member for member in first.placed if _choice(member.assumed, shared)), None)
     if chooser is None:
         return first
     # The chooser goes first, so that its candidate decides the claim. Candidates that give the same choice are skipped.
-    reordered = replace(leaf, pending=(chooser.item, *(each for each in leaf.pending if each is not chooser.item)))
+    reordered = replace(leaf, pending=(chooser.item, *(item for item in leaf.pending if item is not chooser.item)))
     tried, steps = {(), _choice(chooser.assumed, shared)}, STEPS + 2 * len(leaf.pending)
     for uid in _best_first(context, chooser.item, region):
         await context.pause()
@@ -67,4 +67,4 @@ def _assumed(context: PlacementContext, item: Item, candidate: str) -> Assumptio
 
 
 def _choice(assumed: Assumptions, shared: AbstractSet[ClaimKey]) -> Assumptions:
-    return tuple(each for each in assumed if each.claim in shared)
+    return tuple(assumption for assumption in assumed if assumption.claim in shared)

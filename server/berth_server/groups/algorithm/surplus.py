@@ -9,7 +9,7 @@ from berth_server.groups.model.tree import Leaf, Tree
 
 def remainder(outcome: Outcome) -> Tree:
     """Return the outcome's tree as it will be once the placed members are assigned."""
-    return _seated(outcome.group, {id(each.item): each.candidate for each in outcome.placed})
+    return _seated(outcome.group, {id(member.item): member.candidate for member in outcome.placed})
 
 
 def _seated(group: Tree, placed: Mapping[int, str]) -> Tree:

@@ -217,7 +217,7 @@ def below(state: ClusterState, group: Group, depth: int = MAX_DEPTH) -> Iterator
 
 def members_below(state: ClusterState, group: Group) -> list[str]:
     """Return the UIDs of the members of a group and its descendants, in any order."""
-    return [uid for each in below(state, group) for uid in state.groups.linked(each)]
+    return [uid for child in below(state, group) for uid in state.groups.linked(child)]
 
 
 # --- readiness ------------------------------------------------------------------------------------------------------
@@ -225,9 +225,9 @@ def members_below(state: ClusterState, group: Group) -> list[str]:
 
 def missing(state: ClusterState, root: Group, size: Callable[[Group], int]) -> str:
     """Describe what a valid tree is waiting for, or return "" if it is ready. `size` counts a PodGroup's members."""
-    found = _strength(state, root, size)
+    strength = _strength(state, root, size)
     what = "members" if root.kind == POD_GROUP else "child groups with enough members"
-    return "" if found >= root.minimum else f"{root.title} has {found} of {root.minimum} {what}"
+    return "" if strength >= root.minimum else f"{root.title} has {strength} of {root.minimum} {what}"
 
 
 def _strength(state: ClusterState, group: Group, size: Callable[[Group], int]) -> int:

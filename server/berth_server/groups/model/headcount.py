@@ -54,7 +54,7 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
     """Return the Headcount of a group in a valid tree."""
     if group.kind != POD_GROUP:
         children = state.groups.children(group)
-        return _of_children(group, [headcount(state, each) for each in children])
+        return _of_children(group, [headcount(state, child) for child in children])
     coming = active = waiting = 0
     succeeded: set[str] = set()
     unfinished: set[str] = set()
@@ -75,11 +75,11 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
 
 
 def _of_children(group: Group, children: list[Headcount]) -> Headcount:
-    there = sum(each.enough for each in children)
+    there = sum(child.enough for child in children)
     return Headcount(
         group.minimum,
         there,
-        sum(each.enough_soon for each in children) - there,
-        sum(each.active for each in children),
-        sum(each.waiting for each in children),
+        sum(child.enough_soon for child in children) - there,
+        sum(child.active for child in children),
+        sum(child.waiting for child in children),
     )

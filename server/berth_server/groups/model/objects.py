@@ -71,14 +71,14 @@ class CompositePodGroup(GroupResource, frozen=True, rename="camel"):
 
 def follows(*, pod_group: str, composite_pod_group: str) -> tuple[Followed, ...]:
     """Return the group resources to watch. Each argument is an API version, or "" to skip that resource."""
-    found = []
+    followed = []
     if pod_group:
         api = Api(POD_GROUP, API_GROUP, pod_group, "podgroups")
-        found.append(Followed(api, PodGroup, Role.GROUP, addon=True))
+        followed.append(Followed(api, PodGroup, Role.GROUP, addon=True))
     if composite_pod_group:
         api = Api(COMPOSITE_POD_GROUP, API_GROUP, composite_pod_group, "compositepodgroups")
-        found.append(Followed(api, CompositePodGroup, Role.GROUP, addon=True))
-    return tuple(found)
+        followed.append(Followed(api, CompositePodGroup, Role.GROUP, addon=True))
+    return tuple(followed)
 
 
 def group_of(resource: GroupResource) -> Group:

@@ -80,5 +80,5 @@ def condition_for(group: Group, succeeded: AbstractSet[str]) -> OwnCondition | N
 @lru_cache(maxsize=256)
 def _parsed(conditions: bytes) -> SucceededMembers:
     stored = read_conditions(conditions).get(MEMBERS_SUCCEEDED)
-    found = None if stored is None else _MESSAGE.fullmatch(stored.message)
-    return _EMPTY if found is None else SucceededMembers(int(found[1]), frozenset(filter(None, found[2].split(","))))
+    match = None if stored is None else _MESSAGE.fullmatch(stored.message)
+    return _EMPTY if match is None else SucceededMembers(int(match[1]), frozenset(filter(None, match[2].split(","))))

@@ -76,14 +76,14 @@ def _wanted(
     stored = read_conditions(group.conditions)
     kind = first[group.kind]
     was_scheduled = kind in stored and stored[kind].status == TRUE
-    found = []
+    conditions = []
     failure = failures.get(group.uid)
     if ancestors_ok:
-        found.append(OwnCondition(kind, TRUE, SCHEDULED, final=True))
+        conditions.append(OwnCondition(kind, TRUE, SCHEDULED, final=True))
     elif failure is not None and not was_scheduled:
-        found.append(OwnCondition(kind, FALSE, failure.reason, failure.message, final=True))
+        conditions.append(OwnCondition(kind, FALSE, failure.reason, failure.message, final=True))
     satisfied = _satisfied(group, count, was_scheduled=was_scheduled, has_condition=MIN_COUNT_SATISFIED in stored)
-    yield group, found if satisfied is None else [*found, satisfied]
+    yield group, conditions if satisfied is None else [*conditions, satisfied]
     for child in state.groups.children(group):
         yield from _wanted(state, child, failures, first, ancestors_ok=ancestors_ok)
 

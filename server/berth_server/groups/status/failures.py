@@ -60,8 +60,8 @@ def _failures(tree: Tree, outcome: Outcome | None, above: _Failed | None) -> Ite
         above = _Failed(tree.name, _is_error(own))
     if isinstance(tree, Composite):
         tried = () if outcome is None else outcome.children
-        for child, found in zip_longest(tree.children, tried):
-            yield from _failures(child, found, above)
+        for child, child_outcome in zip_longest(tree.children, tried):
+            yield from _failures(child, child_outcome, above)
 
 
 def _own(outcome: Outcome) -> GroupFailure:

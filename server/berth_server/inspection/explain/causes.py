@@ -262,20 +262,21 @@ def _no_fit(reader: Reader, evaluation: Evaluation, now: int) -> WaitCause | Non
     # The result of a row-local filter comes from the candidate's own labels or taints, which many items run into.
     row_local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
     custom = {
-        each.reason: f"{each.reason} (plugin {each.plugin})"
-        for each in nearest.reasons
-        if each.plugin in cycle.profile.custom
+        reason.reason: f"{reason.reason} (plugin {reason.plugin})"
+        for reason in nearest.reasons
+        if reason.plugin in cycle.profile.custom
     }
     shared = [
-        custom.get(each.reason) or _phrase(kind, each, exact=each.plugin in row_local) for each in nearest.reasons
+        custom.get(reason.reason) or _phrase(kind, reason, exact=reason.plugin in row_local)
+        for reason in nearest.reasons
     ]
-    own = [custom.get(each.reason) or _phrase(kind, each, exact=True) for each in nearest.reasons]
-    reasons = tuple(each.reason for each in nearest.reasons)
+    own = [custom.get(reason.reason) or _phrase(kind, reason, exact=True) for reason in nearest.reasons]
+    reasons = tuple(reason.reason for reason in nearest.reasons)
     return replace(rejected, reasons=reasons, summary="; ".join(shared), detail="; ".join(own))
 
 
-def _phrase(kind: Kind, found: ReasonCount, *, exact: bool) -> str:
-    if found.lacks:
-        return f"insufficient {' and '.join(each.resource for each in found.lacks)}"
-    general = kind.messages.phrases.get(found.reason) or _WORD_START.sub(" ", found.reason).lower()
-    return (exact and found.reason not in kind.messages.unavailable and found.nearest_miss) or general
+def _phrase(kind: Kind, reason: ReasonCount, *, exact: bool) -> str:
+    if reason.lacks:
+        return f"insufficient {' and '.join(lack.resource for lack in reason.lacks)}"
+    general = kind.messages.phrases.get(reason.reason) or _WORD_START.sub(" ", reason.reason).lower()
+    return (exact and reason.reason not in kind.messages.unavailable and reason.nearest_miss) or general

@@ -121,8 +121,8 @@ class _Forecast:
     def _rivals_to_fill(self, free: Sequence[int]) -> int:
         if self._rivals_repel:
             return 1
-        each = zip(free, self._needs, self._largest_rival, strict=True)
-        return min(((have - needs) // rival + 1 for have, needs, rival in each if rival), default=1)
+        amounts = zip(free, self._needs, self._largest_rival, strict=True)
+        return min(((have - needs) // rival + 1 for have, needs, rival in amounts if rival), default=1)
 
     def _amounts(self, other: Item) -> list[int]:
         requests = dict(other.requests)
@@ -150,7 +150,7 @@ def _short_of_room_only(cycle: Cycle) -> Rows | None:
     verdicts = cycle.verdicts()
     codes = np.where(np.count_nonzero(verdicts, axis=0) == 1, verdicts.max(axis=0, initial=0), 0)
     nearest = {code: cycle.nearest(np.flatnonzero(codes == code), code) for code in set(codes.tolist()) if code}
-    return np.flatnonzero(np.isin(codes, [code for code, found in nearest.items() if found and found.lacks]))
+    return np.flatnonzero(np.isin(codes, [code for code, reason in nearest.items() if reason and reason.lacks]))
 
 
 def _turn(cycle: Cycle, item: Item) -> tuple[int, float, str]:

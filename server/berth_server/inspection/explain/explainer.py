@@ -123,15 +123,15 @@ class Explainer:
         if not self._reader.replica.leader or uid not in self._queue:
             return None
         mine, of, pool_of = None, 0, 0
-        for found in self._queue.listed():
-            if found is None:
+        for listed in self._queue.listed():
+            if listed is None:
                 await asyncio.sleep(0)
                 continue
-            entry, position, pool_position = found
+            entry, position, pool_position = listed
             if mine is not None and entry.state is not mine[0].state:
                 break
             if entry.key.uid == uid:
-                mine = found
+                mine = listed
             of = position
             if entry.key.pool == item.pool:
                 pool_of = pool_position

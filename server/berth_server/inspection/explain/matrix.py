@@ -15,7 +15,7 @@ def matrix(cycle: Cycle, limit: int) -> Matrix:
     """Return at most `limit` candidates: the best first, then those that the fewest filters reject."""
     verdicts = cycle.verdicts()
     against = np.count_nonzero(verdicts, axis=0)
-    rows = [MatrixRow(each) for each in best_rows(cycle, cycle.score(np.flatnonzero(against == 0)), limit)]
+    rows = [MatrixRow(scored) for scored in best_rows(cycle, cycle.score(np.flatnonzero(against == 0)), limit)]
     rejected = np.flatnonzero(against)
     order = rejected[np.argsort(against[rejected], kind="stable")]
     rows += _rejected(cycle, verdicts, order[: limit - len(rows)].tolist())
@@ -30,5 +30,5 @@ def matrix(cycle: Cycle, limit: int) -> Matrix:
 
 def _rejected(cycle: Cycle, verdicts: NDArray[np.uint8], rows: Sequence[int]) -> Iterator[MatrixRow]:
     for row in rows:
-        found = [rejection_at(cycle, row, code) for code in verdicts[:, row].tolist() if code]
-        yield MatrixRow(ScoredCandidate(candidate_at(cycle, row)), found)
+        rejections = [rejection_at(cycle, row, code) for code in verdicts[:, row].tolist() if code]
+        yield MatrixRow(ScoredCandidate(candidate_at(cycle, row)), rejections)

@@ -41,12 +41,12 @@ def _rank(kind: Kind, cycle: Cycle, rows: Rows, codes: list[int]) -> _Rank:
     reasons = [cycle.profile.reasons[code - 1][1] for code in codes]
     unselected = sum(reason in kind.messages.selectors for reason in reasons)
     misses = [
-        found
+        culprit
         for code, reason in zip(codes, reasons, strict=True)
-        if (found := kind.messages.culprit(cycle.item, cycle.view, rows, reason) or cycle.nearest(rows, code))
-        and found.row >= 0
+        if (culprit := kind.messages.culprit(cycle.item, cycle.view, rows, reason) or cycle.nearest(rows, code))
+        and culprit.row >= 0
     ]
-    short = next((each for each in misses if each.lacks), None)
+    short = next((miss for miss in misses if miss.lacks), None)
     if short is None:
         return unselected, 1, 0, 0.0, misses[0].row if misses else int(rows[0])
-    return unselected, 0, len(short.lacks), sum(1 - each.free / max(each.needs, 1) for each in short.lacks), short.row
+    return unselected, 0, len(short.lacks), sum(1 - lack.free / max(lack.needs, 1) for lack in short.lacks), short.row

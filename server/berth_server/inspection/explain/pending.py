@@ -65,17 +65,17 @@ class PendingExplainer:
         work = search.FOR_ONE_REQUEST if workload else search.for_overview(len(self._reader.state.candidates))
         advisor = self._advisor(request.read, work)
         pending = await ShortSteps(self._reader.clock).filtered(selected, _is_pending)
-        found = await self._causes(pending, lambda item: advisor.cause(item, _ref(item)))
+        with_causes = await self._causes(pending, lambda item: advisor.cause(item, _ref(item)))
         groups: defaultdict[tuple[object, ...], _Found] = defaultdict(list)
-        for item, cause in found:
+        for item, cause in with_causes:
             # Causes are redacted by pool, so one that describes candidates must not span pools.
             groups[item.pool if cause.unschedulable else item.kind, cause.key].append((item, cause))
-        ranked = sorted(groups.values(), key=lambda each: (not each[0][1].unschedulable, -len(each)))
-        causes = [await self._described(each, request, advisor) for each in ranked[:MAX_CAUSES]]
+        ranked = sorted(groups.values(), key=lambda alike: (not alike[0][1].unschedulable, -len(alike)))
+        causes = [await self._described(alike, request, advisor) for alike in ranked[:MAX_CAUSES]]
         others = await stalled(self._reader, request, selected)
-        verdict = worst([*(cause.verdict for _, cause in found), *others.verdicts])
+        verdict = worst([*(cause.verdict for _, cause in with_causes), *others.verdicts])
         shown = [cause for cause in causes if cause]
-        result = ExplainPendingResult(shown, len(found), len(selected), verdict)
+        result = ExplainPendingResult(shown, len(with_causes), len(selected), verdict)
         return replace(result, stalled=others.shown, stalled_count=others.total)
 
     async def unqueued(self, namespace: str, selector: Selector, start: int, count: int) -> list[PendingItem]:
@@ -105,16 +105,18 @@ class PendingExplainer:
 
     async def _causes(self, items: Sequence[Item], cause_of: Callable[[Item], Awaitable[WaitCause]]) -> _Found:
         """Return the items with their causes, oldest first. Items that stop being pending meanwhile are left out."""
-        pause, found = ShortSteps(self._reader.clock), []
+        pause, with_causes = ShortSteps(self._reader.clock), []
         for listed in sorted(items, key=_oldest_first):
             await pause()
             if (item := self._reader.state.items.get(listed.uid)) is not None and _is_pending(item):
-                found.append((item, await cause_of(item)))
-        return found
+                with_causes.append((item, await cause_of(item)))
+        return with_causes
 
-    async def _described(self, found: _Found, request: ExplainPendingRequest, advisor: Advisor) -> PendingCause | None:
+    async def _described(
+        self, with_causes: _Found, request: ExplainPendingRequest, advisor: Advisor
+    ) -> PendingCause | None:
         """Describe one cause, or return None if all its items were deleted meanwhile."""
-        for start, (first, cause) in enumerate(found):
+        for start, (first, cause) in enumerate(with_causes):
             try:
                 _, example = await self._explainer.explain(ExplainRequest(_ref(first), request.read))
             except CustomPluginError as error:
@@ -123,8 +125,8 @@ class PendingExplainer:
                 if first.uid in self._reader.state.items:
                     raise
                 continue
-            items = [item for item, _ in found[start:]]
-            is_unanimous = all(each.detail == cause.detail for _, each in found)
+            items = [item for item, _ in with_causes[start:]]
+            is_unanimous = all(other.detail == cause.detail for _, other in with_causes)
             workloads = Counter(map(_workload, items)).most_common(request.max_names)
             return PendingCause(
                 kind=first.kind,

@@ -111,7 +111,7 @@ def _no_fit(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
     words = kind.messages
     if not diagnosis.reasons:
         return words.none, f"{item.title} needs {kind.messages.describe(item.pool)}, and there is none."
-    listed = ", ".join(f"{each.count} {each.reason}" for each in diagnosis.reasons)
+    listed = ", ".join(f"{reason.count} {reason.reason}" for reason in diagnosis.reasons)
     sentence = f"{item.title} fits on 0 of {diagnosis.considered} {words.candidates}: {listed}."
     return diagnosis.reasons[0].reason, sentence
 

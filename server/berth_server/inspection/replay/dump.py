@@ -119,21 +119,21 @@ async def take(service: PlacementService, config: Config, as_of: int | None, *, 
     dump = Dump(
         header,
         related=list(state.related.values()),
-        candidates=[(each, state.availability(each)) for each in state.candidates.values()],
+        candidates=[(candidate, state.availability(candidate)) for candidate in state.candidates.values()],
         groups=list(state.groups),
         items=list(state.items.values()),
         # Omit the attempt id, because anyone who reads the dump could use it to end the attempt.
-        reservations=[replace(each, attempt_id="") for each in service.reservations],
+        reservations=[replace(reservation, attempt_id="") for reservation in service.reservations],
         queue=queue,
         journal=list(state.journal),
         decisions=list(service.decisions),
         assumed=list(state.assumed.by_holder.items()),
     )
-    for found in service.queue.listed():
-        if found is None:
+    for listed in service.queue.listed():
+        if listed is None:
             await asyncio.sleep(0)
         else:
-            queue.append(service.queue.row(*found))
+            queue.append(service.queue.row(*listed))
     return dump
 
 
@@ -181,8 +181,8 @@ def _decode(raw: dict[str, Any], registry: Registry, written_in: int) -> Dump:
 
 
 def _release(version: str) -> tuple[int, ...]:
-    found = _RELEASE.match(version)
-    return tuple(map(int, found.groups())) if found else ()
+    match = _RELEASE.match(version)
+    return tuple(map(int, match.groups())) if match else ()
 
 
 def _parts(dump: Dump, registry: Registry) -> Iterator[bytes]:
@@ -215,6 +215,6 @@ class _Redacting(Encoder):
             value = replace(value, value=self.pseudonyms(value.value))
         elif type(value) is Candidate and value.namespace and value.labels:
             value = replace(
-                value, labels={key: each for key, each in value.labels.items() if key in self._topology_keys}
+                value, labels={key: label for key, label in value.labels.items() if key in self._topology_keys}
             )
         return super().encode(value)

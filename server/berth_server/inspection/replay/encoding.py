@@ -45,12 +45,12 @@ class Encoder:
         if type(value) in _SCALARS:
             return value
         if type(value) is tuple:
-            return [self.encode(each) for each in value]
+            return [self.encode(child) for child in value]
         if (record := self._records.get(type(value))) is not None:
             return self._record(value, record)
         match value:
             case Mapping() if all(type(key) is str and not key.startswith("$") for key in value):
-                return {key: self.encode(each) for key, each in value.items()}
+                return {key: self.encode(child) for key, child in value.items()}
             case Mapping():
                 return {"$map": self.encode(tuple(value.items()))}
             case frozenset():
@@ -79,14 +79,14 @@ class Encoder:
             return {TYPE_KEY: record.name, "name": record.names[value.name]}
         encoded: dict[str, Any] = {TYPE_KEY: record.name}
         for name, field in record.fields.items():
-            each = getattr(value, field.attribute)
-            if type(each) is type(field.default) and each == field.default:
+            child = getattr(value, field.attribute)
+            if type(child) is type(field.default) and child == field.default:
                 continue
             if field.redaction and self._key:
                 if field.redaction == OMITTED:
                     continue
-                each = self.pseudonyms(each) if field.redaction == PSEUDONYM else each
-            encoded[name] = self._reference(each) if name == record.shared else self.encode(each)
+                child = self.pseudonyms(child) if field.redaction == PSEUDONYM else child
+            encoded[name] = self._reference(child) if name == record.shared else self.encode(child)
         return encoded
 
     def _reference(self, value: object) -> dict[str, int]:
@@ -99,10 +99,10 @@ class Encoder:
 def decode(raw: Any, registry: Registry, shared: Sequence[object] = ()) -> Any:
     """Reverse `Encoder.encode`. Raises LookupError, TypeError or ValueError for input that no Encoder wrote."""
     if type(raw) is list:
-        return tuple(decode(each, registry, shared) for each in raw)
+        return tuple(decode(child, registry, shared) for child in raw)
     if type(raw) is not dict:
         return raw
-    values = {key: decode(each, registry, shared) for key, each in raw.items()}
+    values = {key: decode(child, registry, shared) for key, child in raw.items()}
     if TYPE_KEY in values:
         name = values.pop(TYPE_KEY)
         if name not in registry.by_name:
@@ -133,7 +133,7 @@ def _construct(record: Record, values: dict[str, Any]) -> Any:
     if unknown := values.keys() - fields.keys():
         raise UnknownNameError("field", f"{record.name}.{min(unknown)}")
     try:
-        return record.cls(**{fields[name].attribute: each for name, each in values.items()})
+        return record.cls(**{fields[name].attribute: value for name, value in values.items()})
     except TypeError:
         if missing := [name for name, field in fields.items() if field.default is MISSING and name not in values]:
             raise ValueError(f"{record.name}.{missing[0]} is missing") from None

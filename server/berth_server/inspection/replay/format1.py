@@ -67,12 +67,12 @@ RECORD_NAMES: Final = {
 def migrate(raw: Any) -> None:
     """Rename the records of a parsed document in place. Raises UnknownNameError."""
     if type(raw) is list:
-        for each in raw:
-            migrate(each)
+        for child in raw:
+            migrate(child)
     elif type(raw) is dict:
         if TYPE_KEY in raw:
             if raw[TYPE_KEY] not in RECORD_NAMES:
                 raise UnknownNameError("record", raw[TYPE_KEY])
             raw[TYPE_KEY] = RECORD_NAMES[raw[TYPE_KEY]]
-        for each in raw.values():
-            migrate(each)
+        for child in raw.values():
+            migrate(child)

@@ -43,16 +43,18 @@ class Record:
         self.cls = cls
         self.shared = shared
         self.is_enum = issubclass(cls, Enum)
-        self.names = {each.attribute: (renamed or {}).get(each.attribute, each.attribute) for each in _fields(cls)}
-        self.fields = {self.names[each.attribute]: each for each in _fields(cls)}
+        self.names = {
+            declared.attribute: (renamed or {}).get(declared.attribute, declared.attribute) for declared in _fields(cls)
+        }
+        self.fields = {self.names[declared.attribute]: declared for declared in _fields(cls)}
 
 
 class Registry:
     """The allowlist of classes that a dump can contain and that the decoder may construct."""
 
     def __init__(self, *records: Record) -> None:
-        self.by_name = {each.name: each for each in records}
-        self.by_class = {each.cls: each for each in records}
+        self.by_name = {record.name: record for record in records}
+        self.by_class = {record.cls: record for record in records}
         assert len(self.by_name) == len(self.by_class) == len(records), "a name or a class is registered twice"
 
 
@@ -61,10 +63,12 @@ def _fields(cls: Any) -> list[Field]:
         return [Field(name, MISSING) for name in cls.__members__]
     if dataclasses.is_dataclass(cls):
         return [
-            Field(each.name, _default(each, MISSING), each.metadata) for each in dataclasses.fields(cls) if each.init
+            Field(declared.name, _default(declared, MISSING), declared.metadata)
+            for declared in dataclasses.fields(cls)
+            if declared.init
         ]
     if issubclass(cls, msgspec.Struct):
-        return [Field(each.name, _default(each, msgspec.NODEFAULT)) for each in msgspec.structs.fields(cls)]
+        return [Field(declared.name, _default(declared, msgspec.NODEFAULT)) for declared in msgspec.structs.fields(cls)]
     return [Field(name, cls._field_defaults.get(name, MISSING)) for name in cls._fields]
 
 

@@ -63,22 +63,22 @@ async def replay(
     Raises PlacementError INVALID_FIELD if `service` lacks a profile that was used.
     """
     restored, steps = Restored(service, dump), sorted(_steps(dump), key=itemgetter(0), reverse=True)
-    found: dict[str, Result] = {}
+    results: dict[str, Result] = {}
     for done, (generation, decision, placement) in enumerate(steps):
         progress(done, len(steps))
         restored.rewind(generation)
         clock.set(decision.wall, decision.monotonic)
         if decision.result.preemption is not None:
-            found[decision.id] = await _check_preemption(service, decision, decision.result.preemption)
+            results[decision.id] = await _check_preemption(service, decision, decision.result.preemption)
         elif placement is not None:
-            found[decision.id] = _rejected(service, placement, decision.profile) or found.get(
+            results[decision.id] = _rejected(service, placement, decision.profile) or results.get(
                 decision.id, decision.result
             )
         elif (root := service.state.groups.get(decision.uid)) is not None:
-            found[decision.id] = await _decide_group(service, root, decision.profile)
+            results[decision.id] = await _decide_group(service, root, decision.profile)
         else:
-            found[decision.id] = _decide_item(service, decision)
-    return [_compared(each, found.get(each.id)) for each in dump.decisions]
+            results[decision.id] = _decide_item(service, decision)
+    return [_compared(decision, results.get(decision.id)) for decision in dump.decisions]
 
 
 def _steps(dump: Dump) -> Iterator[tuple[int, Decision, Placement | None]]:
@@ -96,8 +96,12 @@ def _steps(dump: Dump) -> Iterator[tuple[int, Decision, Placement | None]]:
         steps: list[tuple[int, Decision, Placement | None]] = [(decision.generation, decision, None)]
         if decision.basis is not Basis.SNAPSHOT:
             steps = [
-                (max((at for at in reserved_at[each.uid] if at <= decision.generation), default=-1), decision, each)
-                for each in decision.result.placements
+                (
+                    max((at for at in reserved_at[placement.uid] if at <= decision.generation), default=-1),
+                    decision,
+                    placement,
+                )
+                for placement in decision.result.placements
             ]
         if all(generation >= dump.header.horizon for generation, _, _ in steps):
             yield from steps
@@ -112,18 +116,18 @@ def _compared(decision: Decision, result: Result | None) -> Replayed:
     return Replayed(decision, Comparison.IDENTICAL if is_repeated else Comparison.FEASIBLE, result)
 
 
-async def _check_preemption(service: PlacementService, decision: Decision, found: Preempted) -> Result:
+async def _check_preemption(service: PlacementService, decision: Decision, preempted: Preempted) -> Result:
     """Check that the victims have a lower priority, and that the members fit without them.
 
     The choice itself is not repeated, because it depends on evictions in flight, which a dump does not have.
     """
     state = service.state
     priority = (state.groups.get(decision.uid) or state.items[decision.uid]).priority
-    for each in found.victims:
-        if state.groups.priority_of(state.items[each.uid]) >= priority:
-            return _refused(f"{each.name} does not have a lower priority")
-    placed = [Placed(state.items[each.uid], each.candidate_uid) for each in found.nominations]
-    gone = [*found.ignored, *(each.uid for each in found.victims)]
+    for victim in preempted.victims:
+        if state.groups.priority_of(state.items[victim.uid]) >= priority:
+            return _refused(f"{victim.name} does not have a lower priority")
+    placed = [Placed(state.items[nomination.uid], nomination.candidate_uid) for nomination in preempted.nominations]
+    gone = [*preempted.ignored, *(victim.uid for victim in preempted.victims)]
     departed = departed_for(service.reader, (member.item for member in placed))
     why = await misfit(service.reader, decision.profile, placed, gone, never, departed)
     return _refused(why) if why else decision.result

@@ -34,7 +34,7 @@ class Editor:
         """The items that were removed from drained candidates, and are to be placed again."""
         self.daemons: list[tuple[Item, list[str]]] = []
         """Each DaemonSet item of a copied candidate, with the UIDs of the copies that still need it."""
-        self._leaving = {each.what for each in changes if isinstance(each, Cordon | Drain | Without)}
+        self._leaving = {change.what for change in changes if isinstance(change, Cordon | Drain | Without)}
         self._kinds = kinds
         self._fork = fork
         self._pause = pause
@@ -64,18 +64,18 @@ class Editor:
         like = self._resized(self._named(key) if key.name else self._typical(change), change)
         if like.capacity is None:
             raise invalid_field(f"{change.field}.like", f"the capacity of {like.name} can't be read: name another one")
-        daemons = [each for each in self._items_on(like) if self._kinds.of(each).simulation.is_daemon(each)]
+        daemons = [item for item in self._items_on(like) if self._kinds.of(item).simulation.is_daemon(item)]
         self.added.append(Added(like.name, change.count, len(daemons)))
         names = (f"{like.name}-new-{number}" for number in count(1))
         unused = (name for name in names if fork.candidate_named(like.pool, name) is None)
         uids: list[str] = []
-        self.daemons += [(each, uids) for each in daemons]
+        self.daemons += [(daemon, uids) for daemon in daemons]
         async for name in self._pause.each(islice(unused, change.count)):
             new, related = self._kinds[key.kind].simulation.replica(like, name, fork.related)
             uid = f"added:{key.namespace}/{name}"
             fork.set_candidate(replace(new, uid=uid, unavailable=0))
-            for each in related:
-                fork.put_related(each)
+            for thing in related:
+                fork.put_related(thing)
             uids.append(uid)
 
     def _drain(self, candidate: Candidate) -> None:
@@ -87,8 +87,8 @@ class Editor:
 
     def _items_on(self, candidate: Candidate) -> list[Item]:
         """Return the items on a candidate, except those that are being deleted."""
-        found = (self._fork.items.get(uid) for uid in self._fork.occupancy.ledger.items_on(candidate.uid))
-        return [each for each in found if each is not None and not each.terminating]
+        items = (self._fork.items.get(uid) for uid in self._fork.occupancy.ledger.items_on(candidate.uid))
+        return [item for item in items if item is not None and not item.terminating]
 
     async def _delete_tree(self, top: Group) -> None:
         fork, left = self._fork, [top]
@@ -111,15 +111,15 @@ class Editor:
         return replace(candidate, capacity=capacity) if change.capacity else candidate
 
     def _named(self, key: CandidateKey) -> Candidate:
-        found = self._fork.candidate_named(PoolKey(key.kind, key.namespace, ""), key.name)
-        if found is None:
+        candidate = self._fork.candidate_named(PoolKey(key.kind, key.namespace, ""), key.name)
+        if candidate is None:
             where = f" in namespace {key.namespace}" if key.namespace else ""
             raise PlacementError(
                 Reason.UNKNOWN_CANDIDATE,
                 f"none of the {self._kinds[key.kind].messages.candidates}{where} is named {key.name}.",
                 metadata={"namespace": key.namespace, "candidate": key.name},
             )
-        return found
+        return candidate
 
     def _typical(self, change: Add) -> Candidate:
         """Return the first healthy worker with the most common capacity. The steps must use exactly one pool."""
@@ -134,8 +134,11 @@ class Editor:
             raise invalid_field(field, f"the pool has no {candidates} to copy")
         every = self._fork.pools[pools[0]].candidates()
         kind, leaving = self._kinds[key.kind], self._leaving
-        ranks = [max(kind.simulation.replica_rank(each), replace(key, name=each.name) in leaving) for each in every]
+        ranks = [
+            max(kind.simulation.replica_rank(candidate), replace(key, name=candidate.name) in leaving)
+            for candidate in every
+        ]
         best = min(ranks)
-        every = [each for each, rank in zip(every, ranks, strict=True) if rank == best]
-        shapes = [frozenset((each.capacity or {}).items()) for each in every]
+        every = [candidate for candidate, rank in zip(every, ranks, strict=True) if rank == best]
+        shapes = [frozenset((candidate.capacity or {}).items()) for candidate in every]
         return every[shapes.index(Counter(shapes).most_common(1)[0][0])]

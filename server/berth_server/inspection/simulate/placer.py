@@ -111,7 +111,7 @@ class Placer:
         )
         await self._reader.warm_up(item)
         presence, reserves = presence_of(item), bool(engine.cycle(item, fork.view(item)).reservers())
-        async for uid in self._budget.pause.each(each for each in candidates if each in fork.candidates):
+        async for uid in self._budget.pause.each(candidate for candidate in candidates if candidate in fork.candidates):
             if reserves:
                 cycle = engine.cycle(item, fork.view(item))
                 fork.place_copy(presence, uid, cycle.reserve_if_possible(cycle.view.columns.row_of_uid[uid]))

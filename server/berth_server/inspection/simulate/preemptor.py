@@ -76,7 +76,9 @@ class Preemptor:
             return before
         assert isinstance(plan, Preemption)
         # As in a real preemption, the members are nominated, and an ordinary evaluation then places them.
-        names = {each.item.uid: self._fork.candidates[each.candidate].name for each in (*before.placed, *plan.placed)}
+        names = {
+            member.item.uid: self._fork.candidates[member.candidate].name for member in (*before.placed, *plan.placed)
+        }
         nominated = _with_members(ready.tree, lambda item: replace(item, nominated=names.get(item.uid, "")))
         after = await evaluate(self._without(plan), nominated, explain)
         if len(after.placed) <= len(before.placed):
@@ -90,11 +92,11 @@ class Preemptor:
         if summary is None:
             return step
         outcome = PreviewOutcome.FITS if step.fits and step.group is not None else PreviewOutcome.UNSCHEDULABLE
-        found = summary.describe(PreviewResult(snapshot, step.name.title, outcome, priority=self._priorities[key]))
-        found = replace(found, verdict=step.verdict)
-        if found.evictions.victims and not all(self._planner.knows_budgets(pool.kind) for pool in step.pools):
+        preview = summary.describe(PreviewResult(snapshot, step.name.title, outcome, priority=self._priorities[key]))
+        preview = replace(preview, verdict=step.verdict)
+        if preview.evictions.victims and not all(self._planner.knows_budgets(pool.kind) for pool in step.pools):
             step = replace(step, caveats=(*step.caveats, NO_BUDGETS))
-        return replace(step, preemption=found)
+        return replace(step, preemption=preview)
 
     def _is_possible(self, step: StepResult, priority: int, plan: Preemption | NoPreemption) -> bool:
         self._priorities[_key(step)] = priority

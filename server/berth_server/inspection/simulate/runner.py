@@ -75,18 +75,18 @@ class Runner:
             ordered = await updater.update(
                 [step for step, _ in steps], lambda step: self._step(step, subjects[step.field])
             )
-            fits, copies = all(each.fits and not each.verdict.is_negative for each in ordered), 0
+            fits, copies = all(result.fits and not result.verdict.is_negative for result in ordered), 0
         else:
             last, copies = await self._rounds(request, [pair for pair in steps if not pair[0].per_candidate])
-            fits = all(each.fits for each in results.values()) and (
-                copies > 0 if request.fill else all(each.fits for each in last)
+            fits = all(result.fits for result in results.values()) and (
+                copies > 0 if request.fill else all(result.fits for result in last)
             )
-            results |= {each.step.field: each for each in last}
+            results |= {result.step.field: result for result in last}
             ordered = [updater.with_existing(results[step.field]) for step, _ in steps]
-        fits = fits and all(each.fits for each in moved) and not self._refused
+        fits = fits and all(result.fits for result in moved) and not self._refused
         if (preemptor := self._preemptor) is not None:
-            ordered = [preemptor.described(each, self._snapshot) for each in ordered]
-            moved = [preemptor.described(each, self._snapshot) for each in moved]
+            ordered = [preemptor.described(result, self._snapshot) for result in ordered]
+            moved = [preemptor.described(result, self._snapshot) for result in moved]
         return SimulateResult(
             self._snapshot, ordered, fits, moved, copies=copies if request.repeats else 0, refused=self._refused
         )
@@ -99,9 +99,9 @@ class Runner:
         while True:
             self._trees.forget_results()
             last = [await self._step(step, subject) for step, subject in steps]
-            fits = all(each.fits for each in last)
+            fits = all(result.fits for result in last)
             copies += fits
-            if not fits or copies == request.rounds or not any(each.items_placed for each in last):
+            if not fits or copies == request.rounds or not any(result.items_placed for result in last):
                 return last, copies
 
     async def _step(self, step: Step, subject: Subject) -> StepResult:
@@ -111,7 +111,9 @@ class Runner:
     async def _evicted(self, items: Sequence[Item]) -> list[StepResult]:
         """Place the evicted items, highest priority and oldest first. Return one result for each owner."""
         merged: dict[StepName, StepResult] = {}
-        for item in sorted(items, key=lambda each: (-each.priority, each.arrival, each.namespace, each.name)):
+        for item in sorted(
+            items, key=lambda evicted: (-evicted.priority, evicted.arrival, evicted.namespace, evicted.name)
+        ):
             step = Step("", ExistingItem(item.kind, item.namespace, item.name))
             kind, _, name = item.owners[0].partition("/") if item.owners else (item.kind, "", item.name)
             owner = StepName(kind, item.namespace, name)
@@ -122,8 +124,8 @@ class Runner:
 
 
 def _caveats_of_eviction(item: Item) -> tuple[str, ...]:
-    found = () if item.owners or item.pool.namespace else ("it has no controller, so nothing would recreate it",)
-    return (*found, f"its PodGroup {item.group}: the members are placed one by one") if item.group else found
+    notes = () if item.owners or item.pool.namespace else ("it has no controller, so nothing would recreate it",)
+    return (*notes, f"its PodGroup {item.group}: the members are placed one by one") if item.group else notes
 
 
 def _merged(one: StepResult, other: StepResult) -> StepResult:

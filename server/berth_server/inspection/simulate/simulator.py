@@ -67,7 +67,7 @@ class Simulator:
         self._reader = reader
         self._trees = Trees(reader)
         # Manifests of groups can be simulated even if the cluster does not serve the group API.
-        watched = [each for each in reader.kinds.followed.values() if each.role is Role.GROUP]
+        watched = [followed for followed in reader.kinds.followed.values() if followed.role is Role.GROUP]
         self._kinds = Kinds(list(reader.kinds), [*watched, *follows(pod_group="v1", composite_pod_group="v1")])
         self._slots = asyncio.Semaphore(AT_ONCE)
 
@@ -146,8 +146,8 @@ class Simulator:
             if isinstance(subject, Item):
                 yield subject.pool
             elif isinstance(subject, InlineGroup):
-                members = (each for each in subject.objects if each.what.kind in self._reader.kinds)
-                yield from (self._reader.hypothetical(each.what, each.field).pool for each in members)
+                members = (member for member in subject.objects if member.what.kind in self._reader.kinds)
+                yield from (self._reader.hypothetical(member.what, member.field).pool for member in members)
             elif (root := self._trees.root(subject)) is not None:
                 yield from {self._reader.state.items[uid].pool for uid in members_below(self._reader.state, root)}
 

@@ -136,13 +136,13 @@ class TreePlacer:
         """Apply a decision to the fork. Unless `as_copy` is set, add the groups too, so later steps can join them."""
         for group in () if as_copy else ready.objects.values():
             self._fork.put_group(group)
-        async for each in self._budget.pause.each(outcome.placed):
+        async for member in self._budget.pause.each(outcome.placed):
             if as_copy:
                 self._fork.place_copy(
-                    presence_of(each.item), each.candidate, of_copy(each.assumed, self._budget.placed)
+                    presence_of(member.item), member.candidate, of_copy(member.assumed, self._budget.placed)
                 )
             else:
-                self._fork.place(each.item, each.candidate, each.assumed)
+                self._fork.place(member.item, member.candidate, member.assumed)
         self._budget.placed += len(outcome.placed)
 
 

@@ -23,26 +23,26 @@ _NO_NAMESPACES: Final = "InterPodAffinity (cannot list namespaces)"
 def blockers(item: Item, view: View) -> tuple[str, ...]:
     """Return the caveats that could make a Node look feasible when it is not. Berth does not bind a Pod with any."""
     needs = needs_of(item)
-    found = (*needs.caveats, _NO_NODES) if view.is_forbidden(CANDIDATES) else needs.caveats
+    known = (*needs.caveats, _NO_NODES) if view.is_forbidden(CANDIDATES) else needs.caveats
     if needs.claims or needs.disks or needs.claim_templates:
-        found = (*found, *binding_caveats(item, view), *limit_blockers(item, view))
+        known = (*known, *binding_caveats(item, view), *limit_blockers(item, view))
     if needs.resource_claims:
-        found = (*found, *device_blockers(item, view))
+        known = (*known, *device_blockers(item, view))
     if view.is_forbidden(NAMESPACE):
         own = (*needs.affinities.required, *needs.affinities.repelled)
         if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {TermRole.REPELS}):
-            return (*found, _NO_NAMESPACES)
-    return found
+            return (*known, _NO_NAMESPACES)
+    return known
 
 
 def caveats(item: Item, view: View) -> tuple[str, ...]:
     """Return the blockers, and the caveats that do not stop a binding."""
-    found = (*blockers(item, view), *limit_caveats(item, view), *device_caveats(item, view))
-    if view.is_forbidden(NAMESPACE) and _NO_NAMESPACES not in found:
+    known = (*blockers(item, view), *limit_caveats(item, view), *device_caveats(item, view))
+    if view.is_forbidden(NAMESPACE) and _NO_NAMESPACES not in known:
         own = (term for _, term in needs_of(item).affinities.preferred)
         if any(map(_needs_namespaces, own)) or _selected_by_others(item, view, {TermRole.REQUIRES, TermRole.PREFERS}):
-            return (*found, "InterPodAffinity (cannot list namespaces; affects scores only)")
-    return found
+            return (*known, "InterPodAffinity (cannot list namespaces; affects scores only)")
+    return known
 
 
 def _needs_namespaces(term: Term) -> bool:
@@ -55,12 +55,12 @@ def _selected_by_others(item: Item, view: View, roles: set[TermRole]) -> bool:
     Only terms whose match depends on the labels of this Pod's namespace are considered.
     """
 
-    def selects(each: Any) -> bool:
+    def selects(term: Any) -> bool:
         return (
-            isinstance(each, PlacedTerm)
-            and each.role in roles
-            and _needs_namespaces(each.term)
-            and each.term.selector.matches(item.labels)
+            isinstance(term, PlacedTerm)
+            and term.role in roles
+            and _needs_namespaces(term.term)
+            and term.term.selector.matches(item.labels)
         )
 
     return bool(view.terms(selects, (NAMESPACE, frozenset(roles), frozenset(item.labels.items()))))

@@ -251,7 +251,7 @@ def _awaits_claims(item: Item) -> bool:
     entries, routing = needs_of(item).resource_claims, routing_of(item)
     if not entries or item.group is not None or not routing.allocates:
         return False
-    return any(each.template and each.name not in dict(routing.made_claims) for each in entries)
+    return any(entry.template and entry.name not in dict(routing.made_claims) for entry in entries)
 
 
 def _gated(item: Item) -> Ineligible | None:

@@ -66,5 +66,5 @@ def _revision(resource: Resource) -> str:
 
 def namespace_labels(view: View, namespace: str) -> Mapping[str, str]:
     """Return the labels of a namespace, or an empty mapping if the namespace is unknown."""
-    found: Mapping[str, str] | None = view.related(NAMESPACE, "", namespace)
-    return found or {}
+    labels: Mapping[str, str] | None = view.related(NAMESPACE, "", namespace)
+    return labels or {}

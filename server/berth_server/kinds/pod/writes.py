@@ -43,7 +43,8 @@ class PodWrites(KindWrites):
     def shows_reason(self, item: Item, reason: str) -> bool:
         shown = _CONDITIONS.decode(item.conditions or b"[]")
         return any(
-            (each.reason, each.observed_generation) == (reason or UNSCHEDULABLE, item.generation) for each in shown
+            (condition_type.reason, condition_type.observed_generation) == (reason or UNSCHEDULABLE, item.generation)
+            for condition_type in shown
         )
 
     @override
@@ -73,5 +74,7 @@ class PodWrites(KindWrites):
             )
         # With the mark, the patch always changes the Pod, so an announcement of unknown outcome can no longer land.
         called_off = f"the preemption was called off ({mark})" if mark else "the preemption was called off"
-        withdrawn = [OwnCondition(each.type, FALSE, "PreemptionCancelled", called_off) for each in announced]
+        withdrawn = [
+            OwnCondition(condition_type.type, FALSE, "PreemptionCancelled", called_off) for condition_type in announced
+        ]
         return EvictionWrites(StatusPatch({}, announced), Deletion(), StatusPatch({}, withdrawn))

@@ -107,6 +107,6 @@ def _retry(raw: bytes, attempt: int, monotonic: float, before: Item | None) -> R
         return None
     since = micros(ended.last_transition_time)
     # If the condition has no time, the delay counts from when it was first observed.
-    found = Retry(NEVER if since is None else since, monotonic)
+    retry = Retry(NEVER if since is None else since, monotonic)
     known = None if before is None or before.attempt != attempt else retry_of(before)
-    return known if known == found else found
+    return known if known == retry else retry

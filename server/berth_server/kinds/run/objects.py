@@ -87,7 +87,7 @@ class PersistentWorkspace(Resource, frozen=True, rename="camel"):
 def heartbeat_of(pod: BasePod) -> str | None:
     """Return the timestamp of the last heartbeat from runtimed, the agent in a Runtime Pod."""
     conditions = (pod.status.conditions if pod.status is not None else None) or ()
-    return next((each.last_probe_time for each in conditions if each.type == RUNTIMED_READY), None)
+    return next((condition.last_probe_time for condition in conditions if condition.type == RUNTIMED_READY), None)
 
 
 FOLLOWS: Final = (

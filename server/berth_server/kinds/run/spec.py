@@ -141,10 +141,10 @@ def _requests(raw: object, faults: Faults) -> tuple[tuple[str, int], ...]:
         return DEFAULT_REQUESTS
     named = _typed(dict, raw.get("requests"), f"{path}.requests", faults) or {}
     units = {name: _units(value, f"{path}.requests.{name}", faults) for name, value in named.items()}
-    found = {name: count for name, count in units.items() if count}
+    counts = {name: count for name, count in units.items() if count}
     if None in units.values():
         return DEFAULT_REQUESTS
-    return tuple(sorted({RUNS: 1, **found}.items()))
+    return tuple(sorted({RUNS: 1, **counts}.items()))
 
 
 def _units(raw: object, path: str, faults: Faults) -> int | None:

@@ -219,7 +219,9 @@ class Connection:
         opened = partial(self._get, _target(path, params), {"Accept": accept}, limits)
         try:
             async with AsyncExitStack() as stack:
-                yield await self._authorized(lambda: stack.enter_async_context(opened()), lambda each: each.status)
+                yield await self._authorized(
+                    lambda: stack.enter_async_context(opened()), lambda response: response.status
+                )
         except _OUTAGES as error:
             raise self._outage(error) from None
 
@@ -322,6 +324,6 @@ class Connection:
             await self._close_unused()
 
     async def _close_unused(self) -> None:
-        while (unused := next((each for each in self._retired if not each.running), None)) is not None:
+        while (unused := next((session for session in self._retired if not session.running), None)) is not None:
             self._retired.remove(unused)
             await unused.close()

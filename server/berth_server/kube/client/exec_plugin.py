@@ -114,7 +114,7 @@ def _cluster_info(cluster: Cluster, authority: bytes | None) -> dict[str, Any]:
         "proxy-url": cluster.proxy_url,
         "disable-compression": cluster.disable_compression,
     }
-    config = next((each.extension for each in cluster.extensions if each.name == _EXTENSION), None)
+    config = next((extension.extension for extension in cluster.extensions if extension.name == _EXTENSION), None)
     return {"server": cluster.server, "config": config} | {name: value for name, value in optional.items() if value}
 
 

@@ -175,14 +175,14 @@ def load_context(paths: Iterable[Path], name: str = "") -> Context:
     by_path = {path: _read(path) for path in paths}
     files = by_path.values()
     name = name or next((file.current_context for file in files if file.current_context), "")
-    contexts = _first_wins((each.name, each.context) for file in files for each in file.contexts)
+    contexts = _first_wins((entry.name, entry.context) for file in files for entry in file.contexts)
     if name not in contexts:
         fix = f"pass --context with one of {', '.join(map(repr, sorted(contexts)))}" if contexts else "add a context"
         if name:
             raise KubeconfigError(f"there is no context {name!r}: {fix}")
         raise NoClusterError(f"current-context is not set: {fix}")
     context = contexts[name]
-    cluster = _first_wins((each.name, each.cluster) for file in files for each in file.clusters).get(context.cluster)
+    cluster = _first_wins((entry.name, entry.cluster) for file in files for entry in file.clusters).get(context.cluster)
     if cluster is None:
         problem = f"context {name!r} refers to cluster {context.cluster!r}: add it to clusters"
         raise NoClusterError(problem, context.namespace)
@@ -277,7 +277,7 @@ def _yaml_problem(error: yaml.MarkedYAMLError) -> str:
 def _without_nulls(value: Any) -> Any:
     """Drop null fields: kubectl writes `env: null` and the like, and reads them as unset."""
     if isinstance(value, list):
-        return [_without_nulls(each) for each in value]
+        return [_without_nulls(child) for child in value]
     if isinstance(value, dict):
         return {k: v if k == "extension" else _without_nulls(v) for k, v in value.items() if v is not None}
     return value
@@ -287,9 +287,9 @@ def _resolve_paths(file: _File, folder: Path) -> None:
     def resolved(path: str) -> str:
         return path and os.path.normpath(folder / path)
 
-    for cluster in (each.cluster for each in file.clusters):
+    for cluster in (entry.cluster for entry in file.clusters):
         cluster.certificate_authority = resolved(cluster.certificate_authority)
-    for user in (each.user for each in file.users):
+    for user in (entry.user for entry in file.users):
         user.token_file = resolved(user.token_file)
         user.client_certificate = resolved(user.client_certificate)
         user.client_key = resolved(user.client_key)

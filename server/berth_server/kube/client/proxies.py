@@ -21,10 +21,10 @@ def proxy_of(server: str, configured: str | None) -> str | None:
     is not a valid HTTP or HTTPS URL; the message omits the password.
     """
     target = urlsplit(server)
-    found = configured or (_variable(f"{target.scheme}_proxy") if _proxied(target) else "")
-    if not found:
+    proxy = configured or (_variable(f"{target.scheme}_proxy") if _proxied(target) else "")
+    if not proxy:
         return None
-    url = found if "://" in found else f"http://{found}"
+    url = proxy if "://" in proxy else f"http://{proxy}"
     parts = urlsplit(url)
     if parts.scheme not in _SCHEMES:
         raise ValueError(f"a proxy must be http or https, and {parts.scheme}://{parts.hostname} is not")

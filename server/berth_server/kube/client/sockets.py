@@ -38,13 +38,13 @@ class Sockets:
         When a request is cancelled before its response, aiohttp starts a graceful TLS shutdown and forgets the
         connection. The event loop would then fail to close, unless the server happened to answer in time.
         """
-        for each in self._open():
+        for opened in self._open():
             with suppress(OSError):  # it is not connected
-                each.shutdown(socket.SHUT_RDWR)
+                opened.shutdown(socket.SHUT_RDWR)
         for _ in range(_CLOSING_STEPS):
             if not self._open():
                 return
             await asyncio.sleep(0)
 
     def _open(self) -> list[socket.socket]:
-        return [each for each in self._created if each.fileno() >= 0]
+        return [opened for opened in self._created if opened.fileno() >= 0]

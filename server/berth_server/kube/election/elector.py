@@ -94,13 +94,13 @@ class Elector:
         election = self.election
         for _ in range(_RELEASE_TRIES):
             try:
-                found = await self._in_time(self._lease.read)
-                if found is None or found.holder != election.identity:
+                record = await self._in_time(self._lease.read)
+                if record is None or record.holder != election.identity:
                     break
                 nobody = replace(
-                    found, holder="", duration=RELEASED_SECONDS, renewed=self._stamp(), address="", extender=""
+                    record, holder="", duration=RELEASED_SECONDS, renewed=self._stamp(), address="", extender=""
                 )
-                await self._write(nobody, found.version)
+                await self._write(nobody, record.version)
                 break
             except ConflictError:
                 # Our own last renewal was applied after we stopped waiting for it.

@@ -117,19 +117,19 @@ class LeaseClient:
 
 def _record(answer: Response) -> LeaseRecord:
     try:
-        found = _leases.decode(answer.body)
+        lease = _leases.decode(answer.body)
     except (msgspec.DecodeError, RecursionError) as error:
         raise UnavailableError(f"not a Lease: {error}") from None
-    spec = found.spec or _Spec()
+    spec = lease.spec or _Spec()
     return LeaseRecord(
         holder=spec.holder_identity or "",
         duration=float(spec.lease_duration_seconds or 0),
         renewed=spec.renew_time or "",
         acquired=spec.acquire_time or "",
         transitions=spec.lease_transitions or 0,
-        address=(found.metadata.annotations or {}).get(ADDRESS_ANNOTATION, ""),
-        version=found.metadata.resource_version,
-        extender=(found.metadata.annotations or {}).get(EXTENDER_ANNOTATION, ""),
+        address=(lease.metadata.annotations or {}).get(ADDRESS_ANNOTATION, ""),
+        version=lease.metadata.resource_version,
+        extender=(lease.metadata.annotations or {}).get(EXTENDER_ANNOTATION, ""),
     )
 
 

@@ -192,8 +192,8 @@ class Informer:
         A list without a resourceVersion is a consistent read, so a lagging cache cannot affect the result. An absent
         resource has version 0.
         """
-        found = await self._probe()
-        return 0 if isinstance(found, Absence) else found
+        probed = await self._probe()
+        return 0 if isinstance(probed, Absence) else probed
 
     async def _probe(self) -> int | Absence:
         """List one object, and return the list's version or why the resource is absent. Raises a KubeError."""

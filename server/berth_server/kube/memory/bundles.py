@@ -83,11 +83,11 @@ class BundleReader:
             )
 
     def _counted(self, file: File, objects: Iterable[ManifestObject]) -> Iterator[ManifestObject]:
-        for each in objects:
+        for listed in objects:
             self._count += 1
             if not self._count % _PROGRESS_EVERY:
                 self.reporter.progress(f"reading {PurePath(file.name).name}: {self._count:,} objects")
-            yield each
+            yield listed
 
     def _objects(self, file: File, skipped: list[str]) -> Iterator[ManifestObject]:
         implied = self._implied(file) if file.is_member else {}
@@ -127,7 +127,7 @@ class BundleReader:
     def _kind_named(self, plural: str) -> str:
         plural = plural.replace("-", "")
         plural = _SHORT_NAMES.get(plural, plural)
-        return next((each.kind for each in self.scheme.followed.values() if each.api.plural == plural), "")
+        return next((followed.kind for followed in self.scheme.followed.values() if followed.api.plural == plural), "")
 
     def _with_kind(self, value: Any, file: File) -> Any:
         """Complete a list of an old `kubectl cluster-info dump`, in which only a link or the file names the kind."""
@@ -146,8 +146,8 @@ class BundleReader:
 
     def _has_objects(self, value: Any, implied: JSON) -> bool:
         if isinstance(value, list):
-            objects = (each for each in value if isinstance(each, dict) and "metadata" in each)
-            return any(implied or each.get("kind") for each in objects) or bool(implied and not value)
+            objects = (entry for entry in value if isinstance(entry, dict) and "metadata" in entry)
+            return any(implied or entry.get("kind") for entry in objects) or bool(implied and not value)
         if not isinstance(value, dict) or not isinstance(kind := value.get("kind") or implied.get("kind"), str):
             return False
         metadata = value.get("metadata")
@@ -177,7 +177,7 @@ def _without_logs(file: File) -> File:
 
 def _is_partial_cluster_info(paths: list[PurePath]) -> bool:
     """Whether the files are from `kubectl cluster-info dump` for its default namespaces."""
-    namespaces = {each.parent.name for each in paths if each.stem == "replication-controllers"}
+    namespaces = {path.parent.name for path in paths if path.stem == "replication-controllers"}
     return "kube-system" in namespaces and len(namespaces) <= 2
 
 

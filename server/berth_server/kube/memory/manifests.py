@@ -71,17 +71,17 @@ def load_cluster(
     given = _given(as_of, now) if as_of else None
     reader = BundleReader(scheme, reporter or LoadReporter())
     stdin = stdin or getattr(sys.stdin, "buffer", None)
-    files = (each for one in (source, *more) for each in reader.read(one, stdin, alone=not more))
-    found = _merged(files, scheme, reader.reporter)
-    if not found:
+    files = (file for one in (source, *more) for file in reader.read(one, stdin, alone=not more))
+    merged = _merged(files, scheme, reader.reporter)
+    if not merged:
         raise ManifestError(f"{'stdin' if source == '-' else source}: there is no Kubernetes object in it")
-    told = given or _newest(_heartbeats(found)) or _newest(_creations(found))
+    told = given or _newest(_heartbeats(merged)) or _newest(_creations(merged))
     moment = told or _AsOf(now, "now, the input has no timestamp")
     created = format_time(moment.instant)
-    objects = [_completed(one, created) for one in with_priorities(found, reader.reporter.note)]
-    _check_uids(one for one in found if one.kind in scheme.followed)
-    lacking = frozenset(scheme.followed.keys() - reader.unpacker.listed - {one.kind for one in found})
-    if "Pod" in lacking and any(_is_real_node(one, scheme) for one in found):
+    objects = [_completed(one, created) for one in with_priorities(merged, reader.reporter.note)]
+    _check_uids(one for one in merged if one.kind in scheme.followed)
+    lacking = frozenset(scheme.followed.keys() - reader.unpacker.listed - {one.kind for one in merged})
+    if "Pod" in lacking and any(_is_real_node(one, scheme) for one in merged):
         reader.reporter.note("the dump contains no Pods, so all Nodes seem empty: add `pods -A` to kubectl get")
     return LoadedCluster(objects, moment.instant, moment.origin, moment.live, lacking)
 
@@ -145,17 +145,17 @@ def _newest(stamps: Iterable[_AsOf]) -> _AsOf | None:
     return max(stamps, key=lambda stamp: stamp.instant, default=None)
 
 
-def _heartbeats(found: list[ManifestObject]) -> Iterator[_AsOf]:
-    for one in found:
+def _heartbeats(objects: list[ManifestObject]) -> Iterator[_AsOf]:
+    for one in objects:
         if one.heartbeat and (instant := parse_time(one.heartbeat)):
             yield _AsOf(instant, f"newest lastProbeTime, of {one.title}")
 
 
-def _creations(found: list[ManifestObject]) -> Iterator[_AsOf]:
+def _creations(objects: list[ManifestObject]) -> Iterator[_AsOf]:
     """Yield the creation times. A deletionTimestamp is not used, because it is usually in the future."""
     # Times of the usual form, such as 2026-01-01T00:00:00Z, are ordered like their text. Only the newest is needed.
-    newest = max((one.created for one in found if len(one.created) == _USUAL_TIME), default="")
-    for one in found:
+    newest = max((one.created for one in objects if len(one.created) == _USUAL_TIME), default="")
+    for one in objects:
         if (one.created == newest or len(one.created) != _USUAL_TIME) and (instant := parse_time(one.created)):
             yield _AsOf(instant, f"newest creationTimestamp, of {one.title}")
 
@@ -177,8 +177,8 @@ def _completed(one: ManifestObject, as_of: str) -> JSON | Verbatim:
     return {**one.raw, "metadata": {**one.raw["metadata"], "uid": uid, "creationTimestamp": created}}
 
 
-def _check_uids(found: Iterable[ManifestObject]) -> None:
+def _check_uids(objects: Iterable[ManifestObject]) -> None:
     uids: dict[str, ManifestObject] = {}
-    for one in found:
+    for one in objects:
         if (other := uids.setdefault(_uid(one), one)) is not one:
             raise one.fault(f"metadata.uid {_uid(one)} is also that of {other.title} in {other.place}")

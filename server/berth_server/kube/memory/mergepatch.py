@@ -23,7 +23,7 @@ def merge_patch(target: Any, patch: Any) -> Any:
 
 def merge_by_type(target: Sequence[Mapping[str, Any]], patch: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     """Merge two lists of conditions by `type`, as a strategic merge patch does. New conditions come last."""
-    merged = {each.get("type"): each for each in target}
-    for each in patch:
-        merged[each.get("type")] = merge_patch(merged.get(each.get("type")), each)
+    merged = {condition.get("type"): condition for condition in target}
+    for condition in patch:
+        merged[condition.get("type")] = merge_patch(merged.get(condition.get("type")), condition)
     return list(merged.values())

@@ -21,7 +21,7 @@ from berth.manifests.yaml_values import Aliases, yaml_value
 _PIECE: Final = 2**20
 _SEPARATOR: Final = re.compile(rb"^---\n", re.MULTILINE)
 _ITEMS: Final = re.compile(rb"^items:\n(?=- )", re.MULTILINE)
-_OTHER_BREAKS: Final = (b"\r", b"\n...", b"\n--- ", b"\n---\t", *(each.encode() for each in "\x85\u2028\u2029\ufeff"))
+_OTHER_BREAKS: Final = (b"\r", b"\n...", b"\n--- ", b"\n---\t", *(char.encode() for char in "\x85\u2028\u2029\ufeff"))
 """These may start a line or a document in ways that only the full parser knows."""
 _UNINDENTED: Final = re.compile(rb"\n(?=[^ \n])")
 _BETWEEN: Final = re.compile(rb"\n(?=\{)")
@@ -78,9 +78,9 @@ def _json_values(data: bytes) -> list[tuple[_Head, msgspec.Raw]] | None:
         except msgspec.DecodeError as error:
             if "trailing characters" not in str(error):
                 raise
-        ends = [*(each.start() for each in _BETWEEN.finditer(view)), len(view)]
+        ends = [*(match.start() for match in _BETWEEN.finditer(view)), len(view)]
         parts = (view[start:end] for start, end in zip([0, *ends], ends, strict=False))
-        return [(_heads.decode(each), msgspec.Raw(each)) for each in parts]
+        return [(_heads.decode(part), msgspec.Raw(part)) for part in parts]
     except (msgspec.DecodeError, RecursionError):
         return None
 
@@ -90,7 +90,7 @@ def _yaml_values(
 ) -> list[tuple[_Head, msgspec.Raw]] | None:
     """Convert YAML in kubectl's layout to JSON, one object at a time. Return None for any other layout."""
     data = file.data.replace(b"\r\n", b"\n") if b"\r" in file.data else file.data
-    if any(each in data for each in _OTHER_BREAKS):
+    if any(line_break in data for line_break in _OTHER_BREAKS):
         return None
 
     def encoded(start: int, end: int, *, is_item: bool = False) -> msgspec.Raw:
@@ -99,7 +99,7 @@ def _yaml_values(
         return msgspec.Raw(msgspec.json.encode(value[0] if is_item else value))
 
     values = []
-    bounds = [0, *(at for each in _SEPARATOR.finditer(data) for at in each.span()), len(data)]
+    bounds = [0, *(at for match in _SEPARATOR.finditer(data) for at in match.span()), len(data)]
     try:
         for start, end in zip(bounds[::2], bounds[1::2], strict=True):
             if (items := _ITEMS.search(data, start, end)) is None:
@@ -108,9 +108,9 @@ def _yaml_values(
                     values.append((_heads.decode(source), source))
                 continue
             starts = [items.end()]
-            for each in _UNINDENTED.finditer(data, items.end(), end):
-                starts.append(each.end())
-                if not data.startswith(b"- ", each.end()):
+            for match in _UNINDENTED.finditer(data, items.end(), end):
+                starts.append(match.end())
+                if not data.startswith(b"- ", match.end()):
                     break
             else:
                 starts.append(end)
@@ -118,7 +118,7 @@ def _yaml_values(
             head = _heads.decode(msgspec.json.encode(rest))
             if not (head.kind or "").endswith("List") or head.items != []:
                 return None
-            head.items = [encoded(*each, is_item=True) for each in pairwise(starts)]
+            head.items = [encoded(*span, is_item=True) for span in pairwise(starts)]
             values.append((head, msgspec.Raw()))
     except (UnreadableError, msgspec.MsgspecError, UnicodeError, OverflowError):
         return None  # for example, an alias of an anchor in another item

@@ -82,7 +82,7 @@ class EmbeddedStore:
             is_last = start + PAGE >= len(every)
             page, decoder = every[start : start + PAGE], self._scheme.decoder
             resources, undecodable = decoder.decode_all(
-                kind, (each.resource(decoder) if isinstance(each, Verbatim) else each.json for each in page)
+                kind, (stored.resource(decoder) if isinstance(stored, Verbatim) else stored.json for stored in page)
             )
             yield Listing(kind, version, resources, undecodable, first=not start, last=is_last)
 
@@ -137,7 +137,7 @@ class EmbeddedStore:
             raise ConflictError(f"{_named(ref)} is already assigned, gated or terminating")
         status = {key: value for key, value in (old.get("status") or {}).items() if key != "nominatedNodeName"}
         bound = {"type": "PodScheduled", "status": "True", "lastTransitionTime": format_time(self._now())}
-        others = [each for each in status.get("conditions") or () if each.get("type") != bound["type"]]
+        others = [other for other in status.get("conditions") or () if other.get("type") != bound["type"]]
         new = {**old, "spec": {**spec, "nodeName": target}, "status": {**status, "conditions": [*others, bound]}}
         await self._commit(ref, EventType.MODIFIED, self._successor(stored, new))
 

@@ -92,7 +92,7 @@ class Unpacker:
         `implied` has the apiVersion and kind of objects that omit them.
         """
         try:
-            if isinstance(value, list) and all(isinstance(each, dict) for each in value):
+            if isinstance(value, list) and all(isinstance(entry, dict) for entry in value):
                 value = {"kind": "List", "items": value}
             yield from self._unpack(where, value, implied)
         except RecursionError:
@@ -115,7 +115,7 @@ class Unpacker:
                 return f"Berth cannot read {value['apiVersion']}; export the object in one of the versions {known}"
             return ""
         kind, group = value["kind"].strip().lower(), (value.get("apiVersion") or "").rpartition("/")[0]
-        for api in (each.api for each in self.scheme.followed.values()):
+        for api in (followed.api for followed in self.scheme.followed.values()):
             if kind in (api.name.lower(), api.plural):
                 if group in ("", api.group):
                     return f"kind must be written {api.name}"
@@ -144,7 +144,7 @@ class Unpacker:
         if implied and not value.get("kind") and "items" in value:
             value = {**value, "kind": "List"}
         if not value.get("kind") or value["kind"] == implied.get("kind"):
-            value = {**value, **{key: each for key, each in implied.items() if each and not value.get(key)}}
+            value = {**value, **{key: default for key, default in implied.items() if default and not value.get(key)}}
         kind = _text(value, "kind", where)
         if not kind:
             raise ManifestError(f"{where}: kind is missing")

@@ -44,7 +44,11 @@ class Verbatim(msgspec.Struct, gc=False):
             "creationTimestamp": self.created,
             "resourceVersion": str(self.version or ""),
         }
-        return {**raw, **self.type_meta, "metadata": raw["metadata"] | {key: each for key, each in own.items() if each}}
+        return {
+            **raw,
+            **self.type_meta,
+            "metadata": raw["metadata"] | {key: value for key, value in own.items() if value},
+        }
 
     def resource(self, decoder: Decoder) -> Resource:
         """Return the object as a struct that no other caller has."""

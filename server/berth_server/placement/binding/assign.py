@@ -34,8 +34,8 @@ async def assigned_at(api: ApiClient, kind: Kind, reservation: Reservation) -> i
     """
     item = reservation.item
     try:
-        found = await api.store.read(outgoing(item).ref)
+        stored = await api.store.read(outgoing(item).ref)
     except NotFoundError:
         return 0
-    there = kind.decoding.is_assigned(found, reservation.candidate)
-    return version_of(found) if there and found.metadata.uid == item.uid else 0
+    there = kind.decoding.is_assigned(stored, reservation.candidate)
+    return version_of(stored) if there and stored.metadata.uid == item.uid else 0

@@ -74,36 +74,36 @@ class Binder:
     async def bind(self, request: BindRequest, *, with_group: bool = False) -> results.BindResult:
         """See ports.Service. BindGroup sets `with_group`, which allows the item to be a group member."""
         self._attempts.of(request.attempt_id)
-        found = await self._target(request)
-        if isinstance(found, results.BindResult):
-            return found
-        check_owner(found, request.owner)
+        target = await self._target(request)
+        if isinstance(target, results.BindResult):
+            return target
+        check_owner(target, request.owner)
         if not with_group:
-            check_single(found)
-        attempt = self._attempts.of(request.attempt_id, found.item.uid)
+            check_single(target)
+        attempt = self._attempts.of(request.attempt_id, target.item.uid)
         if attempt is not None:
-            self._reservations.adopt(found, attempt.id)
-        if found.state is State.HELD:
-            self._check(found)
-            if with_group or not self._pre_binder.is_needed(found):
-                self.send(found)
+            self._reservations.adopt(target, attempt.id)
+        if target.state is State.HELD:
+            self._check(target)
+            if with_group or not self._pre_binder.is_needed(target):
+                self.send(target)
             else:
-                self._start_pre_bind(found)
-        if found.state is State.PRE_BINDING:
+                self._start_pre_bind(target)
+        if target.state is State.PRE_BINDING:
             if attempt is not None:
-                raise waiting_for_claims(found.item.title)
-            outcome, result = results.BindOutcome.BOUND, await asyncio.shield(self._pre_binds[found.id])
-        elif found.state is State.BINDING:
+                raise waiting_for_claims(target.item.title)
+            outcome, result = results.BindOutcome.BOUND, await asyncio.shield(self._pre_binds[target.id])
+        elif target.state is State.BINDING:
             # Shield the task, because the write's outcome must be recorded even if the caller disconnects.
-            outcome, result = results.BindOutcome.BOUND, await asyncio.shield(self._writes[found.id])
+            outcome, result = results.BindOutcome.BOUND, await asyncio.shield(self._writes[target.id])
         else:
             result = (
-                CycleResult(CycleStatus.BOUND, found.version)
-                if found.state is State.BOUND
-                else _unconfirmed(found.item)
+                CycleResult(CycleStatus.BOUND, target.version)
+                if target.state is State.BOUND
+                else _unconfirmed(target.item)
             )
-            outcome, result = results.BindOutcome.ALREADY_BOUND, self._attempts.record(found.attempt_id, result)
-        return results.BindResult(outcome, found.candidate.ref, result.unwrap())
+            outcome, result = results.BindOutcome.ALREADY_BOUND, self._attempts.record(target.attempt_id, result)
+        return results.BindResult(outcome, target.candidate.ref, result.unwrap())
 
     async def drain(self) -> None:
         """Wait until no write is in flight."""

@@ -100,8 +100,8 @@ class ClaimWriter:
 
     def undoing(self, assumed: Assumptions) -> ObjectWrite | None:
         """Return an open write of `undo` to one of these claims. Until it ends, the claim may only look ready."""
-        claims = {each.claim for each in assumed} if self._undoing else ()
-        return next((each for each in self._undoing.values() if (each.namespace, each.name) in claims), None)
+        claims = {assumption.claim for assumption in assumed} if self._undoing else ()
+        return next((write for write in self._undoing.values() if (write.namespace, write.name) in claims), None)
 
     def rewound(self) -> None:
         """Stop waiting for written versions, because the store was restored from a backup."""

@@ -69,7 +69,7 @@ class GroupBinder:
         if root is None:
             raise _nothing_held(request)
         held = self._reservations.of_group(root.uid)
-        binding = next((each for each in reversed(self._bindings) if each.held[0].group == root.uid), None)
+        binding = next((ongoing for ongoing in reversed(self._bindings) if ongoing.held[0].group == root.uid), None)
         if held and (binding is None or held[0] not in binding.held):
             binding = self._begin(root, self._holds.own(root, request.owner), request.attempt_id)
         if binding is None:
@@ -85,12 +85,13 @@ class GroupBinder:
 
     async def drain(self) -> None:
         """Wait until all group binds in progress have finished, except those that wait for claims."""
-        while tasks := [each.task for each in self._bindings if not self._waits(each)]:
+        while tasks := [binding.task for binding in self._bindings if not self._waits(binding)]:
             await asyncio.wait(tasks)
 
     def _waits(self, binding: _Binding) -> bool:
         return binding.in_background and any(
-            each.state is State.PRE_BINDING and self._reservations.get(each.id) for each in binding.held
+            reservation.state is State.PRE_BINDING and self._reservations.get(reservation.id)
+            for reservation in binding.held
         )
 
     def _begin(self, root: Group, held: Sequence[Reservation], attempt_id: str) -> _Binding:
@@ -126,15 +127,17 @@ class GroupBinder:
         except PlacementError as error:
             return error
         # Repeat, because a claim that was ready may have changed while others were still waiting.
-        while waiting := [each for each in held if each not in failed and self._pre_binder.is_needed(each)]:
+        while waiting := [
+            reservation for reservation in held if reservation not in failed and self._pre_binder.is_needed(reservation)
+        ]:
             await asyncio.gather(*map(pre_bind, waiting))
-        ready = [each for each in held if each not in failed]
+        ready = [reservation for reservation in held if reservation not in failed]
         if failed and not (ready and self._reservations.get(ready[0].id)):
             return next(iter(failed.values()))
         result = await self._checked(root, ready)
         if isinstance(result, PlacementError):
             return result
-        left_out = [_member(each.item, _failure(error)) for each, error in failed.items()]
+        left_out = [_member(reservation.item, _failure(error)) for reservation, error in failed.items()]
         return BindGroupResult([*result.members, *left_out])
 
     def _leave_out(self, root: Group, member: Reservation) -> None:
@@ -159,12 +162,12 @@ class GroupBinder:
         results: dict[str, MemberBound] = {}
         left = iter(held)
         await asyncio.gather(*(self._some(left, results) for _ in range(min(AT_ONCE, len(held)))))
-        return BindGroupResult([results[each.id] for each in held])
+        return BindGroupResult([results[reservation.id] for reservation in held])
 
     async def _some(self, left: Iterator[Reservation], results: dict[str, MemberBound]) -> None:
-        for each in left:
-            results[each.id] = await self._one(each, each.attempt_id)
-            self._attempts.extend(each.attempt_id, self._reader.clock.monotonic())
+        for reservation in left:
+            results[reservation.id] = await self._one(reservation, reservation.attempt_id)
+            self._attempts.extend(reservation.attempt_id, self._reader.clock.monotonic())
 
     async def _one(self, held: Reservation, attempt_id: str = "") -> MemberBound:
         try:

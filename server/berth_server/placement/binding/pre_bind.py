@@ -74,8 +74,8 @@ class PreBinder:
         The attempt lasts until the task ends, even if its driver calls Done earlier.
         """
         clock, loop = self._reader.clock, asyncio.get_running_loop()
-        for each in held:
-            self._reservations.pre_bind(each, clock.monotonic() + TIMEOUT_SECONDS)
+        for reservation in held:
+            self._reservations.pre_bind(reservation, clock.monotonic() + TIMEOUT_SECONDS)
 
         def nominate() -> None:
             self._tasks.add(loop.create_task(self._nominate(held), name=f"nominate for {name}"))
@@ -147,12 +147,15 @@ class PreBinder:
 
     async def _nominate(self, held: Sequence[Reservation]) -> None:
         """Write on each item where it will go and what it waits for. A write that fails is not repeated."""
-        for each in held:
-            async with self._nominating.take(each.item.namespace):
-                if not self._is_open(each):
+        for reservation in held:
+            async with self._nominating.take(reservation.item.namespace):
+                if not self._is_open(reservation):
                     continue
-                item, message = self._item(each), f"waiting for {each.waiting_for or 'the claims of its group'}"
-                patch = self._reader.kind(item).writes.waiting(message, WAITING_FOR_CLAIMS, each.candidate.name)
+                item, message = (
+                    self._item(reservation),
+                    f"waiting for {reservation.waiting_for or 'the claims of its group'}",
+                )
+                patch = self._reader.kind(item).writes.waiting(message, WAITING_FOR_CLAIMS, reservation.candidate.name)
                 with contextlib.suppress(KubeError):
                     await self._api.writer.note(outgoing(item), patch)
 
@@ -207,7 +210,7 @@ class PreBinder:
 
     def _plugins(self, reservation: Reservation, assumed: Assumptions) -> Iterator[tuple[Reserve, Assumptions]]:
         for plugin in self._reader.profile_of(reservation.item, reservation.profile).reservers:
-            if own := tuple(each for each in assumed if each.plugin == plugin.NAME):
+            if own := tuple(assumption for assumption in assumed if assumption.plugin == plugin.NAME):
                 yield plugin, own
 
     def _writes(self, reservation: Reservation, sends: list[Send]) -> list[ObjectWrite]:

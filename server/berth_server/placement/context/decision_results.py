@@ -18,7 +18,13 @@ def of_cycle(cycle: Cycle, row: int, diagnosis: Diagnosis) -> Result:
 def of_group(state: ClusterState, outcome: Outcome) -> Result:
     """Return the result for a tree of groups. The candidates of its placements must be in `state`."""
     placements = tuple(
-        Placement(each.item.kind, each.item.name, each.item.uid, state.candidates[each.candidate].name, each.candidate)
-        for each in outcome.placed
+        Placement(
+            member.item.kind,
+            member.item.name,
+            member.item.uid,
+            state.candidates[member.candidate].name,
+            member.candidate,
+        )
+        for member in outcome.placed
     )
     return Result(placements, Diagnosis(0, 0, (), outcome.message))

@@ -97,8 +97,12 @@ class DecisionRing:
             gap, seen = Gap(0, self._id(evicted)), evicted
         elif seen < evicted:
             gap, seen = Gap(evicted - seen, self._id(evicted)), evicted
-        found = [each for each in islice(self._kept, seen - evicted, None) if request.namespace in ("", each.namespace)]
-        return DecisionsResult(found, self._id(self._newest), gap, request.namespace)
+        decisions = [
+            decision
+            for decision in islice(self._kept, seen - evicted, None)
+            if request.namespace in ("", decision.namespace)
+        ]
+        return DecisionsResult(decisions, self._id(self._newest), gap, request.namespace)
 
     def _id(self, number: int) -> str:
         return f"{self._prefix}-{number}"
@@ -112,9 +116,9 @@ class DecisionRing:
 
 
 def _parse(decision_id: str) -> tuple[str, int]:
-    found = _ID.fullmatch(decision_id)
-    if found is None:
+    match = _ID.fullmatch(decision_id)
+    if match is None:
         description = "must be the id of a decision, such as 3f9a1c2e-42, or empty"
         violations = [FieldViolation("since_id", description)]
         raise PlacementError(Reason.INVALID_FIELD, f"since_id: {description}.", violations=violations)
-    return found[1], int(found[2])
+    return match[1], int(match[2])

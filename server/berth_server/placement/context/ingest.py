@@ -236,11 +236,11 @@ class Ingest:
             view.unlisted = view.held.copy()
             view.nameless = 0
         every: list[Resource | Undecodable] = [*page.resources, *page.undecodable]
-        for found in every:
-            if found.metadata is not None:
-                view.unlisted.pop(key_of(found.metadata), None)
-            if not view.shows(found):
-                self._take(page.kind, found)
+        for resource in every:
+            if resource.metadata is not None:
+                view.unlisted.pop(key_of(resource.metadata), None)
+            if not view.shows(resource):
+                self._take(page.kind, resource)
         if page.last:
             self._conclude(page)
         return True
@@ -271,12 +271,12 @@ class Ingest:
 
     def apply(self, event: WatchEvent) -> None:
         """Apply one watch event."""
-        found = event.resource or event.undecodable
-        if found is not None:
-            if event.type is EventType.DELETED and found.metadata is not None:
-                self._delete(event.kind, found.metadata)
+        resource = event.resource or event.undecodable
+        if resource is not None:
+            if event.type is EventType.DELETED and resource.metadata is not None:
+                self._delete(event.kind, resource.metadata)
             else:
-                self._take(event.kind, found)
+                self._take(event.kind, resource)
         self._advance_to(event.kind, event.version)
 
     def flush_events(self) -> None:
@@ -284,9 +284,9 @@ class Ingest:
         if not self._publishing:
             self._publish(None, None)
 
-    def _take(self, kind: str, found: Resource | Undecodable) -> None:
-        view, metadata = self.views[kind], found.metadata
-        fault = found.fault if isinstance(found, Undecodable) else ""
+    def _take(self, kind: str, resource: Resource | Undecodable) -> None:
+        view, metadata = self.views[kind], resource.metadata
+        fault = resource.fault if isinstance(resource, Undecodable) else ""
         if metadata is None:
             view.nameless += 1
             self._warn(kind, fault, "its name is unreadable, so a list that contains it removes no objects")
@@ -301,9 +301,9 @@ class Ingest:
             # The object was deleted and recreated. A watch may report that as a single modification.
             self._drop(kind, key)
         view.held[key] = (metadata.uid, metadata.version)
-        if not isinstance(found, Undecodable):
+        if not isinstance(resource, Undecodable):
             view.undecodable_keys.discard(key)
-            self._put(found)
+            self._put(resource)
         elif key not in view.undecodable_keys:
             # Warn once, not on every heartbeat.
             view.undecodable_keys.add(key)

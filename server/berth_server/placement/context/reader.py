@@ -178,7 +178,7 @@ class Reader:
     def check_kind(self, kind: str, field: str) -> None:
         """Raise PlacementError INVALID_FIELD if this server does not watch items of this kind."""
         if kind not in self.kinds:
-            known = ", ".join(each.name for each in self.kinds)
+            known = ", ".join(kind.name for kind in self.kinds)
             description = f"this server does not watch {kind}s, only {known}: see `kinds` in its configuration"
             raise not_watched(field, kind, description)
 
@@ -208,7 +208,7 @@ class Reader:
     @property
     def sorts_queue(self) -> bool:
         """Whether a QueueSort plugin orders the queue."""
-        return any(each.profile.queue_order is not None for each in self.engines_of("").values())
+        return any(engine.profile.queue_order is not None for engine in self.engines_of("").values())
 
     def sort_key(self, item: Item) -> int:
         """Return the item's place in the queue among those of its priority. Smaller goes first."""

@@ -80,8 +80,8 @@ def _ranked(counts: Sequence[int]) -> list[int]:
 
 def _diagnosis(considered: int, reasons: Sequence[ReasonCount], kind: Kind) -> Diagnosis:
     """Build a diagnosis with a message like `0/12 runtime pods: 7 InsufficientCapacity, 5 StaleHeartbeat`."""
-    if feasible := considered - sum(each.count for each in reasons):
+    if feasible := considered - sum(reason.count for reason in reasons):
         return Diagnosis(considered, feasible, tuple(reasons), "")
     words = kind.messages
-    listed = ", ".join(f"{each.count} {words.phrases.get(each.reason, each.reason)}" for each in reasons)
+    listed = ", ".join(f"{reason.count} {words.phrases.get(reason.reason, reason.reason)}" for reason in reasons)
     return Diagnosis(considered, 0, tuple(reasons), f"0/{considered} {words.candidates}: {listed or words.none}")

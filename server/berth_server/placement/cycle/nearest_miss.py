@@ -21,14 +21,18 @@ def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int 
     if now is not None and reason in kind.messages.unavailable and (silent := _longest_silent(view, rows)):
         text = "no heartbeat yet" if silent.stamp is None else f"oldest {max(now - silent.stamp, 0) // SECOND} s"
         return ReasonCount(plugin, reason, len(rows), text, silent.ref)
-    found = kind.messages.culprit(cycle.item, view, rows, reason) or cycle.nearest(rows, code)
-    if found is None:
+    culprit = kind.messages.culprit(cycle.item, view, rows, reason) or cycle.nearest(rows, code)
+    if culprit is None:
         return ReasonCount(plugin, reason, len(rows))
-    text = found.note or "; ".join(_needs(kind, lack) + _held(kind, view, found.row, lack) for lack in found.lacks)
-    if now is not None and found.lacks and (ties := _ties(cycle, rows, found.lacks)) > 1:
+    text = culprit.note or "; ".join(
+        _needs(kind, lack) + _held(kind, view, culprit.row, lack) for lack in culprit.lacks
+    )
+    if now is not None and culprit.lacks and (ties := _ties(cycle, rows, culprit.lacks)) > 1:
         text += f" on {ties} {kind.messages.candidates}"
-    nearest = CandidateRef(view.columns.names[found.row], view.columns.uids[found.row]) if found.row >= 0 else None
-    return ReasonCount(plugin, reason, len(rows), text, nearest, found.lacks, found.missing_kind)
+    nearest = (
+        CandidateRef(view.columns.names[culprit.row], view.columns.uids[culprit.row]) if culprit.row >= 0 else None
+    )
+    return ReasonCount(plugin, reason, len(rows), text, nearest, culprit.lacks, culprit.missing_kind)
 
 
 def group_miss_text(
@@ -39,7 +43,7 @@ def group_miss_text(
     `totals` pairs the group's shortage of each resource with one member's request. `others` are the rejections that are
     not about resources.
     """
-    words = [_free(kind, *each) for each in totals] + [f"{each.count} {each.reason}" for each in others]
+    words = [_free(kind, *total) for total in totals] + [f"{reason.count} {reason.reason}" for reason in others]
     count = "1 member" if members == 1 else f"{'' if exact else 'up to '}{members} members"
     return f"lacks {count}: {'; '.join(words) or kind.messages.none}"
 
@@ -73,8 +77,8 @@ def _ties(cycle: Cycle, rows: Rows, lacks: Sequence[Lack]) -> int:
 
 def _longest_silent(view: View, rows: Rows) -> Candidate | None:
     """If the rows are unavailable because of stale heartbeats, return the candidate with the oldest heartbeat."""
-    candidates = [each for row in rows if (each := view.candidate_named(view.columns.names[row]))]
+    candidates = [candidate for row in rows if (candidate := view.candidate_named(view.columns.names[row]))]
     first, code = candidates[0], view.columns.availability[rows[0]]
     if first.silent is None or code != first.silent[0] or code == first.unavailable:
         return None
-    return min(candidates, key=lambda each: each.stamp or 0)
+    return min(candidates, key=lambda candidate: candidate.stamp or 0)

@@ -111,10 +111,10 @@ class Planner:
         if self._post_filter is None:
             return result
         pause = self._attempts.steps(attempt.id)
-        found = await self._post_filter.run(
+        preempted = await self._post_filter.run(
             PostFilterRequest(item, attempt, result.message, request.owner, request.read.profile, pause)
         )
-        return found.applied_to(result)
+        return preempted.applied_to(result)
 
     async def plan_batch(
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool
@@ -206,7 +206,7 @@ class Planner:
     def _unschedulable(self, cycle: Cycle, diagnosis: results.Diagnosis, owner: str) -> _Result:
         item, recorded = cycle.item, decision_results.of_cycle(cycle, -1, diagnosis)
         decision_id = self._decisions.record(item, recorded, owner, cycle.profile.name)
-        reasons = tuple(each.reason for each in diagnosis.reasons) or (self._reader.kind(item).messages.none,)
+        reasons = tuple(reason.reason for reason in diagnosis.reasons) or (self._reader.kind(item).messages.none,)
         verdict = unschedulable(self._reader.kind(item), diagnosis)
         answer = answered(self._reader, cycle, diagnosis, results.Unschedulable(), verdict)
         return CycleResult(CycleStatus.UNSCHEDULABLE, answer, reasons, diagnosis.message, decision_id=decision_id)

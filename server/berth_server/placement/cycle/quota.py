@@ -32,14 +32,21 @@ def check_quota(reader: Reader, reservations: Reservations, items: Sequence[Item
     identity = identity_of(owner)
     if identity in TRUSTED:
         return
-    held = [each for each in reservations if _counts(each) and identity_of(each.owner) == identity]
+    held = [
+        reservation
+        for reservation in reservations
+        if _counts(reservation) and identity_of(reservation.owner) == identity
+    ]
     if not held:
         return
-    soonest = max(min(each.held_until for each in held) - reader.clock.monotonic(), _SOON)
-    count = len({each.group or each.id for each in held})
+    soonest = max(min(reservation.held_until for reservation in held) - reader.clock.monotonic(), _SOON)
+    count = len({reservation.group or reservation.id for reservation in held})
     if count >= MOST_HELD:
         raise _too_many(f"{identity} holds {count} reservations, and {MOST_HELD} is the limit", identity, soonest)
-    pools, before = {each.item.pool for each in held}, _requested(each.item for each in held)
+    pools, before = (
+        {reservation.item.pool for reservation in held},
+        _requested(reservation.item for reservation in held),
+    )
     for (pool, resource), asked in _requested(item for item in items if item.pool in pools).items():
         capacity = _capacity(reader.state.view(next(item for item in items if item.pool == pool)), resource)
         together = asked + before[pool, resource]

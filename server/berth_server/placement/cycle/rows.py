@@ -29,8 +29,8 @@ def best_rows(cycle: Cycle, ranked: Ranked, limit: int) -> list[results.ScoredCa
 def filter_row(cycle: Cycle, codes: Codes, row: int, *, all_plugins: bool) -> results.FilterRow:
     """Return a row with its first rejection. With `all_plugins`, include the rejections of all plugins."""
     code = int(codes[row])
-    found = cycle.filter_all(row) if all_plugins and code else [code] if code else []
-    return results.FilterRow(candidate_at(cycle, row), [rejection_at(cycle, row, code) for code in found])
+    rejections = cycle.filter_all(row) if all_plugins and code else [code] if code else []
+    return results.FilterRow(candidate_at(cycle, row), [rejection_at(cycle, row, code) for code in rejections])
 
 
 def named_rows(cycle: Cycle, codes: Codes, ranked: Ranked, names: list[str]) -> list[results.ScoredCandidate]:

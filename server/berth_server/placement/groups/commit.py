@@ -72,7 +72,7 @@ class GroupCommitter:
         async with self._lock:
             if not request.attempt_id:
                 check_quota(
-                    self._reader, self._reservations, [each.item for each in decision.outcome.placed], request.owner
+                    self._reader, self._reservations, [member.item for member in decision.outcome.placed], request.owner
                 )
             # A replay needs the state from before the reservations, so record the decision now. If the state has
             # changed since the evaluation started, a replay cannot repeat the decision, so record it after a successful
@@ -105,8 +105,8 @@ class GroupCommitter:
             profile,
         )
         # Keep the order of the decision, in which a member follows its affinity target even across PodGroups.
-        regions = {each.item.uid: leaf.region for leaf in placed_leaves(outcome) for each in leaf.placed}
-        *first, last = chunks([(regions[each.item.uid], each) for each in outcome.placed])
+        regions = {member.item.uid: leaf.region for leaf in placed_leaves(outcome) for member in leaf.placed}
+        *first, last = chunks([(regions[member.item.uid], member) for member in outcome.placed])
 
         def moved() -> bool:
             """Whether the state has changed since the evaluation started, apart from these reservations."""
@@ -118,7 +118,7 @@ class GroupCommitter:
             held += self._reservations.hold_some(self._assignments(some, request.attempt_id), terms)
             await pause()
         if moved() and not (
-            all(self._reservations.get(each.id) for each in held)
+            all(self._reservations.get(reservation.id) for reservation in held)
             and tree_holds(state, ready.objects, outcome)
             and self._fit(last, profile)
         ):
@@ -127,9 +127,9 @@ class GroupCommitter:
         return True
 
     def _fit(self, members: Sequence[_Member], profile: str) -> bool:
-        for _, each in members:
-            now = self._reader.state.items.get(each.item.uid)
-            if now is None or now.uid in self._reader.state.holds or not is_same(now, each.item):
+        for _, member in members:
+            now = self._reader.state.items.get(member.item.uid)
+            if now is None or now.uid in self._reader.state.holds or not is_same(now, member.item):
                 return False
             if self._reader.member_ineligibility(now):
                 return False
@@ -141,8 +141,8 @@ class GroupCommitter:
     def _assignments(self, members: Sequence[_Member], attempt_id: str) -> list[MemberAssignment]:
         attempt = self._attempts.of(attempt_id)
         assignments = []
-        for _, each in members:
-            part_id = "" if attempt is None else self._attempts.part(attempt, each.item.uid).id
-            item, candidate = self._reader.state.items[each.item.uid], self._reader.state.candidates[each.candidate]
-            assignments.append(MemberAssignment(item, candidate, part_id, each.assumed))
+        for _, member in members:
+            part_id = "" if attempt is None else self._attempts.part(attempt, member.item.uid).id
+            item, candidate = self._reader.state.items[member.item.uid], self._reader.state.candidates[member.candidate]
+            assignments.append(MemberAssignment(item, candidate, part_id, member.assumed))
         return assignments

@@ -93,7 +93,7 @@ class GroupDescriber:
             message=message,
             topology_key=tree.key,
             domain=dict(outcome.region).get(tree.key, "") if came.is_success else "",
-            domains=[_domain(each, self._misses.of_domain(tree, each)) for each in tried],
+            domains=[_domain(domain, self._misses.of_domain(tree, domain)) for domain in tried],
             nearest_miss=self._misses.of_group(outcome),
             search=outcome.search.value,
             members=members,
@@ -102,7 +102,9 @@ class GroupDescriber:
 
     def _children(self, tree: Composite, outcome: Outcome) -> list[GroupResult]:
         """Describe the children. If the evaluation stopped early, the later children have no outcome."""
-        return [self._group(child, found) for child, found in zip_longest(tree.children, outcome.children)]
+        return [
+            self._group(child, child_outcome) for child, child_outcome in zip_longest(tree.children, outcome.children)
+        ]
 
     # --- members --------------------------------------------------------------------------------------------------
 
@@ -113,14 +115,14 @@ class GroupDescriber:
         aside = {item.uid: item for item in self._ready.aside}
         # A member that was scheduled during the evaluation is still reported with its evaluated placement.
         pending = {item.uid for item in leaf.pending}
-        found = [each for uid in here if uid not in pending and (each := self._scheduled(uid)) is not None]
-        found += self._pending(leaf, outcome)
-        found += [_member(aside[uid], message=self._why_aside(aside[uid])) for uid in here if uid in aside]
-        return found
+        scheduled = [member for uid in here if uid not in pending and (member := self._scheduled(uid)) is not None]
+        scheduled += self._pending(leaf, outcome)
+        scheduled += [_member(aside[uid], message=self._why_aside(aside[uid])) for uid in here if uid in aside]
+        return scheduled
 
     def _pending(self, leaf: Leaf, outcome: Outcome | None) -> Iterator[MemberResult]:
-        placed = {} if outcome is None else {each.item.uid: each.candidate for each in outcome.placed}
-        refused = {} if outcome is None else {each.item.uid: each.why for each in outcome.refused}
+        placed = {} if outcome is None else {member.item.uid: member.candidate for member in outcome.placed}
+        refused = {} if outcome is None else {refused.item.uid: refused.why for refused in outcome.refused}
         tried = 0 if outcome is None else outcome.found + len(outcome.refused)
         fits = outcome is not None and outcome.fits
         views: dict[PoolKey, View] = {}

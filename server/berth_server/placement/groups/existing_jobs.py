@@ -14,13 +14,13 @@ from berth_server.state.cluster import ClusterState
 
 async def pods_of_jobs(state: ClusterState, inline: InlineGroup, steps: ShortSteps) -> dict[str, list[Item]]:
     """Return each Job's Pods that belong to a group and are neither terminal nor terminating, by Job name."""
-    found: dict[str, list[Item]] = {each.job: [] for each in inline.objects if each.job}
-    async for item in steps.each(list(state.items.values()) if found else []):
+    by_job: dict[str, list[Item]] = {inline_object.job: [] for inline_object in inline.objects if inline_object.job}
+    async for item in steps.each(list(state.items.values()) if by_job else []):
         if item.group and item.namespace == inline.namespace:
-            pods = found.get(item.labels.get(JOB_NAME_LABEL, ""))
+            pods = by_job.get(item.labels.get(JOB_NAME_LABEL, ""))
             if pods is not None and item.stage is not Stage.TERMINAL and not item.terminating:
                 pods.append(item)
-    return found
+    return by_job
 
 
 def names_of_copies(template: Item, copies: int, existing: Sequence[Item]) -> list[str]:
@@ -28,6 +28,6 @@ def names_of_copies(template: Item, copies: int, existing: Sequence[Item]) -> li
 
     The names of the `existing` members of the same group are used first, followed by numbered names.
     """
-    taken = {each.name for each in existing if each.group == template.group}
+    taken = {item.name for item in existing if item.group == template.group}
     numbered = (name for number in count() if (name := f"{template.name}-{number}") not in taken)
     return list(islice(chain(sorted(taken), numbered), copies))

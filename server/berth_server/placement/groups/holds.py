@@ -49,7 +49,7 @@ class GroupHolds:
         """
         hold = self._reservations.of_group(root.uid)
         some = hold or filter(None, map(self._reservations.of_item, members_below(self._reader.state, root)))
-        first = next((each for each in some if each.state.is_unsent), None)
+        first = next((reservation for reservation in some if reservation.state.is_unsent), None)
         if first is not None and owner not in (None, first.owner):
             raise reserved_by_other(root)
         if first is not None and (not hold or first.state is State.PRE_BINDING):
@@ -74,9 +74,9 @@ class GroupHolds:
             return
         pause = ShortSteps(self._reader.clock)
         try:
-            for each in held:
+            for reservation in held:
                 await pause()
-                self._check_member(each)
+                self._check_member(reservation)
             self._check_tree(await self._trees.assembled_in_steps(root, pause), held)
         except _OutdatedError as error:
             self._telemetry.metrics.reservation_conflicts[stage].inc()
@@ -95,7 +95,7 @@ class GroupHolds:
         if not isinstance(ready, ReadyTree):
             raise _OutdatedError(ready.message)
         context = self._trees.context(held[0].profile)
-        names = {each.item.group or "" for each in held}
+        names = {reservation.item.group or "" for reservation in held}
         if self._check_groups(context, ready, ready.tree, names) < len(names):
             raise _OutdatedError("one of its PodGroups is gone")
 
@@ -105,10 +105,10 @@ class GroupHolds:
         Return how many of the named PodGroups are in `tree`.
         """
         if isinstance(tree, Leaf):
-            found = int(tree.name in names)
+            count = int(tree.name in names)
         else:
-            found = sum(self._check_groups(context, ready, child, names) for child in tree.children)
-        if not found:
+            count = sum(self._check_groups(context, ready, child, names) for child in tree.children)
+        if not count:
             return 0
         group = ready.objects[tree.uid]
         if not headcount(self._reader.state, group).enough_soon:
@@ -117,7 +117,7 @@ class GroupHolds:
             context.placements(tree, ())
         except PinnedError:
             raise _OutdatedError(f"{group.title} is no longer within one domain of {group.key}") from None
-        return found
+        return count
 
     def _is_whole(self, member: Reservation) -> bool:
         return member in self._reservations.of_group(member.group)

@@ -71,30 +71,32 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
     pause, now = ShortSteps(reader.clock), reader.clock.wall()
     jobs = await pods_of_jobs(reader.state, inline, pause)
     generated: dict[str, str] = {}  # for each existing Job, the real name of its PodGroup
-    for each in inline.objects:
+    for inline_object in inline.objects:
         await pause()
-        pods = jobs.get(each.job, [])
-        if each.what.kind in FOREIGN_KINDS:
-            declaration = _foreign_group(reader, each)
+        pods = jobs.get(inline_object.job, [])
+        if inline_object.what.kind in FOREIGN_KINDS:
+            declaration = _foreign_group(reader, inline_object)
             foreign[declaration.name] = declaration
-            fields.setdefault((POD_GROUP, declaration.name), each.field)
+            fields.setdefault((POD_GROUP, declaration.name), inline_object.field)
             continue
-        if each.what.kind in (POD_GROUP, COMPOSITE_POD_GROUP):
-            group, admissions = _group(reader, each)
+        if inline_object.what.kind in (POD_GROUP, COMPOSITE_POD_GROUP):
+            group, admissions = _group(reader, inline_object)
             new_groups += admissions
             if pods:
-                generated[each.job] = pods[0].group or ""
-                group = replace(group, name=generated[each.job])
-            _add(groups, group, group.name, now, each.field)
-            fields.setdefault((group.kind, group.name), each.field)
+                generated[inline_object.job] = pods[0].group or ""
+                group = replace(group, name=generated[inline_object.job])
+            _add(groups, group, group.name, now, inline_object.field)
+            fields.setdefault((group.kind, group.name), inline_object.field)
             continue
-        item = _member(reader, each)
-        item = replace(item, group=generated.get(each.job, item.group))
-        fields.setdefault((POD_GROUP, item.group or ""), each.field)
-        for index, name in enumerate([item.name] if each.copies is None else names_of_copies(item, each.copies, pods)):
+        item = _member(reader, inline_object)
+        item = replace(item, group=generated.get(inline_object.job, item.group))
+        fields.setdefault((POD_GROUP, item.group or ""), inline_object.field)
+        for index, name in enumerate(
+            [item.name] if inline_object.copies is None else names_of_copies(item, inline_object.copies, pods)
+        ):
             await pause()
-            retained = _with_retained_claims(reader, each, index)
-            _add(members, replace(retained, group=item.group) if retained else item, name, now, each.field)
+            retained = _with_retained_claims(reader, inline_object, index)
+            _add(members, replace(retained, group=item.group) if retained else item, name, now, inline_object.field)
     for kind, name in [key for key in fields if key[0] == POD_GROUP and key not in groups]:
         if derived := _derived(reader.state, inline.namespace, name, members, foreign.get(name)):
             _add(groups, derived, name, now, fields[kind, name])
@@ -181,7 +183,9 @@ def _with_retained_claims(reader: Reader, given: InlineObject, index: int) -> It
     if given.what.numbered is None or not given.what.has_claims:
         return None
     state, (pod, *claims) = reader.state, given.what.numbered(index)
-    keys = ((pod.kind, each.kind, each.namespace, reader.decode(each, given.field).metadata.name) for each in claims)
+    keys = (
+        (pod.kind, claim.kind, claim.namespace, reader.decode(claim, given.field).metadata.name) for claim in claims
+    )
     if not all(key in state.related for key in keys):
         return None
     item = reader.hypothetical(pod, given.field)
@@ -198,43 +202,48 @@ def _add(into: dict[_Name, T], thing: T, name: str, now: int, field: str) -> Non
 
 def _groups(real: Groups, namespace: str, given: Mapping[_Name, Group], names: list[_Name]) -> Groups:
     """Collect the named groups and the rest of their trees, from the manifests and from the cluster."""
-    found, priority = Groups(), 0
+    groups, priority = Groups(), 0
     while names:
         kind, name = names.pop()
         there = real.named(kind, namespace, name)
         group = given.get((kind, name), there)
-        if group is None or found.named(kind, namespace, name) is not None:
+        if group is None or groups.named(kind, namespace, name) is not None:
             continue
         if there is not None:
             group, priority = replace(group, uid=there.uid, arrival=there.arrival), there.priority
-        found.put(group)
-        names += [(COMPOSITE_POD_GROUP, group.parent), *((each.kind, each.name) for each in real.children(group))]
+        groups.put(group)
+        names += [(COMPOSITE_POD_GROUP, group.parent), *((child.kind, child.name) for child in real.children(group))]
     # Admission fills in spec.priority on real groups. If a manifest omits it, use the priority of the existing tree, so
     # that the priorities match.
-    for group in [each for each in found if (each.kind, each.name) in given and not (each.priority or each.source)]:
-        found.put(replace(group, priority=priority))
-    return found
+    for group in [
+        candidate_group
+        for candidate_group in groups
+        if (candidate_group.kind, candidate_group.name) in given
+        and not (candidate_group.priority or candidate_group.source)
+    ]:
+        groups.put(replace(group, priority=priority))
+    return groups
 
 
 def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> dict[str, Item]:
-    found = dict(given)
+    by_key = dict(given)
     for group in groups:
         for uid in real.groups.members(group):
             there = real.items[uid]
             new = given.get((there.kind, there.name))
             if new is None or seat_of(real, there) is not None:
-                found[there.kind, there.name] = there
+                by_key[there.kind, there.name] = there
             else:
                 # Its quotas count the stored member already.
                 admitted = new.admitted and replace(new.admitted, charges=())
-                found[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival, admitted=admitted)
-    for name, item in found.items() if any(each.claims for each in groups) else ():
-        found[name] = replace(item, draft_group=groups.named(POD_GROUP, item.namespace, item.group or ""))
+                by_key[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival, admitted=admitted)
+    for name, item in by_key.items() if any(other.claims for other in groups) else ():
+        by_key[name] = replace(item, draft_group=groups.named(POD_GROUP, item.namespace, item.group or ""))
     if real.nominations:
         # To decide whether a nominated Pod outranks a member, the state uses the priority of the member's group, or the
         # member's own priority if that group is not in the cluster. So copy the group's priority to each member.
-        return {item.uid: replace(item, priority=groups.priority_of(item)) for item in found.values()}
-    return {item.uid: item for item in found.values()}
+        return {item.uid: replace(item, priority=groups.priority_of(item)) for item in by_key.values()}
+    return {item.uid: item for item in by_key.values()}
 
 
 def _root(state: ClusterState, namespace: str, fields: Mapping[_Name, str]) -> Group | IncompleteTree | InvalidTree:

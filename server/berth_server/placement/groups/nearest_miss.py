@@ -39,14 +39,14 @@ def refusal_of(kind: Kind, cycle: Cycle, rows: Rows, codes: Codes, *, first: boo
     diagnosis = (
         diagnose_rows(cycle, rows, codes, kind) if first else summarize(cycle, np.bincount(codes).tolist(), kind)
     )
-    short = [each for each in diagnosis.reasons if each.lacks]
+    short = [reason for reason in diagnosis.reasons if reason.lacks]
     if not short:
         return MemberRefusal(diagnosis, {})
     # Count only candidates that were too full. The group cannot use free capacity on cordoned or tainted ones.
-    full = rows[np.isin(codes, [cycle.profile.reasons.index((each.plugin, each.reason)) + 1 for each in short])]
+    full = rows[np.isin(codes, [cycle.profile.reasons.index((reason.plugin, reason.reason)) + 1 for reason in short])]
     view, left = cycle.view, {}
     room = view.free()[:, full]
-    for resource in {lack.resource for each in short for lack in each.lacks}:
+    for resource in {lack.resource for reason in short for lack in reason.lacks}:
         index = view.columns.resources.get(resource)
         free = [] if index is None else room[index].tolist()
         left[resource] = sum(amount for amount in free if amount > 0)
@@ -64,14 +64,14 @@ class NearestMisses:
     def of_group(self, outcome: Outcome) -> NearestMiss | None:
         """Return the miss of the domain that lacks the fewest members, or None if capacity is not the problem."""
         if outcome.verdict is not OutcomeCode.UNSCHEDULABLE or any(
-            each.verdict is OutcomeCode.FITS for each in outcome.tried
+            domain.verdict is OutcomeCode.FITS for domain in outcome.tried
         ):
             return None
         if outcome.tried and isinstance(outcome.group, Leaf):
-            fullest_first = sorted(outcome.tried, key=lambda each: -each.placed)
-            return next(filter(None, (self.of_domain(outcome.group, each) for each in fullest_first)), None)
+            fullest_first = sorted(outcome.tried, key=lambda domain: -domain.placed)
+            return next(filter(None, (self.of_domain(outcome.group, domain) for domain in fullest_first)), None)
         if outcome.tried:
-            return _nearest([self.of_domain(outcome.group, each) for each in outcome.tried])
+            return _nearest([self.of_domain(outcome.group, domain) for domain in outcome.tried])
         if isinstance(outcome.group, Leaf):
             return self._of_leaf(outcome.group, outcome.found, next(iter(outcome.refused), None))
         return self._of_children(outcome.children)
@@ -90,27 +90,27 @@ class NearestMisses:
         return miss and replace(miss, domain=value, message=f"{where} {miss.message}")
 
     def _of_children(self, children: Sequence[Outcome]) -> NearestMiss | None:
-        misses = [(each.group.name, self.of_group(each)) for each in children]
+        misses = [(child.group.name, self.of_group(child)) for child in children]
         return _nearest([miss and replace(miss, domain="", message=f"{name}: {miss.message}") for name, miss in misses])
 
-    def _of_leaf(self, leaf: Leaf, found: int, first: Refused | None) -> NearestMiss | None:
+    def _of_leaf(self, leaf: Leaf, placed: int, first: Refused | None) -> NearestMiss | None:
         needed = leaf.needed
-        if first is None or found >= needed:
+        if first is None or placed >= needed:
             return None
         refusal: MemberRefusal = first.why
         kind = self._kinds.of(first.item)
         # All members before the first refusal were placed. Add their requests back to get what was free initially.
-        before = next(number for number in range(found, -1, -1) if leaf.pending[number].uid == first.item.uid)
+        before = next(number for number in range(placed, -1, -1) if leaf.pending[number].uid == first.item.uid)
         amounts = [
             Lack(name, self._asked(leaf, name, needed), min(left + self._asked(leaf, name, before), MAX_UNITS))
             for name, left in sorted(refusal.left.items())
         ]
-        totals = [(each, dict(first.item.requests).get(each.resource, 0)) for each in amounts]
-        others, members = [each for each in refusal.diagnosis.reasons if not each.lacks], needed - found
+        totals = [(lack, dict(first.item.requests).get(lack.resource, 0)) for lack in amounts]
+        others, members = [reason for reason in refusal.diagnosis.reasons if not reason.lacks], needed - placed
         # The evaluation stops once the minimum is unreachable. Untried members with a different spec might have fitted,
         # and the count is then only an upper bound.
         message = group_miss_text(kind, members, totals, others, exact=before >= self._last_shape(leaf))
-        return NearestMiss(leaf.name, members, message, lacks=[each for each in amounts if each.free < each.needs])
+        return NearestMiss(leaf.name, members, message, lacks=[lack for lack in amounts if lack.free < lack.needs])
 
     def _asked(self, leaf: Leaf, resource: str, count: int) -> int:
         """Return the total request of the first `count` pending members."""
@@ -129,4 +129,4 @@ class NearestMisses:
 
 
 def _nearest(misses: Sequence[NearestMiss | None]) -> NearestMiss | None:
-    return min(filter(None, misses), key=lambda each: each.members, default=None)
+    return min(filter(None, misses), key=lambda miss: miss.members, default=None)

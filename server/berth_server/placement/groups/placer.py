@@ -72,18 +72,18 @@ class GroupPlacer:
         """See ports.Service."""
         self._reader.engines_of(request.read.profile)
         self._attempts.of(request.attempt_id)
-        found = await self._trees.find(request.what, request.read)
-        root = self._trees.root(found)
+        top = await self._trees.find(request.what, request.read)
+        root = self._trees.root(top)
         async with self._locks.setdefault("" if root is None else root.uid, asyncio.Lock()):
             with self._tracer.span("group_cycle"):
                 for _ in range(TRIES):
-                    result = await self._cycle(found, request)
+                    result = await self._cycle(top, request)
                     if result.status is not CycleStatus.CONFLICT:
                         break
                 else:
-                    result = _kept_changing(found, result.size)
-                if request.attempt_id and isinstance(found, Group):
-                    self._report(found.uid, *_why_not_evaluated(result))
+                    result = _kept_changing(top, result.size)
+                if request.attempt_id and isinstance(top, Group):
+                    self._report(top.uid, *_why_not_evaluated(result))
                 return self._attempts.record(request.attempt_id, result).unwrap()
 
     async def would_fit(self, root: Group) -> bool:
@@ -95,18 +95,18 @@ class GroupPlacer:
         outcome = await evaluate(self._trees.context("", pause), ready.tree, skip=True)
         return outcome.fits and not await if_unjudged(self._reader, outcome.placed, pause)
 
-    async def _cycle(self, found: Group | IncompleteTree, request: ReserveGroupRequest) -> _Result:
+    async def _cycle(self, top: Group | IncompleteTree, request: ReserveGroupRequest) -> _Result:
         reader, pause = self._reader, self._attempts.steps(request.attempt_id)
         began, generation = (reader.clock.wall(), reader.clock.monotonic()), reader.state.generation
 
         # 1. Renew the hold, if the tree has one.
-        root = self._trees.root(found)
+        root = self._trees.root(top)
         attempt = self._attempts.planning(request.attempt_id, None if root is None else root.uid)
         if root is not None and (renewed := await self._renew(root, request, attempt)):
             return renewed
 
         # 2. Assemble the tree. Stop if it is incomplete or invalid, or if another scheduler owns a member.
-        ready = await self._trees.assembled_in_steps(found, pause)
+        ready = await self._trees.assembled_in_steps(top, pause)
         if not isinstance(ready, ReadyTree):
             plan = self._planner.not_evaluated(ready)
             return CycleResult(CycleStatus.HELD, ReserveGroupResult(plan), (plan.reason,), plan.message)
@@ -158,8 +158,8 @@ class GroupPlacer:
             return None  # the next evaluation reports it
         await pause()
         taken = await self._committer.commit(decision)
-        for each in taken or ():
-            each.waived = waived.get(each.item.uid, ())
+        for reservation in taken or ():
+            reservation.waived = waived.get(reservation.item.uid, ())
         return taken
 
     async def _renew(self, root: Group, request: ReserveGroupRequest, attempt: Attempt | None) -> _Result | None:
@@ -213,23 +213,25 @@ class GroupPlacer:
         elif outcome.verdict is OutcomeCode.UNRESOLVABLE:
             # Only a change of the members can help, and every such change reactivates the tree in the queue.
             status, reasons = CycleStatus.HELD, (GroupOutcome.UNRESOLVABLE.value,)
-        found, request = PostFilterResult(), decision.request
+        post_filter, request = PostFilterResult(), decision.request
         if status is CycleStatus.UNSCHEDULABLE and attempt is not None and self._post_filter is not None:
             pause = self._attempts.steps(attempt.id)
-            found = await self._post_filter.run(
+            post_filter = await self._post_filter.run(
                 PostFilterRequest(ready, attempt, message, request.owner, request.read.profile, pause)
             )
         if plan.outcome is not GroupOutcome.SCHEDULED:
-            self._decided(ready, replace(outcome, message=outcome.message + found.suffix))
+            self._decided(ready, replace(outcome, message=outcome.message + post_filter.suffix))
         answer = ReserveGroupResult(plan)
         result: _Result = CycleResult(status, answer, reasons, message, decision_id=decision_id, size=_size(ready))
-        return found.applied_to(result)
+        return post_filter.applied_to(result)
 
     def _held_by(
         self, plan: PlanGroupResult, held: Sequence[Reservation], request: ReserveGroupRequest
     ) -> ReserveGroupResult:
         listed = held if request.explained else ()
-        return ReserveGroupResult(plan, len(held), [reservation_info(self._reader.clock, each) for each in listed])
+        return ReserveGroupResult(
+            plan, len(held), [reservation_info(self._reader.clock, reservation) for reservation in listed]
+        )
 
 
 def _why_not_evaluated(result: _Result) -> tuple[str, str]:
@@ -243,8 +245,8 @@ def _size(ready: ReadyTree) -> int:
     return sum(len(leaf.pending) for leaf in leaves(ready.tree))
 
 
-def _kept_changing(found: Group | IncompleteTree, size: int) -> _Result:
-    title = found.title if isinstance(found, Group) else "the group"
+def _kept_changing(root: Group | IncompleteTree, size: int) -> _Result:
+    title = root.title if isinstance(root, Group) else "the group"
     message = f"{title} was evaluated {TRIES} times, and each time the cluster changed before it could be reserved."
     error = PlacementError(Reason.RESERVATION_CONFLICT, f"{message} Try again.", retry_after=1.0)
     return CycleResult(CycleStatus.ERROR, error, message=message, size=size)

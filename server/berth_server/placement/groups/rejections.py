@@ -62,12 +62,12 @@ class Rejections:
 
     def reasons(self, ready: ReadyTree, outcome: Outcome) -> tuple[str, ...]:
         """Return all rejection reasons. If there are none, return the reasons that mean "there are no candidates"."""
-        found = list(self._reasons)
+        known = list(self._reasons)
         if any(group.key for group in ready.objects.values()):
-            found.append(TOPOLOGY)
+            known.append(TOPOLOGY)
         if outcome.skipped:
-            found.append(SKIPPED)
-        return tuple(found) or tuple(sorted({kind.messages.none for kind in self._kinds}))
+            known.append(SKIPPED)
+        return tuple(known) or tuple(sorted({kind.messages.none for kind in self._kinds}))
 
     def with_first_rejection(self, message: str, ready: ReadyTree) -> str:
         """Return the group's message, followed by the diagnosis of the first member that did not fit.
@@ -77,5 +77,5 @@ class Rejections:
         item = self._at_fault
         if item is None:
             return message
-        alike = all(each.spec == item.spec for leaf in leaves(ready.tree) for each in leaf.pending)
+        alike = all(pending.spec == item.spec for leaf in leaves(ready.tree) for pending in leaf.pending)
         return f"{message}; {self._first}" if alike else f"{message}; {item.title} does not fit: {self._first}"

@@ -83,12 +83,12 @@ class Trees:
         root = self._root_now(root) if isinstance(root, Group) else root
         return assemble_from(state, root, roster) if isinstance(root, Group) else root
 
-    def _root_now(self, found: Group | IncompleteTree) -> Group | IncompleteTree | InvalidTree:
-        if isinstance(found, Group):
+    def _root_now(self, root: Group | IncompleteTree) -> Group | IncompleteTree | InvalidTree:
+        if isinstance(root, Group):
             # Look the group up again, because `found` may be outdated.
-            now = self._reader.state.groups.get(found.uid)
-            found = now or IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, f"{found.title} is gone")
-        return root_of(self._reader.state, found) if isinstance(found, Group) else found
+            now = self._reader.state.groups.get(root.uid)
+            root = now or IncompleteTree(IncompleteReason.GROUP_NOT_FOUND, f"{root.title} is gone")
+        return root_of(self._reader.state, root) if isinstance(root, Group) else root
 
     def _assembled(
         self, state: ClusterState, root: Group | IncompleteTree | InvalidTree

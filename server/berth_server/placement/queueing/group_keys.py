@@ -231,12 +231,12 @@ class GroupKeys:
 
     def _leaving_now(self, uid: str) -> frozenset[str]:
         state, top = self._reader.state, self._reader.state.groups.get(uid)
-        found: list[str] = []
+        uids: list[str] = []
         for leaf in () if top is None else self._leaves(top):
             waiting = self._waiting.get((leaf.namespace, leaf.name), ())
             if state.groups.size(leaf) > len(waiting):
-                found += [each for each in state.groups.linked(leaf) if is_leaving(state, state.items[each])]
-        return frozenset(found)
+                uids += [member for member in state.groups.linked(leaf) if is_leaving(state, state.items[member])]
+        return frozenset(uids)
 
     def _update_keys(self, now: float) -> None:
         changed, self._changed = self._changed, {}
@@ -255,7 +255,9 @@ class GroupKeys:
     def waiting(self, uid: str) -> list[Item]:
         """Return the pending, unreserved members under the key with this UID, in no particular order."""
         state = self._reader.state
-        return [state.items[each] for uids in self._waiting_by_leaf(uid) for each in uids if each not in state.holds]
+        return [
+            state.items[member] for uids in self._waiting_by_leaf(uid) for member in uids if member not in state.holds
+        ]
 
     def _waiting_by_leaf(self, uid: str) -> list[Collection[str]]:
         top = self._reader.state.groups.get(uid)
@@ -358,7 +360,7 @@ class GroupKeys:
         return leaf
 
     def _leaves(self, group: Group) -> list[Group]:
-        return [each for each in below(self._reader.state, group) if each.kind == POD_GROUP]
+        return [below_group for below_group in below(self._reader.state, group) if below_group.kind == POD_GROUP]
 
 
 def _relevant(group: Group) -> object:

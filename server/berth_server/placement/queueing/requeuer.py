@@ -102,7 +102,7 @@ class Requeuer:
 
     async def _requeue(self, attempt: Attempt, status: CycleStatus, having: Sequence[Attempt]) -> Requeue:
         result, size = having[0].result, attempt.result.size
-        not_before = max(each.result.not_before for each in having)
+        not_before = max(attempt.result.not_before for attempt in having)
         match status:
             case CycleStatus.SETTLED:
                 return Forget()
@@ -133,7 +133,7 @@ class Requeuer:
             case CycleStatus.REFUSED:
                 what = f"to assign {len(having)} of {len(attempt.parts)} members" if attempt.parts else "the assignment"
                 # If other binds have succeeded since, the refusal is specific to these items, so they back off longer.
-                alone = all(self._breaker.is_alone(each.uid) for each in having)
+                alone = all(self._breaker.is_alone(attempt.uid) for attempt in having)
                 message = f"the API server refuses {what}: {result.reasons[0]}"
                 if result.reasons[0] == UNREACHABLE.status:
                     message = "the API server could not be reached"
@@ -152,12 +152,12 @@ class Requeuer:
     def _conflict(self, attempts: Sequence[Attempt]) -> Requeue:
         """Retry at once, unless our cached copy of an item is known to be stale and would conflict again."""
         times = 0
-        for each in attempts:
-            item = self._reader.state.items.get(each.uid)
-            if item is None or item.version > each.result.stale_version:
-                self._stale.forget(each.uid)
+        for attempt in attempts:
+            item = self._reader.state.items.get(attempt.uid)
+            if item is None or item.version > attempt.result.stale_version:
+                self._stale.forget(attempt.uid)
             else:
-                times = max(times, self._stale.refused(each.uid, each.result.stale_version))
+                times = max(times, self._stale.refused(attempt.uid, attempt.result.stale_version))
         # The item's next update activates the key. The timer is a fallback in case no update arrives.
         return RetryAt(self._reader.clock.monotonic() + backoff(times, lambda: 0.0)) if times else Conflict()
 
@@ -175,9 +175,13 @@ class Requeuer:
 
     def _release(self, attempt: Attempt) -> None:
         """Drop the attempt's reservations for which no write has been sent."""
-        ids = {each.uid: each.id for each in (attempt.parts.values() if attempt.is_group else (attempt,))}
+        ids = {part.uid: part.id for part in (attempt.parts.values() if attempt.is_group else (attempt,))}
         held = filter(None, map(self._reservations.of_item, ids))
-        unsent = [each for each in held if each.state is State.HELD and each.attempt_id == ids[each.item.uid]]
+        unsent = [
+            reservation
+            for reservation in held
+            if reservation.state is State.HELD and reservation.attempt_id == ids[reservation.item.uid]
+        ]
         self._reservations.drop_all(unsent, End.LEASE_ENDED)
 
     def _count(self, status: CycleStatus, requeue: Requeue) -> None:

@@ -31,8 +31,8 @@ def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
     selects = any(item.terms or not reader.kind(item).eligibility.is_independent(item) for item in waiting)
     if any(item.spec != waiting[0].spec for item in waiting):
         return None  # the tree's message names one of its members, so other trees cannot share it
-    found = _of(reader, top, labelled=selects)
-    return None if None in found else (top.priority, *found)
+    of_tree = _of(reader, top, labelled=selects)
+    return None if None in of_tree else (top.priority, *of_tree)
 
 
 def _of(reader: Reader, group: Group, *, labelled: bool) -> tuple[Hashable, ...]:
@@ -46,11 +46,11 @@ def _of(reader: Reader, group: Group, *, labelled: bool) -> tuple[Hashable, ...]
         return (None,) if any(None in part for part in parts) else (*rules, *parts)
     members = [reader.state.items[uid] for uid in reader.state.groups.members(group)]
     others = [item for item in members if (item.spec, item.labels) != (members[0].spec, members[0].labels)]
-    found = {
+    by_key = {
         (item.pool, reader.signature(item), labelled and frozenset(item.labels.items()))
         for item in (*members[:1], *others)
     }
-    return (None,) if len(found) > 1 else (*rules, len(members), *found)
+    return (None,) if len(by_key) > 1 else (*rules, len(members), *by_key)
 
 
 def _size(reader: Reader, group: Group) -> int:

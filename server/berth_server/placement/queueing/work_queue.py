@@ -112,7 +112,9 @@ class WorkQueue:
     def is_idle(self) -> bool:
         """Whether no key is active, and every attempt in flight waits for another component to prepare its claims."""
         counts = self.counts()
-        waiting = {each.attempt_id.partition("/")[0] for each in self._reservations if each.waiting_for}
+        waiting = {
+            reservation.attempt_id.partition("/")[0] for reservation in self._reservations if reservation.waiting_for
+        }
         return not counts["active"] and counts["in_flight"] <= len(waiting - {""})
 
     def counts(self) -> dict[str, int]:

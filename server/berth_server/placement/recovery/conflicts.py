@@ -16,10 +16,12 @@ class ConflictReporter:
 
     def check(self) -> None:
         """Look for conflicts."""
-        found = {each for kind in self._reader.kinds for each in kind.eligibility.conflicts(self._reader.state)}
-        for each in sorted(found - self._known):
+        conflicts = {
+            conflict for kind in self._reader.kinds for conflict in kind.eligibility.conflicts(self._reader.state)
+        }
+        for conflict in sorted(conflicts - self._known):
             self._telemetry.log.warning(
-                "a device is allocated twice: does another scheduler use its pool?", reason=each
+                "a device is allocated twice: does another scheduler use its pool?", reason=conflict
             )
-        self._known = found
-        self._telemetry.metrics.device_conflicts.set(len(found))
+        self._known = conflicts
+        self._telemetry.metrics.device_conflicts.set(len(conflicts))

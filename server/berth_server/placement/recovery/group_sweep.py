@@ -36,7 +36,7 @@ class GroupSweeper:
         waits = self._queue.waits_for_event
         if not self._left:
             self._left = sorted(
-                (each for each in self._reader.state.groups if waits(each.uid)), key=lambda each: each.arrival
+                (group for group in self._reader.state.groups if waits(group.uid)), key=lambda group: group.arrival
             )
         looked, self._left = self._left[:TREES_A_SWEEP], self._left[TREES_A_SWEEP:]
         rescued = 0

@@ -62,12 +62,12 @@ class Rescuer:
     def check(self) -> None:
         """Unassign the items that have been lost for at least PATIENCE_SECONDS."""
         now = self._reader.clock.monotonic()
-        found = list(lost(self._reader))
-        self._since = {item.uid: self._since.get(item.uid, now) for item in found}
+        lost_items = list(lost(self._reader))
+        self._since = {item.uid: self._since.get(item.uid, now) for item in lost_items}
         if not self._reader.replica.leader:
             return
         complete_at = now - self._reader.view_age()
-        for item in found:
+        for item in lost_items:
             if len(self._writes) >= MOST_AT_ONCE:
                 return
             since = self._since[item.uid]

@@ -61,7 +61,7 @@ class Forecast:
     def times(self) -> list[float]:
         """Return the seconds from now at which any item ends, ascending."""
         seconds: list[float] = np.unique(
-            np.concatenate([[], *(each.seconds for each in self._pools.values())])
+            np.concatenate([[], *(ends.seconds for ends in self._pools.values())])
         ).tolist()
         return seconds
 
@@ -104,13 +104,13 @@ class Forecast:
             used[:, row] = columns.used[:, row]
             placed = filter(None, map(items.get, ledger.items_on(candidate)))
             for guess, item in _guesses(
-                (each for each in placed if not self._kinds.of(each).simulation.is_daemon(each)), now
+                (item for item in placed if not self._kinds.of(item).simulation.is_daemon(item)), now
             ):
                 ending.append(item)
                 rows.append(row)
                 of_item.append(shapes.setdefault(ledger.own(candidate, item.uid), len(shapes)))
                 seconds.append(guess)
-        table = [[each.get(name, 0) for name in columns.resources] for each in map(dict, shapes)]
+        table = [[shape.get(name, 0) for name in columns.resources] for shape in map(dict, shapes)]
         amounts = np.array(table, np.int64).reshape(len(table), len(columns.resources))[np.array(of_item, np.intp)]
         return _Ends(columns, used, ending, np.array(rows, np.intp), amounts, np.array(seconds, np.float64))
 

@@ -158,7 +158,7 @@ class StandingKeeper:
         due = self._reader.clock.wall() - round(config.reserve_after * SECOND)
         taken = list(self._state.standings)
         last = taken[-1] if len(taken) >= config.max_reservations else None
-        skipped = {*self._hopeless, *self._given_up, *(each.uid for each in taken)}
+        skipped = {*self._hopeless, *self._given_up, *(standing.uid for standing in taken)}
         keys = (key for key in self._queue.short_of_capacity() if key.arrival <= due and key.uid not in skipped)
         for key in sorted(keys, key=lambda key: key.order)[:TRIES_A_CHECK]:
             if last is not None and key.order > last.order:

@@ -111,10 +111,10 @@ class GroupConditions:
         else:
             sent.version, sent.failures = version or 0, 0
             self._again(group.uid, 0.0)  # the watch event may have arrived, and been skipped, before this response
-            for each in news:
-                if each.reason in EVENTS:
-                    reason, note = EVENTS[each.reason]
-                    self._telemetry.recorder.record(ref_of(group), reason, each.message or note)
+            for condition in news:
+                if condition.reason in EVENTS:
+                    reason, note = EVENTS[condition.reason]
+                    self._telemetry.recorder.record(ref_of(group), reason, condition.message or note)
         finally:
             sent.under_way = False
 
@@ -143,15 +143,15 @@ def _changes(group: Group, conditions: Sequence[OwnCondition]) -> tuple[list[Own
     stored = read_conditions(group.conditions)
     news: list[OwnCondition] = []
     texts: list[OwnCondition] = []
-    for each in conditions:
-        before = stored.get(each.type)
-        if before is not None and each.final and before.status == TRUE:
+    for condition in conditions:
+        before = stored.get(condition.type)
+        if before is not None and condition.final and before.status == TRUE:
             continue
-        if before is None or before.status != each.status or not _same_reason(before.reason, each.reason):
-            news.append(each)
-        elif not _same_text(before, each):
+        if before is None or before.status != condition.status or not _same_reason(before.reason, condition.reason):
+            news.append(condition)
+        elif not _same_text(before, condition):
             # The record of succeeded members affects decisions, so it must not wait.
-            (news if each.type == MEMBERS_SUCCEEDED else texts).append(each)
+            (news if condition.type == MEMBERS_SUCCEEDED else texts).append(condition)
     return news, texts
 
 

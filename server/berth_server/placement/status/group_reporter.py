@@ -73,9 +73,9 @@ class GroupReporter:
 
     def decided(self, ready: ReadyTree, outcome: Outcome) -> None:
         """Record the outcome of an attempt on a tree. Never blocks or raises."""
-        found = failures(outcome)
+        failed = failures(outcome)
         for uid, group in ready.objects.items():
-            failure = found.get(uid)
+            failure = failed.get(uid)
             if failure is None:
                 self._failures.pop(uid, None)
                 continue
@@ -153,8 +153,8 @@ class GroupReporter:
                 uid = self._looks.pop()
                 group = None if uid is None else self._reader.state.groups.get(uid)
                 if group is not None and self._is_ours(group):
-                    for each, conditions in self._wanted(group):
-                        self._conditions.offer(each, [*conditions, *self._record(each)], now)
+                    for subject, conditions in self._wanted(group):
+                        self._conditions.offer(subject, [*conditions, *self._record(subject)], now)
 
     async def drain(self) -> None:
         """Wait until no status write is in flight."""
@@ -187,7 +187,7 @@ class GroupReporter:
         return [] if condition is None else [condition]
 
     def _is_ours(self, group: Group) -> bool:
-        if any(each.uid in self._succeeded for each in below(self._reader.state, group)):
+        if any(other.uid in self._succeeded for other in below(self._reader.state, group)):
             return True
         return any(self._reader.kind(item).eligibility.is_ours(item) for item in self._members(group))
 

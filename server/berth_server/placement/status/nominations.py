@@ -29,7 +29,7 @@ def fits_after_termination(reader: Reader, item: Item) -> bool:
 
 def awaits_termination(state: ClusterState, members: Iterable[Item]) -> bool:
     """Whether an item is terminating on a candidate that one of the members is nominated to."""
-    return any(_terminating(state, item) for item in {each.nominated: each for each in members}.values())
+    return any(_terminating(state, item) for item in {member.nominated: member for member in members}.values())
 
 
 def _terminating(state: ClusterState, item: Item) -> list[str]:
@@ -37,4 +37,4 @@ def _terminating(state: ClusterState, item: Item) -> list[str]:
     if candidate is None or candidate.pool != item.pool:
         return []
     there = (state.items.get(uid) for uid in state.occupancy.ledger.items_on(candidate.uid))
-    return [each.uid for each in there if each is not None and each.terminating]
+    return [item.uid for item in there if item is not None and item.terminating]

@@ -111,8 +111,8 @@ class Reporter:
 
     def not_queued(self, item: Item) -> None:
         """Queue a message for an item that names this scheduler but is declined, unless the item already shows it."""
-        found = self._reader.kind(item).eligibility.declined(item)
-        if found is not None and self._is_news(item, waiting := _Waiting(found[1], found[0])):
+        declined = self._reader.kind(item).eligibility.declined(item)
+        if declined is not None and self._is_news(item, waiting := _Waiting(declined[1], declined[0])):
             self._unreported[item.uid] = waiting
             self.schedule_messages()
 
@@ -189,11 +189,11 @@ class Reporter:
             uid, waiting = self._unreported.popitem(last=False)
             if uid in state.items and uid not in state.holds:
                 self._report(state.items[uid], waiting)
-        elif (found := self._queue.take_unreported()) is not None:
-            if found[0] in state.items:
-                self.waits(state.items[found[0]], found[1])
+        elif (unreported := self._queue.take_unreported()) is not None:
+            if unreported[0] in state.items:
+                self.waits(state.items[unreported[0]], unreported[1])
             else:
-                self.group_waits(*found)
+                self.group_waits(*unreported)
 
     def _write_first(self, due: LazyHeap[str, float], now: float) -> None:
         uid = due.pop()

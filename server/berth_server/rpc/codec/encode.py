@@ -63,12 +63,12 @@ def plan_response(answer: results.PlanResult) -> placement_pb.PlanResponse:
 def plan_batch_response(batch: Iterable[results.PlanResult | results.Failure]) -> placement_pb.PlanBatchResponse:
     """Encode one result for each plan, in order."""
     response = placement_pb.PlanBatchResponse()
-    for each in batch:
+    for result in batch:
         into = response.results.add()
-        if isinstance(each, results.PlanResult):
-            put_plan(into.response, each)
+        if isinstance(result, results.PlanResult):
+            put_plan(into.response, result)
         else:
-            put_failure(into.failure, each)
+            put_failure(into.failure, result)
     return response
 
 
@@ -189,12 +189,12 @@ def caveat_text(caveat: str) -> str:
 
 def add_reasons(add: Callable[..., pb.ReasonCount], reasons: Iterable[results.ReasonCount]) -> None:
     """Add rejection reasons to a repeated field."""
-    for each in reasons:
-        reason = add(plugin=each.plugin, reason=each.reason, count=each.count, nearest_miss=each.nearest_miss)
-        reason.missing_kind = each.missing_kind
-        if each.nearest is not None:
-            put_candidate(reason.nearest, each.nearest)
-        for lack in each.lacks:
+    for count in reasons:
+        reason = add(plugin=count.plugin, reason=count.reason, count=count.count, nearest_miss=count.nearest_miss)
+        reason.missing_kind = count.missing_kind
+        if count.nearest is not None:
+            put_candidate(reason.nearest, count.nearest)
+        for lack in count.lacks:
             reason.lacks.add(resource=lack.resource, needs=lack.needs, free=lack.free)
 
 
@@ -247,8 +247,10 @@ def _put_result(response: placement_pb.PlanResponse, result: results.PlanOutcome
             put_candidate(response.already_assigned.candidate, result.candidate)
         case Invalid():
             response.invalid.SetInParent()
-            for each in result.violations:
-                response.invalid.violations.add(reason=each.reason, field=each.field, message=each.message)
+            for violation in result.violations:
+                response.invalid.violations.add(
+                    reason=violation.reason, field=violation.field, message=violation.message
+                )
 
 
 def _put_aside(

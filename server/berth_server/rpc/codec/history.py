@@ -55,10 +55,14 @@ def _put_decision(into: pb.Decision, decision: Decision, namespace: str) -> None
         into.outcome, into.victim_count = pb.DECISION_OUTCOME_PREEMPTING, len(preemption.victims)
         for placement in preemption.nominations:
             _put_placement(into.nominations.add(), placement)
-        for each in preemption.victims:
-            if namespace in ("", each.namespace):  # the caller's rights were checked only for `namespace`
+        for victim in preemption.victims:
+            if namespace in ("", victim.namespace):  # the caller's rights were checked only for `namespace`
                 into.victims.add(
-                    kind=each.kind, namespace=each.namespace, name=each.name, uid=each.uid, candidate=each.candidate
+                    kind=victim.kind,
+                    namespace=victim.namespace,
+                    name=victim.name,
+                    uid=victim.uid,
+                    candidate=victim.candidate,
                 )
 
 

@@ -31,8 +31,10 @@ def inline_group(inline: pb.InlineGroup, field: str, check: Violations) -> Inlin
     if len(inline.objects) > MAX_OBJECTS:
         check.add(field, f"must have at most {MAX_OBJECTS} entries, not {len(inline.objects)}; use count for copies")
         return InlineGroup(DEFAULT_NAMESPACE, ())
-    found = [made for index, each in enumerate(inline.objects) for made in _objects(each, f"{field}[{index}]", check)]
-    return checked_tree(found, field, check)
+    objects = [
+        made for index, given in enumerate(inline.objects) for made in _objects(given, f"{field}[{index}]", check)
+    ]
+    return checked_tree(objects, field, check)
 
 
 def checked_tree(found: list[InlineObject], field: str, check: Violations) -> InlineGroup:
@@ -41,10 +43,16 @@ def checked_tree(found: list[InlineObject], field: str, check: Violations) -> In
         check.add(field, "must hold a group or a member")
         return InlineGroup(DEFAULT_NAMESPACE, ())
     namespace = found[0].what.namespace
-    for each in found:
-        if each.what.namespace != namespace:
-            check.add(f"{each.field}.metadata.namespace", f"must be {namespace}: a tree of groups has one namespace")
-    members = sum(1 if each.copies is None else each.copies for each in found if each.what.kind not in _NO_MEMBERS)
+    for inline_object in found:
+        if inline_object.what.namespace != namespace:
+            check.add(
+                f"{inline_object.field}.metadata.namespace", f"must be {namespace}: a tree of groups has one namespace"
+            )
+    members = sum(
+        1 if inline_object.copies is None else inline_object.copies
+        for inline_object in found
+        if inline_object.what.kind not in _NO_MEMBERS
+    )
     if members > MAX_MEMBERS:
         check.add(field, f"must expand to at most {MAX_MEMBERS} members, not {members}")
     return InlineGroup(namespace, tuple(found))
@@ -86,7 +94,10 @@ def of_template(owner: JSON, count: int, field: str, check: Violations) -> list[
         scheduling = _with_policy(spec["scheduling"], parallelism) | priority
         groups.append(_group({"kind": POD_GROUP, "metadata": owner["metadata"], "spec": scheduling}, field))
     job = str(owner["metadata"]["name"]) if owner["kind"] == "Job" else ""
-    return [replace(each, job=job) for each in (*groups, InlineObject(field, as_item(owner, field, check), copies))]
+    return [
+        replace(inline_object, job=job)
+        for inline_object in (*groups, InlineObject(field, as_item(owner, field, check), copies))
+    ]
 
 
 def _with_policy(scheduling: JSON, parallelism: int) -> JSON:

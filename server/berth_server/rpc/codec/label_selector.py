@@ -24,19 +24,19 @@ def label_selector(text: str, check: Violations) -> Selector:
         return EVERYTHING
     requirements = []
     for part in _COMMA_OUTSIDE_PARENTHESES.split(text.strip()):
-        found = _REQUIREMENT.fullmatch(part.strip())
-        if found is None:
+        match = _REQUIREMENT.fullmatch(part.strip())
+        if match is None:
             check.add(_FIELD, f"{part.strip()[:64]!r} is not one of k=v, k!=v, k in (a,b), k notin (a,b), k, !k")
             return EVERYTHING
-        requirements.append(_requirement(found))
+        requirements.append(_requirement(match))
     return Selector(tuple(requirements))
 
 
-def _requirement(found: re.Match[str]) -> Requirement:
-    if found["absent"]:
-        return Requirement(found["absent"], Operator.DOES_NOT_EXIST)
-    relation = found["sign"] or found["word"]
+def _requirement(match: re.Match[str]) -> Requirement:
+    if match["absent"]:
+        return Requirement(match["absent"], Operator.DOES_NOT_EXIST)
+    relation = match["sign"] or match["word"]
     if not relation:
-        return Requirement(found["key"], Operator.EXISTS)
-    values = frozenset(each.strip() for each in (found["value"] or found["values"] or "").split(","))
-    return Requirement(found["key"], Operator.NOT_IN if relation in ("!=", "notin") else Operator.IN, values)
+        return Requirement(match["key"], Operator.EXISTS)
+    values = frozenset(value.strip() for value in (match["value"] or match["values"] or "").split(","))
+    return Requirement(match["key"], Operator.NOT_IN if relation in ("!=", "notin") else Operator.IN, values)

@@ -61,7 +61,7 @@ def as_item(whole: dict[str, Any], field: str, check: Violations) -> Hypothetica
         return item
 
     def numbered(index: int) -> list[HypotheticalItem]:
-        return [as_object(each, each["kind"]) for each in template.numbered(pod, whole, index)]
+        return [as_object(body, body["kind"]) for body in template.numbered(pod, whole, index)]
 
     return replace(item, numbered=numbered, has_claims=bool(template.claim_templates(pod, whole)))
 
@@ -121,7 +121,7 @@ def _plain(value: Value, path: str, check: Violations) -> Any:
         case "struct_value":
             return _members(value.struct_value.fields.items(), path, check)
         case "list_value":
-            return [_plain(each, f"{path}[{index}]", check) for index, each in enumerate(value.list_value.values)]
+            return [_plain(element, f"{path}[{index}]", check) for index, element in enumerate(value.list_value.values)]
         case _:
             return None
 

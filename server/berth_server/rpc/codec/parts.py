@@ -55,8 +55,8 @@ def _existing(kind: str, key: pb.ObjectKey, field: str, check: Violations, *, ui
 
 def group_ref(kind: str, key: pb.ObjectKey, field: str, check: Violations, *, uid_required: bool = False) -> GroupRef:
     """Decode a reference to an existing group."""
-    found = _existing(kind, key, field, check, uid_required=uid_required)
-    return GroupRef(kind, found.namespace, found.name, found.uid, found.min_version)
+    existing = _existing(kind, key, field, check, uid_required=uid_required)
+    return GroupRef(kind, existing.namespace, existing.name, existing.uid, existing.min_version)
 
 
 def candidate_ref(candidate: pb.CandidateRef, field: str, check: Violations) -> CandidateRef:

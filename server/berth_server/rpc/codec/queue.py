@@ -58,12 +58,12 @@ def stats_interval(request: pb.WatchQueueStatsRequest) -> float:
 def pop_response(popped: Iterable[results.PoppedItem], clock: Clock) -> pb.PopResponse:
     """Encode the popped items. `clock` converts the ends of their leases to wall time."""
     response = pb.PopResponse()
-    for each in popped:
+    for attempt in popped:
         into = response.items.add(
-            attempt_id=each.attempt_id, attempt=int32(each.attempt), independent=each.is_independent
+            attempt_id=attempt.attempt_id, attempt=int32(attempt.attempt), independent=attempt.is_independent
         )
-        _put_item(into, each.item, is_group=each.is_group)
-        left = each.lease_until - clock.monotonic()
+        _put_item(into, attempt.item, is_group=attempt.is_group)
+        left = attempt.lease_until - clock.monotonic()
         put_instant(into.lease_until, instant(clock.wall() + round(left * SECOND)))
     return response
 

@@ -38,7 +38,7 @@ _GROUPS: Final = {"pod_group": POD_GROUP, "composite_pod_group": COMPOSITE_POD_G
 def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) -> SimulateRequest:
     """Decode a Simulate."""
     check = Violations()
-    drains = any(each.HasField("drain") for each in request.changes)
+    drains = any(change.HasField("drain") for change in request.changes)
     for field, least, most in (
         ("steps", int(not drains), MAX_STEPS),
         ("changes", 0, MAX_CHANGES),
@@ -48,20 +48,25 @@ def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) ->
             check.add(field, f"must have {least} to {most} entries, not {size}")
     if not 0 <= request.copies <= MAX_PLACED or (request.copies and request.fill_copies):
         check.add("copies", f"must be 0 to {MAX_PLACED}, and 0 with fill_copies")
-    repeats = request.copies or request.fill_copies or any(each.count or each.fill for each in request.steps)
+    repeats = request.copies or request.fill_copies or any(step.count or step.fill for step in request.steps)
     if request.update and (repeats or request.preempt):
         check.add("update", "cannot be combined with preempt, or with copies of a step or of all steps")
     check.passed(None)
-    if sum(each.add.count for each in request.changes) > MAX_ADDED:
+    if sum(change.add.count for change in request.changes) > MAX_ADDED:
         check.add("changes", f"must add at most {MAX_ADDED} candidates")
-    if len({name for each in request.changes for name in (*each.add.capacity, *each.resize.capacity)}) > MAX_RESOURCES:
+    if (
+        len({name for change in request.changes for name in (*change.add.capacity, *change.resize.capacity)})
+        > MAX_RESOURCES
+    ):
         check.add("changes", f"must name at most {MAX_RESOURCES} resources")
-    steps = [_step(each, f"steps[{index}]", check, updates=request.update) for index, each in enumerate(request.steps)]
-    changes = [_change(each, f"changes[{index}]", check) for index, each in enumerate(request.changes)]
+    steps = [_step(step, f"steps[{index}]", check, updates=request.update) for index, step in enumerate(request.steps)]
+    changes = [_change(change, f"changes[{index}]", check) for index, change in enumerate(request.changes)]
     read = parts.read_options(request.read, deadline, check)
-    wholes = [as_json(each, f"objects[{index}]", check) for index, each in enumerate(request.objects)]
-    objects = [as_object({key: each[key] for key in each if key != "status"}, str(each.get("kind"))) for each in wholes]
-    valid = [each for each in changes if each is not None]
+    wholes = [as_json(given, f"objects[{index}]", check) for index, given in enumerate(request.objects)]
+    objects = [
+        as_object({key: whole[key] for key in whole if key != "status"}, str(whole.get("kind"))) for whole in wholes
+    ]
+    valid = [change for change in changes if change is not None]
     return check.passed(
         SimulateRequest(
             steps,

@@ -47,13 +47,13 @@ def at(value: Any, *path: str) -> JSON:
 def pod_of(owner: JSON, field: str, check: Violations) -> JSON:
     """Return what all Pods of `owner` have in common, as a Pod with the owner's name and namespace."""
     kind, path = owner["kind"], field
-    found: Any = owner
+    node: Any = owner
     for step in TEMPLATES[kind][1]:
-        found, path = found.get(step), f"{path}.{step}"
-        if not isinstance(found, dict):
+        node, path = node.get(step), f"{path}.{step}"
+        if not isinstance(node, dict):
             check.add(path, "must be an object")
             return owner
-    metadata, spec = found.get("metadata") or {}, found.get("spec")
+    metadata, spec = node.get("metadata") or {}, node.get("spec")
     if not isinstance(metadata, dict):
         check.add(f"{path}.metadata", "must be an object")
         metadata = {}
@@ -64,7 +64,7 @@ def pod_of(owner: JSON, field: str, check: Violations) -> JSON:
         spec = _on_every_node(spec)
     # The real hashes and UIDs cannot be predicted. For placement it only matters that no other Pod has them.
     named = {key: owner["metadata"][key] for key in ("name", "namespace")}
-    unique = sha256(msgspec.json.encode([named, found], order="sorted")).hexdigest()[:10]
+    unique = sha256(msgspec.json.encode([named, node], order="sorted")).hexdigest()[:10]
     metadata = _with_labels({**metadata, **named}, _controller_labels(owner, unique))
     if kind != "PodTemplate":
         metadata["ownerReferences"] = [_controller(owner, at(metadata, "labels"), unique)]
@@ -74,8 +74,8 @@ def pod_of(owner: JSON, field: str, check: Violations) -> JSON:
 def with_unmade_claims(pod: JSON, owner: JSON) -> JSON:
     """Give each volume whose claim would be created for the Pod the claim's template instead of its name."""
     sources = {
-        name: {"template": {"metadata": {**at(each, "metadata"), "name": name}, "spec": at(each, "spec")}}
-        for name, (_, each) in claim_templates(pod, owner).items()
+        name: {"template": {"metadata": {**at(template, "metadata"), "name": name}, "spec": at(template, "spec")}}
+        for name, (_, template) in claim_templates(pod, owner).items()
     }
     return _with_volumes(pod, sources)
 
@@ -101,15 +101,17 @@ def numbered(pod: JSON, owner: JSON, index: int) -> list[JSON]:
 
 def claim_templates(pod: JSON, owner: JSON) -> dict[str, tuple[str, Any]]:
     """Return the pattern of the claim's name and the claim's template, by volume name."""
-    found = {
-        each["name"]: ("{pod}-{volume}", at(each, "ephemeral").get("volumeClaimTemplate"))
-        for each in _objects(at(pod, "spec").get("volumes"))
-        if each.get("ephemeral") is not None and isinstance(each.get("name"), str)
+    by_name = {
+        volume["name"]: ("{pod}-{volume}", at(volume, "ephemeral").get("volumeClaimTemplate"))
+        for volume in _objects(at(pod, "spec").get("volumes"))
+        if volume.get("ephemeral") is not None and isinstance(volume.get("name"), str)
     }
-    for each in _objects(at(owner, "spec").get("volumeClaimTemplates")) if owner.get("kind") == "StatefulSet" else ():
-        if isinstance(name := at(each, "metadata").get("name"), str):
-            found[name] = "{volume}-{pod}", each
-    return found
+    for template in (
+        _objects(at(owner, "spec").get("volumeClaimTemplates")) if owner.get("kind") == "StatefulSet" else ()
+    ):
+        if isinstance(name := at(template, "metadata").get("name"), str):
+            by_name[name] = "{volume}-{pod}", template
+    return by_name
 
 
 def _with_volumes(pod: JSON, claims: dict[str, JSON]) -> JSON:
@@ -118,7 +120,7 @@ def _with_volumes(pod: JSON, claims: dict[str, JSON]) -> JSON:
     if not claims or not isinstance(spec, dict) or not isinstance(volumes := spec.get("volumes") or [], list):
         return pod
     taken = list(claims)  # not a set, because a malformed volume name may be unhashable
-    kept = [each for each in volumes if not (isinstance(each, dict) and each.get("name") in taken)]
+    kept = [volume for volume in volumes if not (isinstance(volume, dict) and volume.get("name") in taken)]
     added = [{"name": name, "persistentVolumeClaim": source} for name, source in claims.items()]
     return {**pod, "spec": {**spec, "volumes": [*kept, *added]}}
 
@@ -183,4 +185,4 @@ def _on_every_node(spec: JSON) -> JSON:
 
 
 def _objects(value: Any) -> list[JSON]:
-    return [each for each in value if isinstance(each, dict)] if isinstance(value, list) else []
+    return [entry for entry in value if isinstance(entry, dict)] if isinstance(value, list) else []

@@ -71,8 +71,8 @@ class CallOrdering:
 
     def popped(self, items: Iterable[PoppedItem], now: float) -> None:
         """Record the item of each popped attempt, and drop expired attempts. `now` is in monotonic seconds."""
-        for each in items:
-            self._attempts[each.attempt_id] = _Attempt("" if each.is_group else each.item.uid, now)
+        for item in items:
+            self._attempts[item.attempt_id] = _Attempt("" if item.is_group else item.item.uid, now)
         while self._attempts:
             oldest = next(iter(self._attempts))
             if now - self._attempts[oldest].popped <= MAX_LEASE:

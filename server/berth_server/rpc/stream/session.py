@@ -154,8 +154,8 @@ class StreamSession:
                     self._begin([call])
 
     def _begin(self, calls: Sequence[Call]) -> None:
-        subjects = [each for call in calls for each in self._lanes.subjects(call.verb, call.message) if each]
-        waits_for = {task for each in subjects if (task := self._lanes.before(each)) is not None}
+        subjects = [subject for call in calls for subject in self._lanes.subjects(call.verb, call.message) if subject]
+        waits_for = {task for subject in subjects if (task := self._lanes.before(subject)) is not None}
         task = asyncio.create_task(self._ask_all(deque(calls), waits_for))
         self._tasks.add(task)
         self._in_progress += len(calls)

@@ -16,12 +16,12 @@ _TERMS: Final = "nodeSelectorTerms"
 
 def allocation_for(claim: Claim, picks: Sequence[Pick], node: str) -> Allocation:
     """Return the allocation without its timestamp and configuration. Equal arguments give equal share IDs."""
-    return Allocation(AllocatedDevices([_result(claim, each) for each in picks] or None), _node_selector(picks, node))
+    return Allocation(AllocatedDevices([_result(claim, pick) for pick in picks] or None), _node_selector(picks, node))
 
 
 def chosen_options(claim: Claim, allocation: Allocation) -> list[Option]:
     """Return the option that the allocation satisfies for each request."""
-    names = {each.request for each in allocation.results}
+    names = {result.request for result in allocation.results}
     return [option for options in claim.requests.options for option in options if option.name in names]
 
 
@@ -30,10 +30,10 @@ def as_status(claim: Claim, allocation: Allocation, classes: Mapping[str, Class]
 
     An allocation is immutable, and kube-scheduler cannot add a consumer to one that has no timestamp.
     """
-    found: dict[str, Any] = {"devices": {}, **msgspec.to_builtins(allocation), "allocationTimestamp": timestamp}
+    body: dict[str, Any] = {"devices": {}, **msgspec.to_builtins(allocation), "allocationTimestamp": timestamp}
     if config := _config(claim, chosen_options(claim, allocation), classes):
-        found["devices"]["config"] = config
-    return found
+        body["devices"]["config"] = config
+    return body
 
 
 def _result(claim: Claim, pick: Pick) -> AllocatedDevice:
@@ -57,13 +57,13 @@ def _node_selector(picks: Sequence[Pick], node: str) -> Any:
     """Select the Node itself if a device is tied to it, or else the Nodes that reach all devices."""
     this_node = {_TERMS: [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]}
     merged: dict[str, list[Any]] = {}
-    for device in (each.device for each in picks):
+    for device in (pick.device for pick in picks):
         terms = (device.reach.node_selector or {}).get(_TERMS, ())
         # The API allows one term. A file may have more, and those cannot be merged.
         if device.reach.node_name or device.spec.binds_to_node or len(terms) > 1:
             return this_node
         for part in ("matchExpressions", "matchFields"):
-            for requirement in (each for term in terms for each in term.get(part) or ()):
+            for requirement in (requirement for term in terms for requirement in term.get(part) or ()):
                 if requirement not in merged.setdefault(part, []):
                     merged[part].append(requirement)
     return {_TERMS: [merged]} if merged else None
@@ -71,17 +71,17 @@ def _node_selector(picks: Sequence[Pick], node: str) -> Any:
 
 def _config(claim: Claim, options: Sequence[Option], classes: Mapping[str, Class]) -> list[dict[str, Any]]:
     """Return the configuration of the classes, then the claim's entries that apply to a chosen option."""
-    found: list[dict[str, Any]] = []
-    for name in dict.fromkeys(each.device_class for each in options):
-        requests = [each.name for each in options if each.device_class == name]
-        found += [{**each, "source": "FromClass", "requests": requests} for each in _entries(classes[name].config)]
+    entries: list[dict[str, Any]] = []
+    for name in dict.fromkeys(option.device_class for option in options):
+        requests = [option.name for option in options if option.device_class == name]
+        entries += [{**entry, "source": "FromClass", "requests": requests} for entry in _entries(classes[name].config)]
     for entry in _entries(claim.config):
-        if not entry.get("requests") or any(each.is_in(entry["requests"]) for each in options):
-            found.append({**entry, "source": "FromClaim"})
-    for entry in found:
-        if all(each.is_in(entry.get("requests")) for each in options):
+        if not entry.get("requests") or any(option.is_in(entry["requests"]) for option in options):
+            entries.append({**entry, "source": "FromClaim"})
+    for entry in entries:
+        if all(option.is_in(entry.get("requests")) for option in options):
             entry.pop("requests", None)
-    return found
+    return entries
 
 
 def _entries(config: str) -> list[dict[str, Any]]:

@@ -13,10 +13,10 @@ Amount = int | Fraction
 
 def amount_of(raw: Quantity) -> Amount:
     """Parse a quantity. Raises ValueError if it is malformed or negative."""
-    found = quantity.parse_quantity(raw if isinstance(raw, str) else repr(raw))
-    if found is None or found < 0:
+    parsed = quantity.parse_quantity(raw if isinstance(raw, str) else repr(raw))
+    if parsed is None or parsed < 0:
         raise ValueError(f"{shown(raw)} is not a quantity of 0 or more, such as 500m or 2Gi")
-    return found
+    return parsed
 
 
 def format_amount(amount: Amount) -> str:

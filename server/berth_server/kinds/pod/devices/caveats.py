@@ -34,7 +34,7 @@ def device_blockers(item: Item, view: View) -> Iterator[str]:
     why = f"cannot list {missing}" if (missing := unlisted(view)) else ""
     claims = [] if why else pod_claims(item, view)
     if not isinstance(claims, DeviceRefusal):
-        reasons = unevaluable(view.index(DeviceIndex), (each.claim for each in claims))
+        reasons = unevaluable(view.index(DeviceIndex), (claim.claim for claim in claims))
         why = why or next(iter(reasons.values()), "")
     if claims and not why:
         why = _cannot_allocate(item, view)
@@ -45,15 +45,15 @@ def device_blockers(item: Item, view: View) -> Iterator[str]:
 def device_caveats(item: Item, view: View) -> Iterator[str]:
     """Yield the caveats that do not stop a binding. Berth may reject Nodes that kube-scheduler would accept."""
     needs = needs_of(item)
-    found = list(_of_extended(item, view)) if needs.extended else []
-    has_templates = any(each.template for each in needs.resource_claims)
+    caveats = list(_of_extended(item, view)) if needs.extended else []
+    has_templates = any(claim.template for claim in needs.resource_claims)
     if has_templates and is_hypothetical(item) and view.is_forbidden(ResourceClaimTemplate.kind):
-        found.append("cannot list resourceclaimtemplates")
+        caveats.append("cannot list resourceclaimtemplates")
     if needs.resource_claims or extended.delegated(item, view):
         sites = view.index(DeviceIndex).layout(view).sites
         if any(pool.unsupported for site in sites for pool in site.pools):
-            found.append("devices with fields that are not GA are skipped")
-    return (f"{DYNAMIC_RESOURCES} ({each})" for each in dict.fromkeys(found))
+            caveats.append("devices with fields that are not GA are skipped")
+    return (f"{DYNAMIC_RESOURCES} ({text})" for text in dict.fromkeys(caveats))
 
 
 def _of_claim(index: DeviceIndex, claim: Claim) -> str:
@@ -67,7 +67,7 @@ def _of_claim(index: DeviceIndex, claim: Claim) -> str:
 
 def _of_extended(item: Item, view: View) -> Iterator[str]:
     if view.is_forbidden(DeviceClass.kind):
-        if any(extended.lacking(view, each.resource).any() for each in needs_of(item).extended):
+        if any(extended.lacking(view, request.resource).any() for request in needs_of(item).extended):
             yield "cannot list deviceclasses"
         return
     for owner in extended.backed(item, view).values():

@@ -205,10 +205,10 @@ def _plus(sign: int) -> Callable[[_Boxed, _Boxed | int], _Boxed]:
 def _find_all(text: str, pattern: str, limit: int = -1) -> list[str]:
     """Match with the library's RE2, which has Kubernetes' syntax and runs in linear time."""
     result = _extractor().eval(data={"device": {"text": text, "pattern": _without_groups(pattern)}})
-    found: Any = result.plain_value()
+    value: Any = result.plain_value()
     if result.type() == cel.Type.ERROR:
-        raise ValueError(_message(found))
-    return list(found if limit < 0 else found[:limit])
+        raise ValueError(_message(value))
+    return list(value if limit < 0 else value[:limit])
 
 
 @lru_cache(maxsize=64)

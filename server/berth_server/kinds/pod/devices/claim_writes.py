@@ -47,12 +47,12 @@ def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int
         return Fail(own.message)
     if row is None:
         return Fail(f"Node {node} is gone")
-    by_key = {each.claim.key: each for each in own}
+    by_key = {pod_claim.claim.key: pod_claim for pod_claim in own}
     steps = [
-        _extended_step(item, row, each, view, wall)
-        if each.claim not in by_key and not devices_of(each).uid
-        else _step(item, row, by_key.get(each.claim), each, view, wall)
-        for each in assumed
+        _extended_step(item, row, assumption, view, wall)
+        if assumption.claim not in by_key and not devices_of(assumption).uid
+        else _step(item, row, by_key.get(assumption.claim), assumption, view, wall)
+        for assumption in assumed
     ]
     writes = [write for step in steps if isinstance(step, Send) for write in step.writes]
     failure = next((step for step in steps if isinstance(step, Fail)), None)
@@ -63,9 +63,9 @@ def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int
 
 def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWrite]:
     """See Reserve.roll_back. A claim that no other Pod needs is deallocated, so that it does not keep its devices."""
-    for each in assumed:
-        claim = view.index(DeviceIndex).claims.get(each.claim)
-        if claim is None or not claim.is_meant_by(devices_of(each).uid):
+    for assumption in assumed:
+        claim = view.index(DeviceIndex).claims.get(assumption.claim)
+        if claim is None or not claim.is_meant_by(devices_of(assumption).uid):
             continue
         if claim.stored.extended and claim.stored.controller == item.uid:
             yield from deleted(claim)
@@ -79,7 +79,7 @@ def is_idle(item: Item, claim: Claim, view: View) -> bool:
     """Whether a claim is allocated, and reserved only for this Pod, its group or its peers, none of them placed."""
     if claim.allocation is None or claim.key in view.assumed(DYNAMIC_RESOURCES):
         return False
-    others = {each.uid for each in claim.consumers} - {item.uid}
+    others = {consumer.uid for consumer in claim.consumers} - {item.uid}
     if others and (group := group_of(item, view)) is not None:
         members = view.members(group)
         waiting = {uid for uid in members if not view.is_placed(uid)}
@@ -95,7 +95,7 @@ def deallocated(claim: Claim) -> ObjectWrite:
 
 def deleted(claim: Claim) -> list[ObjectWrite]:
     """Return the writes that delete a claim for extended resources."""
-    kept = [each for each in claim.finalizers if each != FINALIZER]
+    kept = [finalizer for finalizer in claim.finalizers if finalizer != FINALIZER]
     unprotect = [] if kept == claim.finalizers else [_with_finalizers(claim, kept)]
     return unprotect if claim.stored.deleting else [*unprotect, DeleteObject(*_target(claim))]
 
@@ -167,10 +167,10 @@ def _allocate(claim: Claim, assumption: Assumption, consumer: Consumer, row: int
 def _lost(claim: Claim, allocation: Allocation, row: int, view: View) -> str:
     """Describe a chosen device that is no longer free, for example because another scheduler has allocated it."""
     index = view.index(DeviceIndex)
-    site, options = index.layout(view).site(row), {each.name: each for each in chosen_options(claim, allocation)}
+    site, options = index.layout(view).site(row), {option.name: option for option in chosen_options(claim, allocation)}
     search, devices = (
         DeviceSearch((), index.classes, site, index.usage.uses, 0),
-        {each.id: each for each in site.devices},
+        {device.id: device for device in site.devices},
     )
     for result in allocation.results:
         option, device = options[result.request], devices.get(result.device_id)
@@ -183,12 +183,15 @@ def _lost(claim: Claim, allocation: Allocation, row: int, view: View) -> str:
 
 def _with_finalizers(claim: Claim, finalizers: Sequence[str]) -> ObjectWrite:
     body = {"metadata": {"finalizers": finalizers}}
-    return ExactPatch(*_target(claim), body, "", _FINALIZERS, [each.encode() for each in finalizers])
+    return ExactPatch(*_target(claim), body, "", _FINALIZERS, [finalizer.encode() for finalizer in finalizers])
 
 
 def _reserved_for(claim: Claim, consumers: Sequence[Consumer]) -> ObjectWrite:
     body: dict[str, Any] = {"status": {"reservedFor": msgspec.to_builtins(consumers) or None}}
-    values = [wire.strings({1: each.api_group, 3: each.resource, 4: each.name, 5: each.uid}) for each in consumers]
+    values = [
+        wire.strings({1: consumer.api_group, 3: consumer.resource, 4: consumer.name, 5: consumer.uid})
+        for consumer in consumers
+    ]
     return ExactPatch(*_target(claim), body, "status", _RESERVED_FOR, values)
 
 

@@ -185,7 +185,7 @@ def _parse(data: bytes) -> Requests:
 def _alternatives(request: DeviceRequest) -> list[tuple[str, ExactRequest]]:
     if request.exactly is not None:
         return [(request.name, request.exactly)]
-    return [(f"{request.name}/{each.name}", each) for each in request.first_available or ()]
+    return [(f"{request.name}/{alternative.name}", alternative) for alternative in request.first_available or ()]
 
 
 def _options(request: DeviceRequest) -> tuple[Option, ...]:
@@ -200,7 +200,7 @@ def _option(name: str, raw: ExactRequest, preference: int) -> Option:
         raise ValueError(f"request {name}: count must be at least 1")
     try:
         wanted = raw.capacity.requests if raw.capacity is not None else None
-        capacity = tuple((each, amount_of(amount)) for each, amount in (wanted or {}).items())
+        capacity = tuple((name, amount_of(amount)) for name, amount in (wanted or {}).items())
     except ValueError as error:
         raise ValueError(f"request {name}: capacity: {error}") from None
     return Option(
@@ -216,8 +216,8 @@ def _option(name: str, raw: ExactRequest, preference: int) -> Option:
 
 
 def _expressions(selectors: list[DeviceSelector] | None) -> tuple[str, ...]:
-    return tuple(each.cel.expression for each in selectors or () if each.cel is not None)
+    return tuple(selector.cel.expression for selector in selectors or () if selector.cel is not None)
 
 
 def _has_unknown(selectors: list[DeviceSelector] | None) -> bool:
-    return any(each.cel is None for each in selectors or ())
+    return any(selector.cel is None for selector in selectors or ())

@@ -59,9 +59,9 @@ def _reported(claim: Claim) -> Iterator[tuple[AllocatedDevice, set[str]]]:
         if result.binding_conditions:
             conditions = [
                 condition
-                for each in claim.stored.status.devices or ()
-                if (each.driver, each.pool, each.device) == result.device_id
-                and each.share_id in (None, result.share_id)
-                for condition in each.conditions or ()
+                for device in claim.stored.status.devices or ()
+                if (device.driver, device.pool, device.device) == result.device_id
+                and device.share_id in (None, result.share_id)
+                for condition in device.conditions or ()
             ]
-            yield result, {each.type for each in conditions if each.status == "True"}
+            yield result, {condition.type for condition in conditions if condition.status == "True"}

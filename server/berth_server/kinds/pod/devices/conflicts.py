@@ -7,6 +7,6 @@ from berth_server.state.cluster import ClusterState
 def conflicts(state: ClusterState) -> list[str]:
     """Describe each exclusive device that is allocated to more than one claim."""
     return [
-        f"device {'/'.join(device)} is in {' and '.join(each.title for each in claims)}"
+        f"device {'/'.join(device)} is in {' and '.join(claim.title for claim in claims)}"
         for device, claims in sorted(state.indexes.get(DeviceIndex).conflicts().items())
     ]

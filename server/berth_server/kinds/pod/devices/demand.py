@@ -100,9 +100,9 @@ class Demand:
         if extra is not None and made is None and is_hypothetical(self.item):
             extra = replace(extra, name=unused_name(self.item, "", self._assumed))
         extra = made or extra
-        found = [(each, self._allocation(each)) for each in (*claims, *(() if extra is None else (extra,)))]
-        pending = [claim for claim, allocation in found if allocation is None]
-        allocated = [(claim, allocation) for claim, allocation in found if allocation is not None]
+        allocations = [(claim, self._allocation(claim)) for claim in (*claims, *(() if extra is None else (extra,)))]
+        pending = [claim for claim, allocation in allocations if allocation is None]
+        allocated = [(claim, allocation) for claim, allocation in allocations if allocation is not None]
         self.refusal = self.refusal or next(filter(None, map(self._refusal, pending)), None)
         declined = self.index.layout(self.view).budget.excess(pending, self.index.classes) if pending else ""
         name = "" if extra is None else extra.name
@@ -136,9 +136,13 @@ class Demand:
         """Return the sum of the ranks of the chosen options of prioritized lists, for rows that are feasible."""
         scores = np.zeros(len(rows), np.int64)
         for variant in self.variants if self.refusal is None else ():
-            options = [each for claim in variant.pending for each in claim.requests.options]
+            options = [alternatives for claim in variant.pending for alternatives in claim.requests.options]
             known = _rank(option for pair in variant.allocated for option in chosen_options(*pair))
-            if options and not variant.declined and (known or any("/" in each[0].name for each in options)):
+            if (
+                options
+                and not variant.declined
+                and (known or any("/" in alternatives[0].name for alternatives in options))
+            ):
                 own = slice(None) if variant.rows is None else variant.rows[rows]
                 self._searched(variant, rows[own])
                 layout, results = self._results(variant)
@@ -161,22 +165,22 @@ class Demand:
         """Return an assumption for each of the Pod's claims, if the pending ones get these devices."""
         variant, node = self.variant(row), self.view.columns.names[row]
         chosen = [
-            (claim, allocation_for(claim, [each for each in picks if each.claim == number], node))
+            (claim, allocation_for(claim, [pick for pick in picks if pick.claim == number], node))
             for number, claim in enumerate(variant.pending)
         ]
-        found = []
+        results = []
         for claim, allocation in (*variant.allocated, *chosen):
             text = to_json(structs.replace(allocation, allocation_timestamp=None))
             name, spec = variant.extended
             value = AssumedDevices("", text, spec) if claim.name == name else AssumedDevices(claim.uid, text)
-            found.append(Assumption(DYNAMIC_RESOURCES, claim.key, value))
+            results.append(Assumption(DYNAMIC_RESOURCES, claim.key, value))
         if (stale := routing_of(self.item).extended_claim) and not variant.extended[0]:
-            found.append(Assumption(DYNAMIC_RESOURCES, (self.item.namespace, stale), AssumedDevices("", "")))
-        return tuple(found)
+            results.append(Assumption(DYNAMIC_RESOURCES, (self.item.namespace, stale), AssumedDevices("", "")))
+        return tuple(results)
 
     def variant(self, row: int) -> Variant:
         """Return the variant of one Node."""
-        return next(each for each in self.variants if each.rows is None or each.rows[row])
+        return next(variant for variant in self.variants if variant.rows is None or variant.rows[row])
 
     def available(self, claim: Claim, allocation: Allocation) -> Mask:
         """Return the Nodes on which an allocated claim can be used."""
@@ -192,7 +196,7 @@ class Demand:
         layout, classes, uses = self.index.layout(self.view), self.index.classes, self.index.usage.uses
         for row in rows:
             claims, site = self.variant(row).pending, layout.site(row)
-            yield claims, site, DeviceSearch([each.requests for each in claims], classes, site, uses, NODE_STEPS)
+            yield claims, site, DeviceSearch([claim.requests for claim in claims], classes, site, uses, NODE_STEPS)
 
     def solve(
         self, row: int, *, last: Sequence[DeviceId] = (), released: frozenset[ClaimKey] = frozenset()
@@ -232,22 +236,22 @@ class Demand:
 
     def _results(self, variant: Variant) -> tuple[Layout, SiteResults]:
         layout = self.index.layout(self.view)
-        return layout, layout.results(tuple(each.requests for each in variant.pending))
+        return layout, layout.results(tuple(claim.requests for claim in variant.pending))
 
     def _searched(self, variant: Variant, rows: Rows) -> Codes:
         """Return the search's code for each row. Only Sites without a cached result are searched."""
         self._show()
         layout, results = self._results(variant)
         sites, spent = layout.site_of[rows], 0
-        shape, classes, uses = [each.requests for each in variant.pending], self.index.classes, self.index.usage.uses
+        shape, classes, uses = [claim.requests for claim in variant.pending], self.index.classes, self.index.usage.uses
         for number in dict.fromkeys(sites[results.codes[sites] == UNKNOWN].tolist()):
             site, steps = layout.sites[number], NODE_STEPS if spent < _CALL_STEPS else _FEW_STEPS
-            found = _solved(DeviceSearch(shape, classes, site, uses, steps), variant.pending, site)
-            spent += found.steps
-            if found.code != DeviceReason.SEARCH_LIMIT or steps == NODE_STEPS:
-                results.codes[number] = found.code
-                results.scores[number] = _rank(option for _, option in {(e.claim, e.option) for e in found.picks})
-            if found.code == DeviceReason.INVALID:
+            solution = _solved(DeviceSearch(shape, classes, site, uses, steps), variant.pending, site)
+            spent += solution.steps
+            if solution.code != DeviceReason.SEARCH_LIMIT or steps == NODE_STEPS:
+                results.codes[number] = solution.code
+                results.scores[number] = _rank(option for _, option in {(e.claim, e.option) for e in solution.picks})
+            if solution.code == DeviceReason.INVALID:
                 break
         codes = results.codes[sites]
         return np.where(codes == UNKNOWN, DeviceReason.SEARCH_LIMIT, codes).astype(np.uint8)
@@ -262,11 +266,11 @@ def _solved(search: DeviceSearch, claims: Sequence[Claim], site: Site) -> Device
         refusal = DeviceRefusal.invalid(claims[error.claim].title, str(error))
         return DeviceSolution(DeviceReason.INVALID, invalid=refusal)
     except SearchLimitError:
-        message = f"the search for {', '.join(each.title for each in claims)} gave up after {search.steps} steps"
+        message = f"the search for {', '.join(claim.title for claim in claims)} gave up after {search.steps} steps"
         return DeviceSolution(DeviceReason.SEARCH_LIMIT, message=message, steps=search.spent)
     if picks is not None:
         return DeviceSolution(0, picks, steps=search.spent)
-    if invalid := next((each for each in site.pools if each.problem not in ("", INCOMPLETE)), None):
+    if invalid := next((pool for pool in site.pools if pool.problem not in ("", INCOMPLETE)), None):
         return DeviceSolution(
             DeviceReason.BAD_POOL, message=f"resource pool {'/'.join(invalid.id)} is {invalid.problem}"
         )
@@ -274,4 +278,4 @@ def _solved(search: DeviceSearch, claims: Sequence[Claim], site: Site) -> Device
 
 
 def _rank(options: Iterable[Option]) -> int:
-    return sum(_MAX_OPTIONS - each.preference for each in options if "/" in each.name)
+    return sum(_MAX_OPTIONS - option.preference for option in options if "/" in option.name)

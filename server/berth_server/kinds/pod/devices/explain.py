@@ -88,19 +88,19 @@ def _unavailable(demand: Demand, row: int) -> str:
     variant = demand.variant(row)
     if variant.in_the_way is not None:
         return f"{variant.in_the_way.title} is left from an earlier attempt and has to be deleted"
-    claim, allocation = next(each for each in variant.allocated if not demand.available(*each)[row])
+    claim, allocation = next(pair for pair in variant.allocated if not demand.available(*pair)[row])
     if failure := failed_device(claim, allocation, demand.index):
         return failure
     if selected(allocation.node_selector, demand.view)[row]:
         return f"{claim.title} has a device that needs the Node feature {SKIPS_OPERATIONS}"
-    pools = ", ".join(dict.fromkeys("/".join(each.device_id[:2]) for each in allocation.results))
+    pools = ", ".join(dict.fromkeys("/".join(result.device_id[:2]) for result in allocation.results))
     return f"{claim.title} is allocated from pool {pools}, for other Nodes"
 
 
 def _supplies(claims: Sequence[Claim], site: Site, search: DeviceSearch) -> list[_Supply]:
     """Return the nearest option of each request."""
     return [
-        min((_supply(search, site, claim, option) for option in options), key=lambda each: each.distance[0])
+        min((_supply(search, site, claim, option) for option in options), key=lambda supply: supply.distance[0])
         for claim in claims
         for options in claim.requests.options
     ]
@@ -108,26 +108,26 @@ def _supplies(claims: Sequence[Claim], site: Site, search: DeviceSearch) -> list
 
 def _supply(search: DeviceSearch, site: Site, claim: Claim, option: Option) -> _Supply:
     any_of_class = option.without_selectors()
-    of_class = [each for each in site.devices if search.selects(any_of_class, each) is True]
-    matching = (each for each in of_class if not option.selectors or search.selects(option, each) is True)
-    return _Supply(claim, option, len(of_class), Counter(search.obstacle(option, each) for each in matching))
+    of_class = [device for device in site.devices if search.selects(any_of_class, device) is True]
+    matching = (device for device in of_class if not option.selectors or search.selects(option, device) is True)
+    return _Supply(claim, option, len(of_class), Counter(search.obstacle(option, device) for device in matching))
 
 
 def _distance(supplies: list[_Supply]) -> tuple[int, ...]:
-    return tuple(map(sum, zip(*(each.distance for each in supplies), strict=True)))
+    return tuple(map(sum, zip(*(supply.distance for supply in supplies), strict=True)))
 
 
 def _shortage(demand: Demand, row: int) -> str:
     ((claims, site, search),) = demand.searches([row])
     supplies = _supplies(claims, site, search)
-    worst = max(supplies, key=lambda each: each.distance[0])
+    worst = max(supplies, key=lambda supply: supply.distance[0])
     option, free = worst.option, worst.obstacles[""]
     wanted = _many(option.count, "device") if option.count else "all devices"
     text = f"{worst.claim.title}, request {option.name}: needs {wanted} of class {option.device_class}, free {free}"
     notes = [f"{count} {obstacle}" for obstacle, count in sorted(worst.obstacles.items()) if obstacle]
     if unmatched := worst.of_class - worst.obstacles.total():
         notes.append(f"{unmatched} not matching {_short(' && '.join(option.selectors))}")
-    notes += [f"pool {'/'.join(each.id)} is {each.problem}" for each in site.pools if each.problem]
+    notes += [f"pool {'/'.join(pool.id)} is {pool.problem}" for pool in site.pools if pool.problem]
     if not worst.distance[0]:
         notes.append(_together(supplies))
     return f"{text} ({'; '.join(notes)})" if notes else text
@@ -136,9 +136,11 @@ def _shortage(demand: Demand, row: int) -> str:
 def _together(supplies: list[_Supply]) -> str:
     """Name what keeps requests from being satisfied together when each has enough devices alone."""
     constraints = dict.fromkeys(
-        f"the same {each.match_attribute}" if each.match_attribute else f"a different {each.distinct_attribute}"
+        f"the same {constraint.match_attribute}"
+        if constraint.match_attribute
+        else f"a different {constraint.distinct_attribute}"
         for supply in supplies
-        for each in supply.claim.requests.spec.constraints or ()
+        for constraint in supply.claim.requests.spec.constraints or ()
     )
     if constraints:
         return f"too few have {' and '.join(constraints)}"

@@ -50,8 +50,10 @@ def lacking(view: View, resource: str) -> Mask:
 def backed(item: Item, view: View) -> dict[str, Class]:
     """Return the class of each requested resource that a class backs and that some Node lacks."""
     index = view.index(DeviceIndex)
-    found = ((name, index.backing(name)) for name in sorted({each.resource for each in needs_of(item).extended}))
-    return {name: owner for name, owner in found if owner is not None and lacking(view, name).any()}
+    backings = (
+        (name, index.backing(name)) for name in sorted({request.resource for request in needs_of(item).extended})
+    )
+    return {name: owner for name, owner in backings if owner is not None and lacking(view, name).any()}
 
 
 def unavailable(view: View) -> str:
@@ -66,10 +68,14 @@ def delegated(item: Item, view: View) -> Mapping[str, Class]:
     """Return the resources for which Berth allocates devices. NodeResourcesFit skips them where a Node lacks them."""
     if not needs_of(item).extended or not routing_of(item).allocates:
         return {}
-    found = backed(item, view)
-    if not found or unlisted(view) or unavailable(view):
+    backing = backed(item, view)
+    if not backing or unlisted(view) or unavailable(view):
         return {}
-    return {name: each for name, each in found.items() if not each.alpha and not first_limitation(each.selectors)}
+    return {
+        name: device_class
+        for name, device_class in backing.items()
+        if not device_class.alpha and not first_limitation(device_class.selectors)
+    }
 
 
 def variants(item: Item, view: View, classes: Mapping[str, Class]) -> Iterator[tuple[Mask, Claim | None, str]]:
@@ -94,7 +100,7 @@ def variants(item: Item, view: View, classes: Mapping[str, Class]) -> Iterator[t
 
 def existing(index: DeviceIndex, item: Item) -> Claim | None:
     """Return the claim that a scheduler has created for the Pod's extended resources, or None."""
-    own = (each for each in index.linked(item.uid) if each.stored.extended and each.stored.controller == item.uid)
+    own = (claim for claim in index.linked(item.uid) if claim.stored.extended and claim.stored.controller == item.uid)
     return next(own, None)
 
 
@@ -103,32 +109,32 @@ def _claim(asked: Sequence[ExtendedRequest], classes: Collection[tuple[str, str]
     requests: list[DeviceRequest] = []
     mappings: list[RequestMapping] = []
     for resource, owner in classes:
-        own = [each for each in asked if each.resource == resource]
-        lasting = [each for each in own if not each.exits]
-        uses = [(each, each) for each in lasting]
+        own = [request for request in asked if request.resource == resource]
+        lasting = [request for request in own if not request.exits]
+        uses = [(request, request) for request in lasting]
         # An init container borrows the devices of the containers that start after it. All init containers that need
         # more share one request for the largest difference.
-        borrowed = {each: _borrowed(each, lasting) for each in own if each.exits}
-        short = {each: each.count - sum(other.count for other in others) for each, others in borrowed.items()}
-        extra = [replace(each, count=count) for each, count in short.items() if count > 0]
-        largest = [max(extra, key=lambda each: each.count)] if extra else []
-        for each, others in borrowed.items():
-            uses += [(each, other) for other in (*others, *(largest if short[each] > 0 else ()))]
+        borrowed = {request: _borrowed(request, lasting) for request in own if request.exits}
+        short = {request: request.count - sum(other.count for other in others) for request, others in borrowed.items()}
+        extra = [replace(request, count=count) for request, count in short.items() if count > 0]
+        largest = [max(extra, key=lambda request: request.count)] if extra else []
+        for borrower, others in borrowed.items():
+            uses += [(borrower, other) for other in (*others, *(largest if short[borrower] > 0 else ()))]
         requests += [
-            DeviceRequest(_name(each), ExactRequest("", owner, allocation_mode="ExactCount", count=each.count))
-            for each in (*lasting, *largest)
+            DeviceRequest(_name(request), ExactRequest("", owner, allocation_mode="ExactCount", count=request.count))
+            for request in (*lasting, *largest)
         ]
         mappings += [RequestMapping(user.container, resource, _name(request)) for user, request in uses]
-    devices = DeviceClaim(sorted(requests, key=lambda each: each.name))
+    devices = DeviceClaim(sorted(requests, key=lambda request: request.name))
     return requests_of(devices), to_json(ExtendedClaim(devices, mappings))
 
 
 def _borrowed(init: ExtendedRequest, lasting: Sequence[ExtendedRequest]) -> list[ExtendedRequest]:
-    found: list[ExtendedRequest] = []
-    for each in lasting:
-        if each.position > init.position and sum(other.count for other in found) < init.count:
-            found.append(each)
-    return found
+    wanted: list[ExtendedRequest] = []
+    for request in lasting:
+        if request.position > init.position and sum(other.count for other in wanted) < init.count:
+            wanted.append(request)
+    return wanted
 
 
 def _name(request: ExtendedRequest) -> str:

@@ -107,19 +107,23 @@ class DeviceIndex:
         """Return the class that backs an extended resource. Of several, the newest wins, then the first by name."""
         if resource.startswith(_IMPLICIT):
             return self.classes.get(resource.removeprefix(_IMPLICIT))
-        found = [each for each in self.classes.values() if each.extended_resource == resource]
-        return max(sorted(found, key=lambda each: each.name), key=lambda each: each.created, default=None)
+        backers = [device_class for device_class in self.classes.values() if device_class.extended_resource == resource]
+        return max(
+            sorted(backers, key=lambda device_class: device_class.name),
+            key=lambda device_class: device_class.created,
+            default=None,
+        )
 
     def conflicts(self) -> dict[DeviceId, list[Claim]]:
         """Return the devices that one stored allocation has exclusively and another has too, with their claims."""
         self.usage.show({}, frozenset())
-        found: dict[DeviceId, list[Claim]] = {
+        users: dict[DeviceId, list[Claim]] = {
             device: [] for device, uses in self.usage.uses.items() if len(uses) > 1 and None in uses
         }
-        for _, claim in sorted(self.claims.items()) if found else ():
-            for device in found.keys() & {device for device, _ in uses_of(claim.allocation)}:
-                found[device].append(claim)
-        return {device: claims for device, claims in found.items() if len(claims) > 1}
+        for _, claim in sorted(self.claims.items()) if users else ():
+            for device in users.keys() & {device for device, _ in uses_of(claim.allocation)}:
+                users[device].append(claim)
+        return {device: claims for device, claims in users.items() if len(claims) > 1}
 
     def _add(self, related: Related) -> None:
         match related.kind:
@@ -175,4 +179,4 @@ class DeviceIndex:
 
 
 def _links(claim: Claim) -> set[str]:
-    return {claim.stored.controller, *(each.uid for each in claim.consumers)} - {""}
+    return {claim.stored.controller, *(consumer.uid for consumer in claim.consumers)} - {""}

@@ -52,7 +52,7 @@ class Capacity:
         if requested is None or requested == self.default:
             return self.default
         if self.values:
-            return next((each for each in self.values if each >= requested), None)
+            return next((value for value in self.values if value >= requested), None)
         rounded = max(requested, self.minimum)
         if self.step:
             rounded += (self.minimum - rounded) % self.step
@@ -85,7 +85,7 @@ class Properties:
 
     def only(self, names: frozenset[str]) -> "Properties":
         """Return the properties without the attributes and capacities whose full names are not in `names`."""
-        attributes = tuple(each for each in self.attributes if each[0] in names)
+        attributes = tuple(attribute for attribute in self.attributes if attribute[0] in names)
         return _properties(self.driver, self.shareable, attributes, tuple(e for e in self.capacity if e[0] in names))
 
     def values(self, name: str) -> frozenset[Hashable]:
@@ -229,11 +229,11 @@ def _list_items(device: Properties) -> int:
 
 def _validate(pool: DevicePool, sets: list[CounterSet]) -> None:
     for what, names in (
-        ("device", [each.id[2] for each in pool.devices()]),
-        ("counter set", [each.name for each in sets]),
+        ("device", [device.id[2] for device in pool.devices()]),
+        ("counter set", [counter_set.name for counter_set in sets]),
     ):
         if len(set(names)) < len(names):
-            raise ValueError(f"two of its {what}s are named {next(each for each in names if names.count(each) > 1)}")
+            raise ValueError(f"two of its {what}s are named {next(name for name in names if names.count(name) > 1)}")
     for device in pool.devices():
         for counter in device.counters.keys() - pool.counters.keys():
             raise ValueError(f"device {device.id[2]} consumes the unknown counter {'/'.join(counter)}")
@@ -244,10 +244,10 @@ def _device(
 ) -> Device:
     driver = owner.driver
     identity = (driver, owner.pool.name, spec.name)
-    values = {qualified(name, driver): _attribute(each) for name, each in (spec.attributes or {}).items()}
+    values = {qualified(name, driver): _attribute(value) for name, value in (spec.attributes or {}).items()}
     attributes = tuple((name, type(items_of(value)[0]), value) for name, value in values.items() if value is not None)
-    capacity = {qualified(name, driver): _capacity(name, each) for name, each in (spec.capacity or {}).items()}
-    totals = tuple((name, each.total) for name, each in capacity.items())
+    capacity = {qualified(name, driver): _capacity(name, value) for name, value in (spec.capacity or {}).items()}
+    totals = tuple((name, amount.total) for name, amount in capacity.items())
     taints = (*(spec.taints or ()), *rule_taints(rules, identity))
     consumed = spec.consumes_counters or []
     unsupported = (
@@ -262,7 +262,7 @@ def _device(
         _properties(driver, bool(spec.allow_multiple_allocations), attributes, totals),
         capacity,
         counters_of(consumed),
-        tuple(each for each in taints if each.effect in _BLOCKING),
+        tuple(taint for taint in taints if taint.effect in _BLOCKING),
         unsupported,
         tuple(owner.skip_node_operations or ()),
     )
@@ -298,15 +298,15 @@ def _capacity(name: str, raw: Value) -> Capacity:
 def counters_of(sets: Iterable[CounterSet]) -> Counters:
     """Parse counter sets, or a device's use of them. Raises ValueError."""
     return {
-        (each.name or each.counter_set, name): amount_of(counter.value)
-        for each in sets
-        for name, counter in (each.counters or {}).items()
+        (counter_set.name or counter_set.counter_set, name): amount_of(counter.value)
+        for counter_set in sets
+        for name, counter in (counter_set.counters or {}).items()
     }
 
 
 def _is_alpha(counters: CounterSet) -> bool:
     values = (counters.counters or {}).values()
-    return bool(counters.alpha_groups) or any(each.alpha_policy or each.alpha_source for each in values)
+    return bool(counters.alpha_groups) or any(value.alpha_policy or value.alpha_source for value in values)
 
 
 def _selects(rule: RuleSpec, device: DeviceId) -> bool:

@@ -93,20 +93,20 @@ class Layout:
 
     def results(self, shape: Shape) -> SiteResults:
         """Return the cached results of a shape. The caller fills in those that it needs."""
-        found = self._results.pop(shape, None)
-        if found is None:
-            found = SiteResults.unknown(len(self.sites))
+        cached = self._results.pop(shape, None)
+        if cached is None:
+            cached = SiteResults.unknown(len(self.sites))
             if len(self._results) >= _MAX_SHAPES:
                 del self._results[next(iter(self._results))]
-        self._results[shape] = found
-        return found
+        self._results[shape] = cached
+        return cached
 
     def outdate(self, pool: PoolId) -> None:
         """Forget the results of the Sites that reach a pool."""
         if numbers := self._reaching.get(pool):
-            for each in self._results.values():
-                each.codes[numbers] = UNKNOWN
-                each.warmth[numbers] &= ALL_DEVICES  # other devices are the first free ones now
+            for results in self._results.values():
+                results.codes[numbers] = UNKNOWN
+                results.warmth[numbers] &= ALL_DEVICES  # other devices are the first free ones now
 
     def outdate_all(self) -> None:
         """Forget all results."""
@@ -144,5 +144,5 @@ def _site(key: _SiteKey) -> Site:
     devices: dict[DevicePool, list[Device]] = {pool: [] for pool, _ in parts}
     for pool, part in parts:
         devices[pool] += pool.parts[part][1]
-    pools = sorted(devices, key=lambda pool: (any(each.spec.binding_conditions for each in devices[pool]), pool.id))
+    pools = sorted(devices, key=lambda pool: (any(device.spec.binding_conditions for device in devices[pool]), pool.id))
     return Site(tuple(pools), tuple(device for pool in pools for device in devices[pool]), skips_operations)

@@ -27,7 +27,7 @@ class PodClaim:
     def is_reserved(self, item: Item) -> bool:
         """Whether the claim lists the Pod, or the group that it is meant for, as a consumer."""
         uids = (item.uid,) if self.group is None else (item.uid, self.group.uid)
-        return any(each.uid in uids for each in self.claim.consumers)
+        return any(consumer.uid in uids for consumer in self.claim.consumers)
 
 
 def group_of(item: Item, view: View) -> Group | None:
@@ -43,7 +43,7 @@ def is_hypothetical(item: Item) -> bool:
 def pod_claims(item: Item, view: View) -> list[PodClaim] | DeviceRefusal:
     """Return the Pod's claims in the order of its spec, or why the Pod cannot use one of them."""
     index, group = view.index(DeviceIndex), group_of(item, view)
-    found: dict[ClaimKey, PodClaim] = {}
+    by_key: dict[ClaimKey, PodClaim] = {}
     for entry in needs_of(item).resource_claims:
         sharing = group if group is not None and entry in group.claims else None
         claim = _named(index, item, entry.claim) if entry.claim else _from_template(index, item, entry, sharing, view)
@@ -51,12 +51,12 @@ def pod_claims(item: Item, view: View) -> list[PodClaim] | DeviceRefusal:
             return claim
         if claim is None:
             continue
-        one = found.setdefault(claim.key, PodClaim(claim, sharing))
+        one = by_key.setdefault(claim.key, PodClaim(claim, sharing))
         if len(claim.consumers) >= MAX_CONSUMERS and not one.is_reserved(item):
             return DeviceRefusal(
                 DeviceReason.FULL, f"{claim.title} already has {MAX_CONSUMERS} consumers, which is the limit"
             )
-    return list(found.values())
+    return list(by_key.values())
 
 
 def released_claims(view: View) -> frozenset[ClaimKey]:
@@ -126,8 +126,8 @@ def _imagined(
     if group is None:
         return replace(claim, name=unused_name(item, entry.name, view.assumed(DYNAMIC_RESOURCES)))
     made = (
-        each
-        for each in index.linked(group.uid)
-        if (each.stored.controller, each.stored.entry) == (group.uid, entry.name)
+        claim
+        for claim in index.linked(group.uid)
+        if (claim.stored.controller, claim.stored.entry) == (group.uid, entry.name)
     )
     return next(made, replace(claim, name=f"{OF_GROUP}{group.name}/{entry.name}"))

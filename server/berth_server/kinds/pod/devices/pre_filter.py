@@ -22,12 +22,12 @@ def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand 
     own = pod_claims(item, view) if needs_of(item).resource_claims and not unlisted(view) else []
     if isinstance(own, DeviceRefusal):
         return Demand(item, view, {}, own)
-    skipped = unevaluable(index, (each.claim for each in own))
-    claims = [each.claim for each in own if each.claim not in skipped]
+    skipped = unevaluable(index, (pod_claim.claim for pod_claim in own))
+    claims = [pod_claim.claim for pod_claim in own if pod_claim.claim not in skipped]
     has_leftovers = routing.allocates and (routing.extended_claim or extended.existing(index, item))
     if not claims and not classes and not has_leftovers:
         return None
-    demand = Demand(item, view, _held(item, view, {each.key for each in claims}) if assumed is None else assumed)
+    demand = Demand(item, view, _held(item, view, {claim.key for claim in claims}) if assumed is None else assumed)
     for rows, extra, spec in extended.variants(item, view, classes) if classes else [(None, None, "")]:
         demand.add(rows, claims, extra, spec)
     return demand

@@ -29,10 +29,10 @@ class Version(NamedTuple):
 def parse_version(text: str, *, normalize: bool = False) -> Version:
     """Parse a version, or raise ValueError. `normalize` accepts a leading v, leading zeros and missing numbers."""
     if normalize and (loose := _LOOSE.fullmatch(text)):
-        text = ".".join((each or "").lstrip("0") or "0" for each in loose.groups()[:3]) + (loose[4] or "")
-    found = _VERSION.fullmatch(text)
-    if found is None:
+        text = ".".join((number or "").lstrip("0") or "0" for number in loose.groups()[:3]) + (loose[4] or "")
+    match = _VERSION.fullmatch(text)
+    if match is None:
         raise ValueError(f"{text!r} is not a semantic version, such as 1.2.3")
-    parts = found[4].split(".") if found[4] else ()
-    prerelease = tuple((False, int(each), "") if each.isdigit() else (True, 0, each) for each in parts)
-    return Version(int(found[1]), int(found[2]), int(found[3]), not prerelease, prerelease)
+    parts = match[4].split(".") if match[4] else ()
+    prerelease = tuple((False, int(part), "") if part.isdigit() else (True, 0, part) for part in parts)
+    return Version(int(match[1]), int(match[2]), int(match[3]), not prerelease, prerelease)

@@ -191,7 +191,7 @@ def _stored_claim(claim: ResourceClaim) -> StoredClaim:
     return StoredClaim(
         claim.spec.devices.current(translate=claim.may_be_v1beta1),
         claim.status or DeviceClaimStatus(),
-        next((each.uid for each in metadata.owner_references or () if each.controller), ""),
+        next((reference.uid for reference in metadata.owner_references or () if reference.controller), ""),
         metadata.finalizers,
         metadata.deletion_timestamp is not None,
         (metadata.annotations or {}).get(EXTENDED_ANNOTATION) == "true",
@@ -202,10 +202,10 @@ def _stored_claim(claim: ResourceClaim) -> StoredClaim:
 def replica_slices(node: str, name: str, related: Iterable[Related]) -> Iterator[Related]:
     """Yield copies of a Node's own ResourceSlices for the new Node `name`, in pools of their own."""
     mark = f'"nodeName":{to_json(node)}'
-    for each in related:
-        if each.kind == ResourceSlice.kind and mark in each.value.json:
-            spec = slice_of(each)
+    for thing in related:
+        if thing.kind == ResourceSlice.kind and mark in thing.value.json:
+            spec = slice_of(thing)
             if spec.node_name == node:
                 pool = replace(spec.pool, name=name if spec.pool.name == node else f"{name}/{spec.pool.name}")
                 value = DeviceObject(to_json(replace(spec, node_name=name, pool=pool)))
-                yield Related(NODES, each.kind, "", f"{name}/{each.name}", "", 0, value)
+                yield Related(NODES, thing.kind, "", f"{name}/{thing.name}", "", 0, value)

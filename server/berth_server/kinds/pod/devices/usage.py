@@ -49,7 +49,7 @@ class Usage:
     def show(self, assumed: Mapping[ClaimKey, Assumption], released: AbstractSet[ClaimKey]) -> None:
         """Count these assumptions, and ignore the stored allocations of the `released` claims."""
         before = self._assumed
-        changed = [key for key, each in assumed.items() if before.get(key) is not each]
+        changed = [key for key, assumption in assumed.items() if before.get(key) is not assumption]
         if changed or len(before) != len(assumed):
             changed += before.keys() - assumed.keys()
             self._assumed = dict(assumed)
@@ -104,5 +104,5 @@ def _share(result: AllocatedDevice) -> Share | None:
     if result.share_id is not None:
         with suppress(ValueError):
             consumed = result.consumed_capacity or {}
-            return {qualified(name, result.driver): amount_of(each) for name, each in consumed.items()}
+            return {qualified(name, result.driver): amount_of(amount) for name, amount in consumed.items()}
     return None

@@ -33,7 +33,7 @@ def warm_up(item: Item, current_view: Callable[[], View]) -> Iterator[None]:
     own = pod_claims(item, view) if needs_of(item).resource_claims else []
     if isinstance(own, DeviceRefusal):
         return
-    claims = [each.claim for each in own if each.claim.allocation is None]
+    claims = [pod_claim.claim for pod_claim in own if pod_claim.claim.allocation is None]
     backed = extended.delegated(item, view)
     extras = [extra for _, extra, _ in extended.variants(item, view, backed)] if backed else [None]
     for extra in extras:
@@ -62,8 +62,8 @@ def _of_claims(claims: Sequence[Claim], current_view: Callable[[], View]) -> Ite
         return
 
     # Without constraints, the search stops on a Node once each request has found this many free devices.
-    is_greedy = all(option.count for option in options) and not any(each.spec.constraints for each in shape)
-    enough = sum(options[0].count for each in shape for options in each.options) if is_greedy else inf
+    is_greedy = all(option.count for option in options) and not any(requests.spec.constraints for requests in shape)
+    enough = sum(options[0].count for requests in shape for options in requests.options) if is_greedy else inf
     for number in cold:
         site = sites[number]
         search = DeviceSearch(shape, classes, site, index.usage.uses, steps=0)

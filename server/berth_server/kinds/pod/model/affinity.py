@@ -151,9 +151,9 @@ def _term(raw: Any, path: str, owner: TermOwner, faults: Faults) -> Term | None:
         names = (owner.namespace,)
     # The API server merges these keys into the selector when it creates the Pod.
     # Merging them again would be wrong once the Pod's labels have changed.
-    merged = {(each.key, each.operator) for each in selector.requirements or ()}
-    kept = tuple(each for each in kept if (each, Operator.IN) not in merged)
-    left_out = tuple(each for each in left_out if (each, Operator.NOT_IN) not in merged)
+    merged = {(requirement.key, requirement.operator) for requirement in selector.requirements or ()}
+    kept = tuple(key for key in kept if (key, Operator.IN) not in merged)
+    left_out = tuple(key for key in left_out if (key, Operator.NOT_IN) not in merged)
     selector = _narrowed(selector, kept, Operator.IN, owner)
     return Term(_narrowed(selector, left_out, Operator.NOT_IN, owner), key, frozenset(names), others)
 
@@ -166,7 +166,11 @@ def _narrowed(selector: Selector, keys: tuple[str, ...], operator: Operator, own
     if not own:
         return selector
     every = {*selector.requirements, *own}
-    return Selector(tuple(sorted(every, key=lambda each: (each.key, each.operator, sorted(each.values)))))
+    return Selector(
+        tuple(
+            sorted(every, key=lambda requirement: (requirement.key, requirement.operator, sorted(requirement.values)))
+        )
+    )
 
 
 # --- topology spread -------------------------------------------------------------------------------------------------
@@ -178,14 +182,14 @@ def parse_spreads(
     """Parse `spec.topologySpreadConstraints` into the DoNotSchedule and the ScheduleAnyway constraints."""
     hard, soft = [], []
     for entry, where in _listed(raw, path, faults):
-        found = _spread(mapping(entry, where, faults), where, owner, faults)
-        if found is None:
+        spread = _spread(mapping(entry, where, faults), where, owner, faults)
+        if spread is None:
             continue
         match entry.get("whenUnsatisfiable"):
             case "DoNotSchedule":
-                hard.append(found)
+                hard.append(spread)
             case "ScheduleAnyway":
-                soft.append(found)
+                soft.append(spread)
             case other:
                 faults.unsupported(f"{where}.whenUnsatisfiable", other)
     return tuple(hard), tuple(soft)
@@ -261,4 +265,4 @@ def _listed(raw: Any, path: str, faults: Faults) -> list[tuple[Any, str]]:
     if len(raw) > _MAX_TERMS:
         faults.unsupported(path, f"{len(raw)} entries, more than {_MAX_TERMS}")
         return []
-    return [(each, f"{path}[{index}]") for index, each in enumerate(raw)]
+    return [(entry, f"{path}[{index}]") for index, entry in enumerate(raw)]

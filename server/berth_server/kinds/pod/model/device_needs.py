@@ -32,25 +32,25 @@ def claim_entries(raw: Any, reason: str, faults: Faults) -> tuple[ClaimEntry, ..
     if not isinstance(raw, list | None):
         faults.unsupported(path, raw)
         return ()
-    found = []
+    entries = []
     for index, one in enumerate(raw or ()):
         entry = ClaimEntry.of(dict(mapping(one, f"{path}[{index}]", faults)))
         if entry is None:
             problem = "set name, and either resourceClaimName or resourceClaimTemplateName"
             faults.invalid(reason, f"{path}[{index}]", problem)
         else:
-            found.append(entry)
-    return tuple(found)
+            entries.append(entry)
+    return tuple(entries)
 
 
 def extended_requests(spec: PodSpec) -> tuple[ExtendedRequest, ...]:
     """Return the containers' requests for extended resources. Malformed amounts are reported elsewhere."""
     init = spec.init_containers or ()
-    found = []
+    entries = []
     for position, container in enumerate((*init, *(spec.containers or ()))):
         exits = position < len(init) and container.restart_policy != "Always"
         name = container.name if isinstance(container.name, str) else ""
         for rank, (resource, amount) in enumerate(sorted(requests_of(container.resources, "", Faults()).items())):
             if amount and "/" in resource:
-                found.append(ExtendedRequest(resource, ceil(amount), name, position, rank, exits))
-    return tuple(found)
+                entries.append(ExtendedRequest(resource, ceil(amount), name, position, rank, exits))
+    return tuple(entries)

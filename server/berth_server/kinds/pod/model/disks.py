@@ -40,7 +40,7 @@ _MIGRATIONS: Final = {
     ),
     "portworx_volume": Migration("kubernetes.io/portworx-volume", "pxd.portworx.com", "volumeID"),
 }
-DRIVER_OF_PLUGIN: Final = {each.plugin: each.driver for each in _MIGRATIONS.values()}
+DRIVER_OF_PLUGIN: Final = {migration.plugin: migration.driver for migration in _MIGRATIONS.values()}
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,8 +68,8 @@ class InlineDisk:
 
 def inline_disks(volumes: Sequence[Volume]) -> tuple[InlineDisk, ...]:
     """Return the distinct disks that the volumes of a Pod name."""
-    found = (_inline(source, raw) for volume in volumes for source, raw in _sources(volume, INLINE_DISKS))
-    return tuple(dict.fromkeys(found))
+    disks = (_inline(source, raw) for volume in volumes for source, raw in _sources(volume, INLINE_DISKS))
+    return tuple(dict.fromkeys(disks))
 
 
 def migrated(spec: PersistentVolumeSpec, labels: Mapping[str, str]) -> tuple[Migration, str] | None:
@@ -85,7 +85,7 @@ def translated_affinity(
     """Return a volume's node affinity with the driver's zone key. Without a zone in it, the zone label supplies one."""
     if not zone_key or terms == ():
         return terms
-    keys = {each.key for term in terms or () for each in term.requirements}
+    keys = {requirement.key for term in terms or () for requirement in term.requirements}
     zone = next((key for among in (keys, labels) for key in (ZONE, BETA_ZONE) if key in among), ZONE)
     renamed = {zone: zone_key, BETA_REGION: REGION} if zone == BETA_ZONE else {zone: zone_key}
     added: tuple[NodeRequirement, ...] = ()
@@ -94,7 +94,15 @@ def translated_affinity(
     if terms is None:
         return (NodeTerm(added),) if added else None
     return tuple(
-        NodeTerm((*(replace(each, key=renamed.get(each.key, each.key)) for each in term.requirements), *added))
+        NodeTerm(
+            (
+                *(
+                    replace(requirement, key=renamed.get(requirement.key, requirement.key))
+                    for requirement in term.requirements
+                ),
+                *added,
+            )
+        )
         for term in terms
     )
 
@@ -117,7 +125,9 @@ def _inline(source: str, raw: Mapping[str, Any]) -> InlineDisk:
         source,
         identity,
         raw.get("readOnly") is True,
-        frozenset(each for each in monitors if isinstance(each, str)) if isinstance(monitors, list) else frozenset(),
+        frozenset(monitor for monitor in monitors if isinstance(monitor, str))
+        if isinstance(monitors, list)
+        else frozenset(),
         migration.driver if migration else "",
         _handle(source, raw, "") if migration else "",
     )

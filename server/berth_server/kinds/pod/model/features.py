@@ -22,7 +22,7 @@ def _containers(spec: PodSpec) -> tuple[Container, ...]:
 
 
 def _contexts(spec: PodSpec) -> Iterator[SecurityContext]:
-    return (each.security_context for each in _containers(spec) if each.security_context is not None)
+    return (container.security_context for container in _containers(spec) if container.security_context is not None)
 
 
 def _field(raw: Any, name: str) -> Any:
@@ -30,22 +30,34 @@ def _field(raw: Any, name: str) -> Any:
 
 
 def _restarts_all(spec: PodSpec) -> bool:
-    rules = (each.restart_policy_rules for each in _containers(spec) if isinstance(each.restart_policy_rules, list))
+    rules = (
+        container.restart_policy_rules
+        for container in _containers(spec)
+        if isinstance(container.restart_policy_rules, list)
+    )
     return any(_field(rule, "action") == "RestartAllContainers" for some in rules for rule in some)
 
 
 def _has_oci_profile(spec: PodSpec) -> bool:
     contexts = (spec.security_context, *_contexts(spec))
-    return any(each is not None and _field(each.seccomp_profile, "type") == "OCI" for each in contexts)
+    return any(context is not None and _field(context.seccomp_profile, "type") == "OCI" for context in contexts)
 
 
 def _has_ml_dsa_key(spec: PodSpec) -> bool:
-    return any(_field(each, "keyType") in _ML_DSA_KEYS for volume in spec.volumes or () for each in volume.certificates)
+    return any(
+        _field(certificate, "keyType") in _ML_DSA_KEYS
+        for volume in spec.volumes or ()
+        for certificate in volume.certificates
+    )
 
 
 FEATURES: Final[Mapping[str, Callable[[PodSpec], bool]]] = {
-    "CgroupNamespacesSupport": lambda spec: any(each.host_cgroup_namespace is not None for each in _containers(spec)),
-    "CgroupOptions": lambda spec: any(_field(each.cgroup_options, "mountMode") is not None for each in _contexts(spec)),
+    "CgroupNamespacesSupport": lambda spec: any(
+        container.host_cgroup_namespace is not None for container in _containers(spec)
+    ),
+    "CgroupOptions": lambda spec: any(
+        _field(context.cgroup_options, "mountMode") is not None for context in _contexts(spec)
+    ),
     "NetworkIsolatedPods": lambda spec: bool(spec.pod_network == "Isolated"),
     "PerPodPIDLimit": lambda spec: _field(_field(spec.resources, "limits"), "pids") is not None,
     "PodCertificateMLDSA": _has_ml_dsa_key,
@@ -53,7 +65,7 @@ FEATURES: Final[Mapping[str, Callable[[PodSpec], bool]]] = {
     "SecurityProfileOCI": _has_oci_profile,
     "UserNamespacesHostNetworkSupport": lambda spec: spec.host_network is True and spec.host_users is False,
     "VolumeBindMountOptions": lambda spec: any(
-        mount.bind_mount_options for each in _containers(spec) for mount in each.volume_mounts or ()
+        mount.bind_mount_options for container in _containers(spec) for mount in container.volume_mounts or ()
     ),
 }
 """For each feature, whether a Pod needs it."""

@@ -50,10 +50,10 @@ class NodeRequirement:
             case NodeOperator.DOES_NOT_EXIST:
                 return value is None
             case _:
-                found, bound = integer(value), integer(self.values[0])
-                if found is None or bound is None:
+                number, bound = integer(value), integer(self.values[0])
+                if number is None or bound is None:
                     return False
-                return found > bound if self.operator is NodeOperator.GT else found < bound
+                return number > bound if self.operator is NodeOperator.GT else number < bound
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,14 +109,16 @@ def compile_term(raw: Any, path: str, faults: Faults) -> NodeTerm:
     names = [_name(one, f"{path}.matchFields[{index}]", faults) for index, one in enumerate(fields)]
     if None in requirements or None in names:
         return NodeTerm()
-    return NodeTerm(tuple(each for each in requirements if each), tuple(each for each in names if each))
+    return NodeTerm(
+        tuple(requirement for requirement in requirements if requirement), tuple(name for name in names if name)
+    )
 
 
 def _requirement(raw: Any, path: str, faults: Faults) -> NodeRequirement | None:
-    found = _parts(raw, path, faults)
-    if found is None:
+    parts = _parts(raw, path, faults)
+    if parts is None:
         return None
-    key, name, values = found
+    key, name, values = parts
     operator = _OPERATORS.get(name) if isinstance(name, str) else None
     if operator is None:
         faults.unsupported(f"{path}.operator", name)
@@ -138,10 +140,10 @@ def _problem(operator: NodeOperator, values: tuple[str, ...]) -> str:
 
 
 def _name(raw: Any, path: str, faults: Faults) -> tuple[str, bool] | None:
-    found = _parts(raw, path, faults)
-    if found is None:
+    parts = _parts(raw, path, faults)
+    if parts is None:
         return None
-    key, operator, values = found
+    key, operator, values = parts
     if key != _NAME_FIELD:
         faults.unsupported(f"{path}.key", key)
     elif operator not in (NodeOperator.IN, NodeOperator.NOT_IN):

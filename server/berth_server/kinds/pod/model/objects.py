@@ -80,7 +80,7 @@ class Volume(msgspec.Struct, frozen=True, rename="camel"):
     def certificates(self) -> list[Any]:
         """The podCertificate sources of a projected volume."""
         sources = self.projected.sources if self.projected is not None else None
-        return [each.pod_certificate for each in sources or () if each.pod_certificate is not None]
+        return [source.pod_certificate for source in sources or () if source.pod_certificate is not None]
 
     @property
     def bears(self) -> bool:
@@ -180,9 +180,11 @@ class PodStatus(resources.BasePodStatus, frozen=True, rename="camel"):
         Without the other fields, the statuses of Pods from one template compare equal.
         """
         resizing = [
-            PodCondition(each.type, reason=each.reason) for each in self.conditions or () if each.type == RESIZE_PENDING
+            PodCondition(condition.type, reason=condition.reason)
+            for condition in self.conditions or ()
+            if condition.type == RESIZE_PENDING
         ]
-        found = PodStatus(
+        status = PodStatus(
             conditions=resizing or None,
             container_statuses=self.container_statuses,
             init_container_statuses=self.init_container_statuses,
@@ -190,7 +192,7 @@ class PodStatus(resources.BasePodStatus, frozen=True, rename="camel"):
             allocated_resources=self.allocated_resources,
             extra_node_allocatable_resources=self.extra_node_allocatable_resources,
         )
-        return None if found == _NO_RESOURCES else found
+        return None if status == _NO_RESOURCES else status
 
 
 RESIZE_PENDING: Final = "PodResizePending"
@@ -212,7 +214,7 @@ class Pod(resources.BasePod, frozen=True, rename="camel"):
 
 def pod_scheduled(status: PodStatus) -> PodCondition | None:
     """Return the PodScheduled condition, which is the only one that Berth writes."""
-    return next((each for each in status.conditions or () if each.type == "PodScheduled"), None)
+    return next((condition for condition in status.conditions or () if condition.type == "PodScheduled"), None)
 
 
 class NodeSpec(msgspec.Struct, frozen=True, rename="camel"):

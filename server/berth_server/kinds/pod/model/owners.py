@@ -21,9 +21,9 @@ _READ: Final = ("pod-template-hash", *_LABELS)
 
 def owners_of(metadata: PodMeta) -> tuple[str, ...]:
     """Return the `Kind/name` of the workloads that a Pod belongs to, top first."""
-    for each in metadata.owner_references or ():
-        if each.controller:
-            return _owners(each.kind, each.name, *map((metadata.labels or {}).get, _READ))
+    for reference in metadata.owner_references or ():
+        if reference.controller:
+            return _owners(reference.kind, reference.name, *map((metadata.labels or {}).get, _READ))
     return ()
 
 

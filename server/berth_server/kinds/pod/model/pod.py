@@ -183,7 +183,7 @@ def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, scheduler
         return routing
     return replace(
         routing,
-        made_claims=tuple((each.name, each.resource_claim_name or "") for each in made or ()),
+        made_claims=tuple((entry.name, entry.resource_claim_name or "") for entry in made or ()),
         extended_claim="" if extended is None else extended.resource_claim_name or "",
     )
 

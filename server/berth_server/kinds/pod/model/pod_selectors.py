@@ -132,8 +132,8 @@ def controller_of(owner: OwnerReference | None) -> Controller | None:
 
 
 def _compiled(raw: Any) -> Selector | None:
-    found = compile_selector(raw, "", Faults())
-    return found if found is not None and found.requirements else None
+    selector = compile_selector(raw, "", Faults())
+    return selector if selector is not None and selector.requirements else None
 
 
 def _followed(struct: type[Selecting], group: str = "") -> Followed:

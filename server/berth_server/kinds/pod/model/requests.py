@@ -83,7 +83,7 @@ def amounts(raw: Any, path: str, faults: Faults) -> Amounts:
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)
         return {}
-    found: Amounts = {}
+    total: Amounts = {}
     for name, value in raw.items():
         amount = _amount(name, value)
         if amount is None:
@@ -93,8 +93,8 @@ def amounts(raw: Any, path: str, faults: Faults) -> Amounts:
         elif amount < 0:
             faults.invalid(INVALID_RESOURCES, f"{path}.{name}", f"{shown(value)} is negative; write 0 or more")
         else:
-            found[name] = amount
-    return found
+            total[name] = amount
+    return total
 
 
 class _ContainerAmounts(NamedTuple):
@@ -227,8 +227,8 @@ def added(one: Amounts, other: Mapping[str, Amount]) -> Amounts:
 def largest(*lists: Mapping[str, Amount]) -> Amounts:
     """Return the largest amount of each resource."""
     result: Amounts = {}
-    for each in lists:
-        for name, amount in each.items():
+    for amounts_of in lists:
+        for name, amount in amounts_of.items():
             if name not in result or amount > result[name]:
                 result[name] = amount
     return result
@@ -255,25 +255,25 @@ def requests_of(resources: Any, path: str, faults: Faults) -> Amounts:
         faults.unsupported(path, resources)
         return {}
     limits = resources.get("limits")
-    found = amounts(resources.get("requests"), f"{path}.requests", faults)
+    requested = amounts(resources.get("requests"), f"{path}.requests", faults)
     # The API server defaults a missing request to the limit. Do the same for manifests that were never submitted.
     if isinstance(limits, dict):
-        return {**amounts(limits, f"{path}.limits", faults), **found}
-    return found
+        return {**amounts(limits, f"{path}.limits", faults), **requested}
+    return requested
 
 
 def _amount(name: str, value: Any) -> Amount | None:
     if isinstance(value, bool) or not isinstance(value, str | int | float):
         return None
-    found = parse_quantity(value if isinstance(value, str) else repr(value))
-    if found is None or name != CPU:
-        return found
-    milli = found * MILLI
+    parsed = parse_quantity(value if isinstance(value, str) else repr(value))
+    if parsed is None or name != CPU:
+        return parsed
+    milli = parsed * MILLI
     return milli if milli.denominator > 1 else milli.numerator
 
 
-def _bounded(name: str, found: Mapping[str, Amount]) -> int:
-    return min(ceil(found.get(name, 0)), MAX_UNITS)
+def _bounded(name: str, requested: Mapping[str, Amount]) -> int:
+    return min(ceil(requested.get(name, 0)), MAX_UNITS)
 
 
 def _is_pod_level(name: str) -> bool:
@@ -281,5 +281,5 @@ def _is_pod_level(name: str) -> bool:
 
 
 def _is_infeasible(status: PodStatus) -> bool:
-    found = next((each for each in status.conditions or () if each.type == RESIZE_PENDING), None)
-    return found is not None and found.reason == INFEASIBLE
+    condition = next((entry for entry in status.conditions or () if entry.type == RESIZE_PENDING), None)
+    return condition is not None and condition.reason == INFEASIBLE

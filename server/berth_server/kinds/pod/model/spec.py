@@ -135,7 +135,9 @@ class PodNeeds:
     def terms(self) -> tuple[Hashable, ...]:
         """The affinity terms, host ports and volumes through which the Pod affects other Pods. See `Item.terms`."""
         terms = (*self.affinities.bearings, *self.host_ports, *self.claims, *self.disks)
-        return (*terms, *(NewClaim(each) for _, each in self.claim_templates)) if self.claim_templates else terms
+        return (
+            (*terms, *(NewClaim(template) for _, template in self.claim_templates)) if self.claim_templates else terms
+        )
 
 
 def needs_of(item: Item) -> PodNeeds:
@@ -220,9 +222,9 @@ def _parse(manifest: _Manifest) -> PodNeeds:
         images=_images(spec, containers),
         claims=_claims(manifest, volumes),
         claim_templates=tuple(
-            (str(each.name), msgspec.json.encode(each.persistent_volume_claim["template"]))
-            for each in volumes
-            if isinstance(each.persistent_volume_claim, dict) and "template" in each.persistent_volume_claim
+            (str(volume.name), msgspec.json.encode(volume.persistent_volume_claim["template"]))
+            for volume in volumes
+            if isinstance(volume.persistent_volume_claim, dict) and "template" in volume.persistent_volume_claim
         ),
         scheduler_name=spec.scheduler_name or DEFAULT_SCHEDULER,
         gates=_gates(spec.scheduling_gates, faults),
@@ -234,7 +236,7 @@ def _parse(manifest: _Manifest) -> PodNeeds:
         caveats=_caveats(spec),
         controller=controller_of(manifest.controller),
         features=required_features(spec),
-        ephemeral=_claims(manifest, [each for each in volumes if each.ephemeral is not None]),
+        ephemeral=_claims(manifest, [volume for volume in volumes if volume.ephemeral is not None]),
         disks=inline_disks(volumes),
     )
 
@@ -246,12 +248,12 @@ def image_name(name: str) -> str:
 
 def _node_selector(raw: Any, faults: Faults) -> tuple[tuple[str, str], ...]:
     path = "spec.nodeSelector"
-    found = mapping(raw, path, faults)
-    for key, value in found.items():
+    fields = mapping(raw, path, faults)
+    for key, value in fields.items():
         if not isinstance(value, str):
             faults.unsupported(f"{path}.{key}", value)
             return ()
-    return tuple(sorted(found.items()))
+    return tuple(sorted(fields.items()))
 
 
 def preferred_nodes(affinity: Mapping[str, Any], path: str, faults: Faults) -> tuple[tuple[int, NodeTerm], ...]:
@@ -263,15 +265,15 @@ def preferred_nodes(affinity: Mapping[str, Any], path: str, faults: Faults) -> t
     if not isinstance(raw, list):
         faults.unsupported(f"{path}.{name}", raw)
         return ()
-    found = []
+    entries = []
     for index, one in enumerate(raw):
         where = f"{path}.{name}[{index}]"
         entry = mapping(one, where, faults)
         weight = parse_weight(entry.get("weight"), f"{where}.weight", faults)
         term = compile_term(entry.get("preference"), f"{where}.preference", faults)
         if weight is not None:
-            found.append((weight, term))
-    return tuple(found)
+            entries.append((weight, term))
+    return tuple(entries)
 
 
 def _host_ports(spec: PodSpec, faults: Faults) -> tuple[HostPort, ...]:
@@ -284,15 +286,15 @@ def _host_ports(spec: PodSpec, faults: Faults) -> tuple[HostPort, ...]:
             if one.restart_policy == "Always"
         ),
     ]
-    found: dict[HostPort, None] = {}
+    ports: dict[HostPort, None] = {}
     for container, path in sources:
         for index, raw in enumerate(container.ports if isinstance(container.ports, list) else ()):
             port = _host_port(mapping(raw, f"{path}.ports[{index}]", faults), f"{path}.ports[{index}]", faults)
             if port is not None:
-                found[port] = None
+                ports[port] = None
         if not isinstance(container.ports, list | None):
             faults.unsupported(f"{path}.ports", container.ports)
-    return tuple(found)
+    return tuple(ports)
 
 
 def _host_port(raw: Mapping[str, Any], path: str, faults: Faults) -> HostPort | None:
@@ -308,21 +310,21 @@ def _host_port(raw: Mapping[str, Any], path: str, faults: Faults) -> HostPort | 
 
 
 def _images(spec: PodSpec, containers: tuple[Container, ...]) -> tuple[str, ...]:
-    volumes = [each.image.get("reference") for each in spec.volumes or () if isinstance(each.image, dict)]
+    volumes = [volume.image.get("reference") for volume in spec.volumes or () if isinstance(volume.image, dict)]
     names = [container.image for container in containers] + volumes
     return tuple(image_name(name) if isinstance(name, str) else "" for name in names)
 
 
 def _claims(manifest: _Manifest, volumes: list[Volume]) -> tuple[ClaimUse, ...]:
-    found: dict[ClaimUse, None] = {}
+    uses: dict[ClaimUse, None] = {}
     for volume in volumes:
         claim = volume.persistent_volume_claim
         name = claim.get("claimName") if isinstance(claim, dict) else None
         if volume.ephemeral is not None:
             name = f"{manifest.name}-{volume.name}"
         if isinstance(name, str) and name:
-            found[ClaimUse(manifest.namespace, name)] = None
-    return tuple(found)
+            uses[ClaimUse(manifest.namespace, name)] = None
+    return tuple(uses)
 
 
 def _gates(raw: Any, faults: Faults) -> tuple[str, ...]:
@@ -338,7 +340,7 @@ def _gates(raw: Any, faults: Faults) -> tuple[str, ...]:
 
 def _caveats(spec: PodSpec) -> tuple[str, ...]:
     """Return the caveats that follow from the spec alone. The `caveats` module adds the others."""
-    found = []
+    entries = []
     # A claim without a name occurs in a manifest that has not been submitted yet.
     unmade = sum(
         isinstance(claim := volume.persistent_volume_claim, dict)
@@ -346,8 +348,8 @@ def _caveats(spec: PodSpec) -> tuple[str, ...]:
         for volume in spec.volumes or ()
     )
     if unmade:
-        found.append(f"{VOLUME_BINDING} ({_many(unmade, 'claim')} to be made)")
-    return tuple(found)
+        entries.append(f"{VOLUME_BINDING} ({_many(unmade, 'claim')} to be made)")
+    return tuple(entries)
 
 
 def _many(count: int, what: str) -> str:

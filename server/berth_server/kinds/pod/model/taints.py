@@ -111,10 +111,10 @@ class Toleration:
             return self.value == taint.value
         if self.operator == "Exists":
             return True
-        found, bound = (integer(each) if _DECIMAL.fullmatch(each) else None for each in (taint.value, self.value))
-        if found is None or bound is None:
+        number, bound = (integer(text) if _DECIMAL.fullmatch(text) else None for text in (taint.value, self.value))
+        if number is None or bound is None:
             return False
-        return found > bound if self.operator == "Gt" else found < bound
+        return number > bound if self.operator == "Gt" else number < bound
 
 
 UNSCHEDULABLE: Final = Taint("node.kubernetes.io/unschedulable", "", NO_SCHEDULE)
@@ -143,8 +143,8 @@ def parse_tolerations(raw: Any, faults: Faults) -> tuple[Toleration, ...]:
     if len(raw) > _MAX_TOLERATIONS:
         faults.invalid(INVALID_TOLERATION, path, f"{len(raw)} tolerations; the limit is {_MAX_TOLERATIONS}")
         return ()
-    found = [_toleration(one, f"{path}[{index}]", faults) for index, one in enumerate(raw)]
-    return tuple(each for each in found if each is not None)
+    tolerations = [_toleration(one, f"{path}[{index}]", faults) for index, one in enumerate(raw)]
+    return tuple(toleration for toleration in tolerations if toleration is not None)
 
 
 def parse_taints(raw: Any, faults: Faults) -> tuple[Taint, ...]:
@@ -155,7 +155,7 @@ def parse_taints(raw: Any, faults: Faults) -> tuple[Taint, ...]:
     if not isinstance(raw, list):
         faults.unsupported(path, raw)
         return ()
-    found = []
+    taints = []
     for index, one in enumerate(raw):
         texts = _texts(one, ("key", "value", "effect"), f"{path}[{index}]", faults)
         if texts is None:
@@ -164,8 +164,8 @@ def parse_taints(raw: Any, faults: Faults) -> tuple[Taint, ...]:
             faults.invalid(INVALID_TAINT, f"{path}[{index}]", "a taint needs a key and a known effect")
             continue
         added = one.get("timeAdded")
-        found.append(Taint(texts[0], texts[1], texts[2], added if isinstance(added, str) else ""))
-    return tuple(found)
+        taints.append(Taint(texts[0], texts[1], texts[2], added if isinstance(added, str) else ""))
+    return tuple(taints)
 
 
 def _toleration(raw: Any, path: str, faults: Faults) -> Toleration | None:

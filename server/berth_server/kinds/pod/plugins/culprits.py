@@ -32,10 +32,12 @@ def culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | N
             text = listed(_ports_in_use(needs.host_ports, view, row))
             text = text and f"host port {text} is in use"
         case "MissingTopologyLabel" if needs.spreads:  # otherwise a default constraint of the profile rejects it
-            keys = (each.topology_key for each in needs.spreads if not view.domains(each.topology_key).present[row])
+            keys = (
+                spread.topology_key for spread in needs.spreads if not view.domains(spread.topology_key).present[row]
+            )
             text = f"lacks the topology label {listed(keys)}"
         case "TopologySpread" if needs.spreads:
-            limits = (f"maxSkew {each.max_skew} over {each.topology_key}" for each in needs.spreads)
+            limits = (f"maxSkew {spread.max_skew} over {spread.topology_key}" for spread in needs.spreads)
             text = f"would exceed {listed(limits, ' or ')}"
         case "PodAffinity":
             text = f"needs {listed(map(_neighbour, needs.affinities.required), ' and ')}"
@@ -49,18 +51,18 @@ def _missing_labels(needs: PodNeeds, view: View, rows: Rows) -> tuple[int, str]:
     selector = [NodeTerm((NodeRequirement(key, NodeOperator.IN, (value,)),)) for key, value in needs.selector]
     best: tuple[int, list[tuple[NodeTerm, Mask]]] | None = None
     for alternative in [[]] if needs.nodes is None else filter(None, map(_conditions, needs.nodes)):
-        met = [(each, term_rows(view, each)) for each in (*selector, *alternative)]
+        met = [(requirement, term_rows(view, requirement)) for requirement in (*selector, *alternative)]
         row = int(rows[np.argmax(sum(mask[rows].astype(np.int64) for _, mask in met))])
-        unmet = [(each, mask) for each, mask in met if not mask[row]]
+        unmet = [(requirement, mask) for requirement, mask in met if not mask[row]]
         if best is None or len(unmet) < len(best[1]):
             best = row, unmet
     if best is None or not best[1]:
         return int(rows[0]), ""
     row, unmet = best
-    if nowhere := [each for each, mask in unmet if not mask.any()]:
+    if nowhere := [requirement for requirement, mask in unmet if not mask.any()]:
         others = _other_values(nowhere[0], view) if len(nowhere) == 1 else ""
         return -1, f"no Node has {listed(map(_text, nowhere), ' or ')}{others}"
-    return row, f"lacks {listed(_text(each) for each, _ in unmet)}"
+    return row, f"lacks {listed(_text(requirement) for requirement, _ in unmet)}"
 
 
 def term_text(term: NodeTerm) -> str:
@@ -70,7 +72,10 @@ def term_text(term: NodeTerm) -> str:
 
 def _conditions(term: NodeTerm) -> list[NodeTerm]:
     """Split a term into terms with one condition each."""
-    return [*(NodeTerm((each,)) for each in term.requirements), *(NodeTerm(names=(each,)) for each in term.names)]
+    return [
+        *(NodeTerm((requirement,)) for requirement in term.requirements),
+        *(NodeTerm(names=(name,)) for name in term.names),
+    ]
 
 
 def _text(condition: NodeTerm) -> str:

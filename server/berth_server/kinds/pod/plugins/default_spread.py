@@ -18,13 +18,13 @@ SYSTEM_DEFAULTS: Final = (Spread(HOSTNAME, 3, EVERYTHING), Spread("topology.kube
 
 def default_selector(item: Item, view: View) -> Selector | None:
     """Return the conjunction of the selectors of the Pod's Services and controller, or None if there are none."""
-    found = view.selecting(ServiceResource.kind, item.namespace, item.labels)
+    selecting = view.selecting(ServiceResource.kind, item.namespace, item.labels)
     controller = needs_of(item).controller
     if controller is not None:
         selector = controller.selector or view.related(controller.kind, item.namespace, controller.name)
         if selector is not None:
-            found.append(selector)
-    return reduce(and_, found) if found else None
+            selecting.append(selector)
+    return reduce(and_, selecting) if selecting else None
 
 
 def spread_caveats(item: Item, view: View) -> Iterator[str]:

@@ -69,11 +69,11 @@ class DynamicResources(Flat):
         if (
             isinstance(own, DeviceRefusal)
             or (item.group and own)
-            or any(each.claim.allocation or each.claim.stored.controller != item.uid for each in own)
+            or any(pod_claim.claim.allocation or pod_claim.claim.stored.controller != item.uid for pod_claim in own)
             or extended.existing(view.index(DeviceIndex), item)
         ):
             return self.class_key(item)
-        return tuple(each.claim.requests for each in own), needs.extended, routing.allocates
+        return tuple(pod_claim.claim.requests for pod_claim in own), needs.extended, routing.allocates
 
     def filter(self, prepared: Demand, view: View, rows: Rows | slice) -> Codes:
         """See Filter."""

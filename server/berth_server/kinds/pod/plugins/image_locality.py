@@ -35,16 +35,16 @@ class ImageLocality:
         """Compute the score of every row, or return None if no Node has any of the images."""
         wanted = needs_of(item).images
         # Look up only these images. Indexing all images of 5,000 Nodes takes most of a second after every change.
-        found = view.facet(("nodes with", wanted), lambda candidates: _images(candidates, wanted))
-        if not found:
+        sizes = view.facet(("nodes with", wanted), lambda candidates: _images(candidates, wanted))
+        if not sizes:
             return None
         # Cache the scores, because Pods from one template have the same images.
-        return view.facet(("images", wanted), lambda _: self._scores(found, len(wanted), len(view.columns)))
+        return view.facet(("images", wanted), lambda _: self._scores(sizes, len(wanted), len(view.columns)))
 
     @staticmethod
-    def _scores(found: Sequence[tuple[Rows, Int64s]], count: int, size: int) -> Int64s:
+    def _scores(images: Sequence[tuple[Rows, Int64s]], count: int, size: int) -> Int64s:
         sums = np.zeros(size, np.int64)
-        for rows, scaled in found:
+        for rows, scaled in images:
             sums[rows] += scaled
         most = _MOST * count
         # Integer division is slow, so skip the many Nodes that score 0.
@@ -83,9 +83,9 @@ def _images(candidates: Sequence[Candidate], wanted: Sequence[str]) -> list[tupl
     The rows are the Nodes that have the image. Each size is multiplied by the fraction of all Nodes that have it.
     """
     every = [facts_of(candidate).images or {} for candidate in candidates]
-    found = []
+    holders = []
     for name in wanted:
         if rows := [row for row, images in enumerate(every) if name in images]:
             sizes = np.array([float(every[row][name]) for row in rows])
-            found.append((np.array(rows, np.intp), (sizes * (len(rows) / len(candidates))).astype(np.int64)))
-    return found
+            holders.append((np.array(rows, np.intp), (sizes * (len(rows) / len(candidates))).astype(np.int64)))
+    return holders

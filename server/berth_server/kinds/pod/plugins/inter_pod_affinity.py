@@ -120,7 +120,7 @@ class InterPodAffinity(Flat):
     def copy_key(self, item: Item, view: View) -> Hashable:
         """See Repeatable. Labels count only through the terms that match them, so a Job's Pods are copies."""
         own = needs_of(item).affinities
-        selecting = tuple(_selects(each.term, item, view) for each in own.bearings)
+        selecting = tuple(_selects(bearing.term, item, view) for bearing in own.bearings)
         bearing = frozenset(bears for bears, _ in _bearing(item, view))
         held = tuple((key, row) for key, holds in _repelling_holds(item, view).items() for row, _ in holds)
         return own, item.namespace, selecting, bearing, held
@@ -128,10 +128,10 @@ class InterPodAffinity(Flat):
     def repulsion(self, prepared: _Prepared, item: Item, view: View) -> tuple[Codes, Codes] | None:
         """See Repeatable. The Pod may match its own terms only if they repel it from domains of one Node each."""
         beside = np.zeros(len(view.columns), np.uint8)
-        for each in needs_of(item).affinities.bearings:
-            if _selects(each.term, item, view):
-                domains = view.domains(each.term.topology_key)
-                is_mutual = each.role is TermRole.REPELS and _looks_at(each.term, item.namespace, view)
+        for bearing in needs_of(item).affinities.bearings:
+            if _selects(bearing.term, item, view):
+                domains = view.domains(bearing.term.topology_key)
+                is_mutual = bearing.role is TermRole.REPELS and _looks_at(bearing.term, item.namespace, view)
                 if not (is_mutual and domains.are_rows):
                     return None
                 beside[domains.present] = _ANTI_AFFINITY
@@ -223,14 +223,14 @@ def _near(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[tuple[i
     counts = _count(terms, view)
     labelled = np.ones(len(view.columns), np.bool_)
     met = np.ones(len(view.columns), np.bool_)
-    found = False
+    is_found = False
     for term in terms:
         domains = view.domains(term.topology_key)
         sums = domains.sums(counts)
-        found = found or bool(sums.any())
+        is_found = is_found or bool(sums.any())
         labelled &= domains.present
         met &= domains.spread(sums) > 0
-    if not found and all(
+    if not is_found and all(
         _looks_at(term, item.namespace, view) and term.selector.matches(item.labels) for term in terms
     ):
         return labelled

@@ -212,8 +212,8 @@ class NodeResourcesFit(Flat, Configurable):
             np.maximum(scores, 0.0, out=scores)
             scores *= MAX_NODE_SCORE
             scores /= amounts
-            each: Int64s = scores.astype(np.int64)
-            mean: Int64s = (each[0] + each[1]) >> 1
+            result: Int64s = scores.astype(np.int64)
+            mean: Int64s = (result[0] + result[1]) >> 1
             return mean
         scored = prepared.scored or self._scored((), prepared.assumed[:, 0].tolist(), view)
         return self._weighted_mean(scored, view, rows)
@@ -237,13 +237,13 @@ class NodeResourcesFit(Flat, Configurable):
         have = capacities(view)
         if not self._is_default or not (have.exact and have.complete):
             return self.raw(prepared, view, row)
-        each = [
+        lacks = [
             int(max(amount - (used_of(view, index, row) + asked), 0.0) * MAX_NODE_SCORE / amount)
             for amount, index, asked in zip(
                 have.amounts[:, row].tolist(), have.assumed, prepared.assumed[:, 0].tolist(), strict=True
             )
         ]
-        return sum(each) >> 1
+        return sum(lacks) >> 1
 
     def normalize(self, keys: Int64s) -> Int64s:
         """Return `keys` unchanged, because `score` already returns values from 0 to 100."""

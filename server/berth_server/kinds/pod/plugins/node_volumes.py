@@ -70,8 +70,8 @@ class _Filtered:
 
     def cause(self, row: int, code: int) -> str:
         """Return the claim or driver that causes a rejection, or an empty string."""
-        found = (name for of, rows, name in self.causes if of == code and rows[row])
-        return next(found, "") if self.refusal is None else self.refusal.note
+        names = (name for of, rows, name in self.causes if of == code and rows[row])
+        return next(names, "") if self.refusal is None else self.refusal.note
 
 
 class NodeVolumes(Flat, Configurable):
@@ -198,7 +198,7 @@ def _zoned(view: View, volume: VolumeFacts) -> Mask:
         own, stable_ = view.domains(key), view.domains(_GA_LABELS.get(key, key))
         fits &= np.where(
             own.present,
-            np.isin(own.codes, [own.values[each] for each in values if each in own.values]),
-            np.isin(stable_.codes, [stable_.values[each] for each in values if each in stable_.values]),
+            np.isin(own.codes, [own.values[value] for value in values if value in own.values]),
+            np.isin(stable_.codes, [stable_.values[value] for value in values if value in stable_.values]),
         )
     return fits | ~labelled

@@ -43,13 +43,15 @@ def unschedulable(view: View) -> Mask:
 
 def any_unschedulable(view: View) -> bool:
     """Return whether any Node is cordoned."""
-    return view.facet("any unschedulable", lambda candidates: any(facts_of(each).unschedulable for each in candidates))
+    return view.facet(
+        "any unschedulable", lambda candidates: any(facts_of(candidate).unschedulable for candidate in candidates)
+    )
 
 
 def by_taints(view: View, evaluate: Callable[[tuple[Taint, ...]], int]) -> Int64s:
     """Return the result of `evaluate` for the taints of each row."""
-    found = taint_sets(view)
-    return np.array([evaluate(taints) for taints in found.sets], np.int64)[found.codes]
+    sets = taint_sets(view)
+    return np.array([evaluate(taints) for taints in sets.sets], np.int64)[sets.codes]
 
 
 def tolerated(view: View, tolerations: tuple[Toleration, ...]) -> Mask:

@@ -149,18 +149,18 @@ class PodTopologySpread(Flat, Configurable):
         sums += 0.5
         if not is_partial:
             return sums.astype(np.int64)
-        found = np.full(len(rows), _IGNORED, np.int64)
-        found[labelled[rows]] = sums
-        return found
+        scores = np.full(len(rows), _IGNORED, np.int64)
+        scores[labelled[rows]] = sums
+        return scores
 
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the sums so that the smallest scores 100. A Node that lacks a topology key scores 0."""
         low, high = keys.item(keys.argmin()), keys.item(keys.argmax())
         if low == _IGNORED:
-            known, found = keys != _IGNORED, np.zeros(len(keys), np.int64)
+            known, counts = keys != _IGNORED, np.zeros(len(keys), np.int64)
             if high != _IGNORED:
-                found[known] = self.normalize(keys[known])
-            return found
+                counts[known] = self.normalize(keys[known])
+            return counts
         if low == high:
             return np.full(len(keys), MAX_NODE_SCORE, np.int64)
         return (high + low - keys) * MAX_NODE_SCORE // high
@@ -189,14 +189,14 @@ def _filter_codes(needs: PodNeeds, item: Item, view: View) -> Codes:
         sums = domains.sums(_count(spread, item, view), scope.included)
         has_enough = len(scope.domains) >= spread.min_domains
         least = _least(sums, scope) if has_enough else 0
-        found = domains.spread(sums)
+        counts = domains.spread(sums)
         for row, count in _held(spread, item, view).items():
             if scope.included[row]:
                 # The owners of holds count only while their own Node is filtered. They can also raise the minimum.
                 raised = sums.copy()
                 raised[domains.codes[row]] += count
-                found[row] += count - (_least(raised, scope) - least if has_enough else 0)
-        np.putmask(codes, found > spread.max_skew + least - spread.selector.matches(item.labels), _SKEWED)
+                counts[row] += count - (_least(raised, scope) - least if has_enough else 0)
+        np.putmask(codes, counts > spread.max_skew + least - spread.selector.matches(item.labels), _SKEWED)
         codes[scope.unlabelled] = _MISSING_LABEL
     return codes
 
@@ -207,7 +207,7 @@ def _scope(spread: Spread, needs: PodNeeds, view: View) -> _Scope:
         included = _labelled(needs.spreads, view) & _included(spread, needs, view)
         return _Scope(included, np.unique(domains.codes[included]).astype(np.intp), np.flatnonzero(~domains.present))
 
-    keys = tuple(each.topology_key for each in needs.spreads)
+    keys = tuple(spread.topology_key for spread in needs.spreads)
     policies = spread.honors_affinity and (needs.selector, needs.nodes), spread.honors_taints and needs.tolerations
     return view.facet(("spread scope", spread.topology_key, keys, policies), compute)
 
@@ -274,6 +274,6 @@ def _configured(raw: object) -> tuple[tuple[Spread, ...], tuple[Spread, ...]]:
     hard, soft = parse_spreads(raw, TermOwner("", {}), faults, "defaultConstraints")
     if fault := faults.first():
         raise ArgumentError(f"{fault.path}: not a valid topology spread constraint ({fault.message})")
-    if any(each.selector.requirements is not None for each in (*hard, *soft)):
+    if any(spread.selector.requirements is not None for spread in (*hard, *soft)):
         raise ArgumentError("defaultConstraints: remove labelSelector; each Pod's Services and controller provide it")
     return hard, soft

@@ -51,10 +51,10 @@ class Capacities:
 
 def capacities(view: View) -> Capacities:
     """Return the cpu and memory capacities of the Nodes."""
-    found: Capacities | None = view.pool.derived.get("cpu and memory")
-    if found is None:
-        found = view.pool.derived["cpu and memory"] = _capacities(view)
-    return found
+    cached: Capacities | None = view.pool.derived.get("cpu and memory")
+    if cached is None:
+        cached = view.pool.derived["cpu and memory"] = _capacities(view)
+    return cached
 
 
 @dataclass(slots=True)
@@ -164,7 +164,7 @@ def _capacities(view: View) -> Capacities:
     index = tuple(columns.resources.get(name, -1) for name in (CPU, MEMORY))
     assumed = tuple(columns.resources.get(name, -1) for name in (ASSUMED_CPU, ASSUMED_MEMORY))
     size = len(columns)
-    amounts = np.array([columns.capacity[each] if each >= 0 else np.zeros(size, np.int64) for each in index])
+    amounts = np.array([columns.capacity[column] if column >= 0 else np.zeros(size, np.int64) for column in index])
     present = amounts > 0
     return Capacities(
         amounts=np.maximum(amounts, 0).astype(np.float64),

@@ -51,7 +51,7 @@ class TaintToleration(Flat):
     def prepare(self, item: Item, view: View) -> _Prepared:
         """Evaluate each distinct list of taints once."""
         tolerations = tolerations_of(item)
-        mild = tuple(each for each in tolerations if each.effect in ("", PREFER_NO_SCHEDULE))
+        mild = tuple(toleration for toleration in tolerations if toleration.effect in ("", PREFER_NO_SCHEDULE))
         disliked = view.facet(("disliked", mild), lambda _: by_taints(view, lambda taints: _disliked(taints, mild)))
         return _Prepared(tolerations, tolerated_rows(view, tolerations), disliked)
 

@@ -103,7 +103,7 @@ class PodSimulation(KindSimulation):
     @override
     def is_daemon(self, item: Item) -> bool:
         """A static Pod is owned by its Node."""
-        return any(each.startswith(("DaemonSet/", "Node/")) for each in item.owners)
+        return any(owner.startswith(("DaemonSet/", "Node/")) for owner in item.owners)
 
     @override
     def daemon_candidates(self, item: Item, view: View) -> list[int]:
@@ -116,7 +116,7 @@ class PodSimulation(KindSimulation):
     def replica_rank(self, candidate: Candidate) -> int:
         """Healthy workers come first, then other workers, then the control plane."""
         facts = facts_of(candidate)
-        keys = [each.key for each in facts.taints]
+        keys = [taint.key for taint in facts.taints]
         has_passing_taint = any(taint.role not in LASTING for taint in facts.taints)
         is_unwell = bool(candidate.unavailable) or facts.unschedulable or has_passing_taint
         return is_unwell + 2 * (not CONTROL_PLANE_KEYS.isdisjoint([*(candidate.labels or ()), *keys]))

@@ -69,8 +69,8 @@ class ClassCapacity:
 
     def available(self) -> Int64s:
         """Return the size of the largest claim that fits on each row."""
-        found: Int64s = self._limits().max(axis=0, initial=0)
-        return found
+        largest: Int64s = self._limits().max(axis=0, initial=0)
+        return largest
 
     def take(self, size: int, rows: Mask) -> Mask:
         """Charge a claim on `rows`, and return those of them on which it does not fit."""
@@ -101,12 +101,12 @@ def replica_reports(own: Mapping[str, str], name: str, related: Iterable[Related
         NodeRequirement(key, NodeOperator.IN, (value,)): NodeRequirement(key, NodeOperator.IN, (name,))
         for key, value in own.items()
     }
-    for each in related:
-        if isinstance(report := each.value, CapacityReport) and report.nodes:
+    for thing in related:
+        if isinstance(report := thing.value, CapacityReport) and report.nodes:
             rules = report.nodes[0].requirements
             if not renamed.keys().isdisjoint(rules):
                 nodes = (NodeTerm(tuple(renamed.get(rule, rule) for rule in rules)),)
-                yield replace(each, name=f"{name}/{each.name}", uid="", value=replace(report, nodes=nodes))
+                yield replace(thing, name=f"{name}/{thing.name}", uid="", value=replace(report, nodes=nodes))
 
 
 def _charge(reports: _Reports, used: Int64s, row: int, taken: Unreported) -> None:
@@ -125,13 +125,13 @@ def _charge(reports: _Reports, used: Int64s, row: int, taken: Unreported) -> Non
 
 def _reports(view: View, by_name: Mapping[tuple[str, str], CapacityReport]) -> _Reports:
     every = [by_name[name] for name in sorted(by_name)]
-    reports, rows = pairs(view, [each.nodes for each in every])
+    reports, rows = pairs(view, [report.nodes for report in every])
     order = np.argsort(rows, kind="stable")
     reports, rows = reports[order], rows[order]
     depths = np.arange(len(rows)) - np.searchsorted(rows, rows)
     of_row = np.full((depths.max(initial=0) + 1, len(view.columns)), -1, np.intp)
     of_row[depths, rows] = reports
-    capacity = [MAX_UNITS if each.capacity is None else each.capacity for each in every]
-    largest = [(each.capacity or 0) if each.largest_volume is None else each.largest_volume for each in every]
+    capacity = [MAX_UNITS if report.capacity is None else report.capacity for report in every]
+    largest = [(report.capacity or 0) if report.largest_volume is None else report.largest_volume for report in every]
     renewed = [report.renewed for report in every]
     return _Reports(of_row, np.array([*capacity, 0], np.int64), np.array([*largest, 0], np.int64), [*renewed, 0])

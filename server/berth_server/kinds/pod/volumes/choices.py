@@ -34,7 +34,7 @@ class VolumeChoice:
 
 def next_step(assumed: Assumptions, view: View) -> PreBindStep:
     """Return the first failure, or else all pending writes with the volumes first, or else the first wait."""
-    steps = [_step(ClaimUse(*each.claim), each.value, view) for each in assumed]
+    steps = [_step(ClaimUse(*assumption.claim), assumption.value, view) for assumption in assumed]
     if failure := next((step for step in steps if isinstance(step, Fail)), None):
         return failure
     if writes := [step for step in steps if isinstance(step, PatchObject)]:

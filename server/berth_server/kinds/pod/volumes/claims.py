@@ -40,8 +40,8 @@ def refusal(item: Item, view: View) -> VolumeRefusal | None:
         return None
     uses = [(use, claim_of(view, use)) for use in existing_claims(item)]
     for use, claim in uses:
-        if found := _unusable(item, use, claim):
-            return found
+        if problem := _unusable(item, use, claim):
+            return problem
     stored = {use: claim for use, claim in uses if claim is not None and not claim.is_provisional}
     for use, claim in stored.items():
         if why := _not_waiting(view, claim):
@@ -73,20 +73,20 @@ def binding_caveats(item: Item, view: View) -> Iterator[str]:
 
 def waiting_class(view: View, claim: ClaimFacts) -> ClassFacts | None:
     """Return the class of a claim that waits for its first consumer, or None for any other claim."""
-    found = None if claim.volume else class_of(view, claim)
-    return found if found is not None and found.waits else None
+    storage_class = None if claim.volume else class_of(view, claim)
+    return storage_class if storage_class is not None and storage_class.waits else None
 
 
 def _unlisted(view: View, claim: ClaimFacts) -> str:
     """Return a resource that an unbound claim depends on and that Berth may not list, or an empty string."""
     if view.is_forbidden(StorageClass.kind):
         return "storageclasses"
-    found = waiting_class(view, claim)
-    if found is None or found.provisioner in NO_PROVISIONER:
+    storage_class = waiting_class(view, claim)
+    if storage_class is None or storage_class.provisioner in NO_PROVISIONER:
         return ""
     if view.is_forbidden(CSIDriver.kind):
         return "csidrivers"
-    is_reported = driver_named(view, found.provisioner).reports_capacity
+    is_reported = driver_named(view, storage_class.provisioner).reports_capacity
     return "csistoragecapacities" if is_reported and view.is_forbidden(CSIStorageCapacity.kind) else ""
 
 
@@ -113,11 +113,11 @@ def _not_waiting(view: View, claim: ClaimFacts) -> str:
         return "" if claim.is_completed else f"is being bound to the volume {claim.volume}"
     if not claim.storage_class:
         return "has no StorageClass"
-    found = class_of(view, claim)
-    if found is None:
+    storage_class = class_of(view, claim)
+    if storage_class is None:
         return (
             ""
             if view.is_forbidden(StorageClass.kind)
             else f"has the StorageClass {claim.storage_class}, which does not exist"
         )
-    return "" if found.waits else f"has the StorageClass {claim.storage_class}, whose binding mode is Immediate"
+    return "" if storage_class.waits else f"has the StorageClass {claim.storage_class}, whose binding mode is Immediate"

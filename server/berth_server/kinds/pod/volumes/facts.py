@@ -177,14 +177,14 @@ def claim_of(view: View, use: ClaimUse) -> ClaimFacts | None:
 
 def volume_of(view: View, claim: ClaimFacts | None) -> VolumeFacts | None:
     """Return a claim's volume, or None if the claim is unknown or unbound, or its volume is unknown."""
-    found: VolumeFacts | None = view.related(VOLUME, "", claim.volume) if claim and claim.volume else None
-    return found
+    facts: VolumeFacts | None = view.related(VOLUME, "", claim.volume) if claim and claim.volume else None
+    return facts
 
 
 def class_of(view: View, claim: ClaimFacts) -> ClassFacts | None:
     """Return a claim's StorageClass, or None if it has none or the class is unknown."""
-    found: ClassFacts | None = view.related(StorageClass.kind, "", claim.storage_class)
-    return found
+    facts: ClassFacts | None = view.related(StorageClass.kind, "", claim.storage_class)
+    return facts
 
 
 def driver_named(view: View, name: str) -> DriverFacts:
@@ -200,7 +200,7 @@ def drivers_on(view: View, node: str) -> NodeDrivers | None:
 
 def default_class(classes: Mapping[str, ClassFacts]) -> str:
     """Return the name of the newest default class, or an empty string. Of equally new ones, the first name wins."""
-    defaults = sorted(name for name, each in classes.items() if each.is_default)
+    defaults = sorted(name for name, facts in classes.items() if facts.is_default)
     return max(defaults, key=lambda name: classes[name].created, default="")
 
 
@@ -216,7 +216,9 @@ def claim_facts(claim: PersistentVolumeClaim) -> ClaimFacts:
         is_completed="pv.kubernetes.io/bind-completed" in annotations,
         is_provisional=UNSUBMITTED in annotations,
         storage_class=annotations.get(_BETA_CLASS, spec.storage_class_name or ""),
-        controller=next((each.uid or "" for each in metadata.owner_references or () if each.controller), ""),
+        controller=next(
+            (reference.uid or "" for reference in metadata.owner_references or () if reference.controller), ""
+        ),
         request=_storage(spec, spec.resources.get("requests") if isinstance(spec.resources, dict) else None),
         selector=EVERYTHING if spec.selector is None else compile_selector(spec.selector, "", Faults()) or NOTHING,
         selected_node=annotations.get(SELECTED_NODE),
@@ -231,8 +233,8 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
     driver, handle, plugin, translated = "", "", "", None
     if spec.csi is not None:
         driver, handle = spec.csi.driver, spec.csi.volume_handle
-    elif (found := disks.migrated(spec, labels)) is not None:
-        migration, handle = found
+    elif (migrated := disks.migrated(spec, labels)) is not None:
+        migration, handle = migrated
         driver, plugin = migration.driver, migration.plugin
         translated = disks.translated_affinity(nodes, labels, migration.zone_key)
     claim = spec.claim_ref
@@ -269,18 +271,18 @@ def _bytes(quantity: object) -> int | None:
     return None if value is None else min(max(ceil(value), 0), MAX_UNITS)
 
 
-def _class(found: StorageClass) -> ClassFacts:
+def _class(storage_class: StorageClass) -> ClassFacts:
     terms = [
-        [NodeRequirement(each.key, NodeOperator.IN, tuple(each.values or ())) for each in labels or ()]
-        for labels in (term.match_label_expressions for term in found.allowed_topologies or ())
+        [NodeRequirement(label.key, NodeOperator.IN, tuple(label.values or ())) for label in labels or ()]
+        for labels in (term.match_label_expressions for term in storage_class.allowed_topologies or ())
     ]
-    annotations = found.metadata.annotations or {}
+    annotations = storage_class.metadata.annotations or {}
     return ClassFacts(
-        found.provisioner or "",
-        found.volume_binding_mode == "WaitForFirstConsumer",
-        tuple(NodeTerm(tuple(each)) for each in terms) or None,
+        storage_class.provisioner or "",
+        storage_class.volume_binding_mode == "WaitForFirstConsumer",
+        tuple(NodeTerm(tuple(term)) for term in terms) or None,
         any(annotations.get(f"storageclass.{beta}kubernetes.io/is-default-class") == "true" for beta in ("", "beta.")),
-        found.metadata.creation_timestamp or "",
+        storage_class.metadata.creation_timestamp or "",
     )
 
 
@@ -290,8 +292,8 @@ def _report(report: CSIStorageCapacity) -> CapacityReport | None:
     if selector is None or selector.requirements is None:
         return None
     rules = tuple(
-        NodeRequirement(each.key, NodeOperator(each.operator), tuple(sorted(each.values)))
-        for each in selector.requirements
+        NodeRequirement(requirement.key, NodeOperator(requirement.operator), tuple(sorted(requirement.values)))
+        for requirement in selector.requirements
     )
     nodes = (NodeTerm(rules),) if rules else None
     renewed = max((micros(entry.time) or 0 for entry in report.metadata.managed_fields or ()), default=0)
@@ -320,4 +322,6 @@ def _drivers(node: CSINode) -> NodeDrivers:
         if isinstance(count, int) and not isinstance(count, bool):
             limits[driver.name] = min(count, _MAX_COUNT)
     migrated = (node.metadata.annotations or {}).get("storage.alpha.kubernetes.io/migrated-plugins", "")
-    return NodeDrivers(limits, frozenset(each.name for each in drivers), frozenset(filter(None, migrated.split(","))))
+    return NodeDrivers(
+        limits, frozenset(driver.name for driver in drivers), frozenset(filter(None, migrated.split(",")))
+    )

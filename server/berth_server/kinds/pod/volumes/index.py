@@ -40,9 +40,9 @@ class FreeVolumes:
         self.names = sorted(volumes, key=lambda name: (volumes[name].offer.size, name))
         self.position = {name: position for position, name in enumerate(self.names)}
         self._facts = [volumes[name] for name in self.names]
-        self.sizes = np.array([each.offer.size for each in self._facts], np.int64)
+        self.sizes = np.array([volume.offer.size for volume in self._facts], np.int64)
         sites: dict[Site, int] = {}
-        self.site_of = np.array([sites.setdefault(each.nodes, len(sites)) for each in self._facts], np.intp)
+        self.site_of = np.array([sites.setdefault(volume.nodes, len(sites)) for volume in self._facts], np.intp)
         self.sites = list(sites)
         self.is_free = np.ones(len(self.names), np.bool_)
         """False for the volumes that were taken after the arrays were built."""
@@ -56,10 +56,10 @@ class FreeVolumes:
                 self._suitable.clear()
             self._suitable[key] = np.array(
                 [
-                    serves(each.offer, request)
-                    and request.access_modes <= each.offer.access_modes
-                    and selector.matches(each.labels)
-                    for each in self._facts
+                    serves(volume.offer, request)
+                    and request.access_modes <= volume.offer.access_modes
+                    and selector.matches(volume.labels)
+                    for volume in self._facts
                 ],
                 np.bool_,
             )

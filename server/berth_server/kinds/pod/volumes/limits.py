@@ -52,13 +52,13 @@ def planned_slots(item: Item, view: View) -> dict[Slot, bool]:
 
 def missing_drivers(view: View, wanted: dict[Slot, bool]) -> dict[str, Mask]:
     """Return the drivers that demand to be installed, each with the rows that lack it."""
-    found: dict[str, Mask] = {}
+    by_driver: dict[str, Mask] = {}
     for (driver, _), is_in_tree in wanted.items():
         if driver_named(view, driver).must_be_installed and not view.is_forbidden(CSI_NODE):
             # A Node without a CSINode has migrated nothing, so an in-tree volume needs no driver there.
             lacking = by_csi_node(view, _lacks, driver, default=not is_in_tree).astype(np.bool_)
-            found[driver] = found.get(driver, lacking) | lacking
-    return found
+            by_driver[driver] = by_driver.get(driver, lacking) | lacking
+    return by_driver
 
 
 def crowded(view: View, wanted: dict[Slot, bool]) -> Iterator[int]:
@@ -66,7 +66,7 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Iterator[int]:
 
     An upper bound on each row's volumes rules out most rows. Only the others are counted exactly.
     """
-    limits = {each.driver: by_csi_node(view, _limit, each.driver, default=_NO_LIMIT) for each in wanted}
+    limits = {slot.driver: by_csi_node(view, _limit, slot.driver, default=_NO_LIMIT) for slot in wanted}
     if not limits or (lowest := np.minimum.reduce(list(limits.values()))).min(initial=_NO_LIMIT) == _NO_LIMIT:
         return
     placed, names = view.placed_terms(), view.columns.names
@@ -79,12 +79,12 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Iterator[int]:
     released = _terms_of_removed(view) if near_limit else {}
     for row in near_limit:
         used = slots_of(view, (*placed.on(row), *held.get(row, ()))).keys()
-        if new := [each.driver for each in wanted if each not in used]:
+        if new := [slot.driver for slot in wanted if slot not in used]:
             # A removed Pod's volumes are detached, unless another Pod uses them.
             attached = set(_attached(view, names[row]) if view.departed is None else ())
             attached.difference_update(slots_of(view, released.get(names[row], ())))
             # As in kube-scheduler, a new volume takes a slot even if a VolumeAttachment already holds one for it.
-            taken = [*new, *(each.driver for each in attached.union(used))]
+            taken = [*new, *(slot.driver for slot in attached.union(used))]
             if any(taken.count(driver) > limits[driver][row] for driver in new):
                 yield row
 
@@ -94,7 +94,7 @@ def by_csi_node(view: View, value: Callable[[NodeDrivers, str], int], name: str,
 
     def compute() -> Int64s:
         nodes = (drivers_on(view, node) for node in view.columns.names)
-        return np.array([default if each is None else value(each, name) for each in nodes], np.int64)
+        return np.array([default if node is None else value(node, name) for node in nodes], np.int64)
 
     index = view.index(StorageIndex)
     return cached(view, (value, name, default), (index, index.changes[CSI_NODE]), compute)
@@ -108,7 +108,7 @@ def limit_blockers(item: Item, view: View) -> Iterator[str]:
 
 def limit_caveats(item: Item, view: View) -> Iterator[str]:
     """Yield the caveats that do not stop a binding, so that a Berth with an older ClusterRole keeps scheduling."""
-    unseen = [f"{each.kind.lower()}s" for each in (CSIDriver, VolumeAttachment) if view.is_forbidden(each.kind)]
+    unseen = [f"{struct.kind.lower()}s" for struct in (CSIDriver, VolumeAttachment) if view.is_forbidden(struct.kind)]
     if unseen and slots_of(view, needs_of(item).terms):
         yield f"{_PLUGIN} (cannot list {' or '.join(unseen)})"
 
@@ -135,10 +135,10 @@ def _slot(view: View, term: Hashable, index: int) -> tuple[Slot, bool] | None:
 
 
 def _future_slot(view: View, handle: str, claim: ClaimFacts) -> tuple[Slot, bool] | None:
-    if (found := class_of(view, claim)) is None:
+    if (storage_class := class_of(view, claim)) is None:
         return None
-    driver = DRIVER_OF_PLUGIN.get(found.provisioner, found.provisioner)
-    return Slot(driver, handle), driver != found.provisioner
+    driver = DRIVER_OF_PLUGIN.get(storage_class.provisioner, storage_class.provisioner)
+    return Slot(driver, handle), driver != storage_class.provisioner
 
 
 def _lacks(drivers: NodeDrivers, driver: str) -> bool:
@@ -160,7 +160,7 @@ def _attachments(view: View) -> Int64s:
 
 def _attached(view: View, node: str) -> Iterator[Slot]:
     """Yield the volumes of a Node's VolumeAttachments. kube-scheduler skips those of in-tree volumes."""
-    for each in view.referring(VolumeAttachment.kind, node):
-        volume = view.related(VOLUME, "", each.volume)
+    for attachment in view.referring(VolumeAttachment.kind, node):
+        volume = view.related(VOLUME, "", attachment.volume)
         if volume is not None and volume.driver and not volume.plugin:
-            yield Slot(each.driver, volume.handle)
+            yield Slot(attachment.driver, volume.handle)

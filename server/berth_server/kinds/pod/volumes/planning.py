@@ -87,16 +87,16 @@ def plan_volumes(item: Item, view: View) -> "VolumePlan | None":
 def waiting_claims(item: Item, view: View) -> Iterator[WaitingClaim]:
     """Yield a Pod's claims that wait for their first consumer, including those that would be created for it."""
     for use in existing_claims(item):
-        if (claim := claim_of(view, use)) and (found := waiting_class(view, claim)):
+        if (claim := claim_of(view, use)) and (storage_class := waiting_class(view, claim)):
             stored = view.related_object(CLAIM, use.namespace, use.name)
             assert stored is not None
-            yield WaitingClaim(use.name, (use.namespace, use.name), stored.uid, stored.version, claim, found)
+            yield WaitingClaim(use.name, (use.namespace, use.name), stored.uid, stored.version, claim, storage_class)
     for name, claim in planned_claims(item, view).items():
-        if found := waiting_class(view, claim):
+        if storage_class := waiting_class(view, claim):
             # Each copy of the Pod gets its own claim. No real claim has such a name.
             assumed = view.assumed(VOLUME_BINDING)
             keys = ((item.namespace, f"{name}#{number}") for number in count(len(assumed)))
-            yield WaitingClaim(name, next(key for key in keys if key not in assumed), "", 0, claim, found)
+            yield WaitingClaim(name, next(key for key in keys if key not in assumed), "", 0, claim, storage_class)
 
 
 class VolumePlan:
@@ -152,8 +152,8 @@ class VolumePlan:
                 for name, sizes in self._provisioned.items()
             ]
             total, terms = np.where(terms > 0, (total, terms), _summed(reported, len(rows), by_utilization))
-        found: Int64s = (2 * total + terms) // np.maximum(2 * terms, 1)
-        return found
+        rounded: Int64s = (2 * total + terms) // np.maximum(2 * terms, 1)
+        return rounded
 
     def _reject(self, rows: Mask, code: int, text: str, available: Int64s | None = None) -> None:
         rows = rows & (self.codes == 0)
@@ -174,10 +174,10 @@ class VolumePlan:
         elif assumed is not None:
             reached = self._only(claim, assumed.volume, view.related(VOLUME, "", assumed.volume))
             self._reject(~reached, NO_MATCH, f"{claim.title} is being bound to the volume {assumed.volume}")
-        elif found := pre_bound(self._index, ClaimUse(*claim.key), claim.uid, facts):
-            self._only(claim, *found)
+        elif volume := pre_bound(self._index, ClaimUse(*claim.key), claim.uid, facts):
+            self._only(claim, *volume)
         elif (free := self._index.free(facts.storage_class)) is not None:
-            taken = [each.value.volume for each in self._assumed.values()]
+            taken = [assumption.value.volume for assumption in self._assumed.values()]
             claim.names, claim.sizes = free.names, free.sizes
             claim.positions = smallest(view, free, facts, taken, earlier.setdefault(free, []))
             earlier[free].append(claim.positions)
@@ -191,16 +191,16 @@ class VolumePlan:
 
     def _provision(self, claim: WaitingClaim) -> None:
         """Reject the rows on which the claim has no volume and its class cannot provision one."""
-        view, found = self._view, claim.storage_class
+        view, storage_class = self._view, claim.storage_class
         name, size = claim.facts.storage_class, claim.facts.request.size
         rows = reaching(view, None) if claim.positions is None else claim.positions == NO_VOLUME
-        if found.provisioner in NO_PROVISIONER:
+        if storage_class.provisioner in NO_PROVISIONER:
             self._reject(rows, NO_MATCH, f"no free volume for {claim.title}, and no provisioner")
             return
-        if found.nodes is not None:
+        if storage_class.nodes is not None:
             outside = f"the Node is outside the allowedTopologies for {claim.title}"
-            self._reject(rows & ~reaching(view, found.nodes), NO_MATCH, outside)
-        is_reported = driver_named(view, found.provisioner).reports_capacity
+            self._reject(rows & ~reaching(view, storage_class.nodes), NO_MATCH, outside)
+        is_reported = driver_named(view, storage_class.provisioner).reports_capacity
         if size and is_reported and not view.is_forbidden(CSIStorageCapacity.kind):
             if name not in self._capacities:
                 self._capacities[name] = ClassCapacity(view, name, self._unreported(name))

@@ -22,8 +22,8 @@ def cached(view: View, name: Hashable, stamp: object, compute: Callable[[], T]) 
         if len(cache) >= _MAX_CACHED:
             cache.clear()
         cache[name] = stamp, compute()
-    found: T = cache[name][1]
-    return found
+    known: T = cache[name][1]
+    return known
 
 
 def reaching(view: View, site: Site) -> Mask:
@@ -33,9 +33,9 @@ def reaching(view: View, site: Site) -> Mask:
 
 def pairs(view: View, sites: Sequence[Site]) -> tuple[Rows, Rows]:
     """Return every pair of a site's index and one of its rows, as two arrays, ordered by site."""
-    found = [_rows(view, site) for site in sites]
-    rows = np.concatenate([np.zeros(0, np.intp), *found], dtype=np.intp, casting="unsafe")
-    return np.repeat(np.arange(len(found)), [len(each) for each in found]), rows
+    of_sites = [_rows(view, site) for site in sites]
+    rows = np.concatenate([np.zeros(0, np.intp), *of_sites], dtype=np.intp, casting="unsafe")
+    return np.repeat(np.arange(len(of_sites)), [len(site_rows) for site_rows in of_sites]), rows
 
 
 def _rows(view: View, site: Site) -> Rows | list[int]:
@@ -47,7 +47,7 @@ def _rows(view: View, site: Site) -> Rows | list[int]:
 
 
 def _by_value(nodes: Sequence[Candidate], key: str) -> dict[str | None, list[int]]:
-    found: dict[str | None, list[int]] = {}
+    by_value: dict[str | None, list[int]] = {}
     for row, node in enumerate(nodes):
-        found.setdefault((node.labels or {}).get(key), []).append(row)
-    return found
+        by_value.setdefault((node.labels or {}).get(key), []).append(row)
+    return by_value

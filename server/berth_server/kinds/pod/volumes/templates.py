@@ -24,8 +24,8 @@ def existing_claims(item: Item) -> tuple[ClaimUse, ...]:
 def planned_claims(item: Item, view: View) -> dict[str, ClaimFacts]:
     """Return the claims that would be created for a manifest or for the copy of a Pod, by name."""
     needs = needs_of(item)
-    found = {name: new_claim(view, NewClaim(template)) for name, template in needs.claim_templates}
-    return found | {use.name: new_claim(view, NewClaim(like=use)) for use in (() if item.uid else needs.ephemeral)}
+    claims = {name: new_claim(view, NewClaim(template)) for name, template in needs.claim_templates}
+    return claims | {use.name: new_claim(view, NewClaim(like=use)) for use in (() if item.uid else needs.ephemeral)}
 
 
 def new_claim(view: View, new: NewClaim) -> ClaimFacts:
@@ -40,7 +40,7 @@ def new_claim(view: View, new: NewClaim) -> ClaimFacts:
 def with_new_claims(copy: Item) -> Item:
     """Replace the original's ephemeral claims among the terms of a Pod's copy."""
     ephemeral = needs_of(copy).ephemeral
-    terms = (NewClaim(like=each) if isinstance(each, ClaimUse) and each in ephemeral else each for each in copy.terms)
+    terms = (NewClaim(like=term) if isinstance(term, ClaimUse) and term in ephemeral else term for term in copy.terms)
     return replace(copy, terms=tuple(terms))
 
 

@@ -71,8 +71,8 @@ class LoadOrder:
         They are exact int64 values if the pool's capacities have a small enough common denominator, else float64.
         """
         used = of_rows(self._used, rows)
-        if self._scale is not None and used.size and (found := self._within_limits(used, self._scale, rows)):
-            return found
+        if self._scale is not None and used.size and (within := self._within_limits(used, self._scale, rows)):
+            return within
         units = used + np.array(self._asked, np.int64)[:, np.newaxis]
         if self._scale is None:
             capacity = self._columns.capacity[:, rows]
@@ -89,18 +89,18 @@ class LoadOrder:
     def _within_limits(self, used: Int64s, scale: _Scale, rows: Rows | slice) -> list[Int64s] | None:
         """Measure one resource at a time, to stay in the CPU cache. Return None if a product may overflow int64."""
         factor = of_rows(scale.factor, rows)
-        found: list[Int64s] = []
+        keys: list[Int64s] = []
         for index, asked in enumerate(self._asked):
             ratios = used[index] + asked
             if ratios.item(ratios.argmax()) > scale.limit_of_all.item(index):
                 return None
             ratios *= factor[index]
-            if found:
-                np.maximum(found[0], ratios, out=found[0])
-                found[1] += ratios
+            if keys:
+                np.maximum(keys[0], ratios, out=keys[0])
+                keys[1] += ratios
             else:
-                found = [ratios, ratios.copy()]
-        return found
+                keys = [ratios, ratios.copy()]
+        return keys
 
     def integers(self, measures: Sequence[NDArray[Any]]) -> tuple[Int64s, Int64s] | None:
         """Return the result of `measure` if it consists of exact integers, else None."""

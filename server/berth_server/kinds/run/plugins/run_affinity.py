@@ -68,13 +68,13 @@ class RunAffinity:
         attracted = np.ones(len(view.columns), np.bool_)
         targets = []
         for selector in spec.required_affinity:
-            found = view.targets(selector)
-            if not found.anywhere and selector.matches(item.labels):
+            matching = view.targets(selector)
+            if not matching.anywhere and selector.matches(item.labels):
                 continue
             here = np.zeros(len(view.columns), np.bool_)
-            here[found.rows] = True
+            here[matching.rows] = True
             attracted &= here
-            targets.append((selector, found.rows))
+            targets.append((selector, matching.rows))
         repelled = np.zeros(len(view.columns), np.bool_)
         for selector in spec.required_anti:
             repelled[view.targets(selector).rows] = True
@@ -110,8 +110,10 @@ class RunAffinity:
         del rows
         if code == _ANTI_AFFINITY:
             return None
-        selector, found = min(prepared.targets, key=lambda each: len(each[1]))
+        selector, targets = min(prepared.targets, key=lambda pair: len(pair[1]))
         where = (
-            f"{view.columns.names[found[0]]} only" if len(found) == 1 else f"{len(found) or 'none'} of the runtime pods"
+            f"{view.columns.names[targets[0]]} only"
+            if len(targets) == 1
+            else f"{len(targets) or 'none'} of the runtime pods"
         )
         return Nearest(-1, f"target {selector!s:.200} is on {where}")

@@ -77,7 +77,7 @@ class ClaimAdmission:
     def _set_defaults(self, claim: JSON) -> None:
         """Also mark the claim, because no controller has seen it."""
         claim["metadata"]["annotations"] = at(claim, "metadata", "annotations") | {UNSUBMITTED: ""}
-        classes = {each.name: each.value for each in self._related.values() if each.kind == StorageClass.kind}
+        classes = {thing.name: thing.value for thing in self._related.values() if thing.kind == StorageClass.kind}
         if default := default_class(classes):
             fill(claim, ("spec",), {"storageClassName": default})
 
@@ -107,7 +107,9 @@ class ClaimAdmission:
 
     def _used(self, limit: str, quota: JSON) -> int:
         """Sum the claims of the cluster, for a quota that has no status yet."""
-        claims = (each for each in self._related.values() if each.kind in KINDS and each.namespace == self._namespace)
+        claims = (
+            thing for thing in self._related.values() if thing.kind in KINDS and thing.namespace == self._namespace
+        )
         return sum(
             _usage(claim)[limit]
             for claim in claims

@@ -12,9 +12,9 @@ _TOLERATED: Final = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreach
 
 def default_containers(spec: JSON) -> None:
     """Default requests to limits and, under hostNetwork, host ports to container ports."""
-    for each in containers(spec):
-        fill(each, ("resources", "requests"), at(each, "resources", "limits"))
-        for port in entries(each.get("ports")) if spec.get("hostNetwork") is True else ():
+    for container in containers(spec):
+        fill(container, ("resources", "requests"), at(container, "resources", "limits"))
+        for port in entries(container.get("ports")) if spec.get("hostNetwork") is True else ():
             if not port.get("hostPort"):
                 port["hostPort"] = port.get("containerPort")
 
@@ -27,9 +27,13 @@ def default_pod_resources(spec: JSON) -> None:
     requests, limits = at(spec, "resources", "requests"), at(spec, "resources", "limits")
     if not requests and not limits:
         return
-    pages = {name: each for name, each in of_containers(spec, "limits").items() if name.startswith("hugepages-")}
-    fill(spec, ("resources", "limits"), _written({name: each for name, each in pages.items() if name not in requests}))
-    asked = {name: each for name, each in of_containers(spec, "requests").items() if name in (CPU, MEMORY)}
+    pages = {name: amount for name, amount in of_containers(spec, "limits").items() if name.startswith("hugepages-")}
+    fill(
+        spec,
+        ("resources", "limits"),
+        _written({name: amount for name, amount in pages.items() if name not in requests}),
+    )
+    asked = {name: amount for name, amount in of_containers(spec, "requests").items() if name in (CPU, MEMORY)}
     fill(spec, ("resources", "requests"), {**at(spec, "resources", "limits"), **_written(asked)})
 
 
@@ -41,7 +45,10 @@ def default_tolerations(spec: JSON) -> None:
         [
             {"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": _GRACE_SECONDS}
             for key in _TOLERATED
-            if not any(each.get("key") in (key, "", None) and each.get("effect") in _EVICTING for each in given)
+            if not any(
+                toleration.get("key") in (key, "", None) and toleration.get("effect") in _EVICTING
+                for toleration in given
+            )
         ],
     )
 
@@ -53,7 +60,7 @@ def add_tolerations(spec: JSON, more: list[JSON]) -> None:
     """Append the tolerations that the Pod does not have yet."""
     given: Any = spec.get("tolerations")
     if more and isinstance(given, list | None):
-        spec["tolerations"] = [*(given or ()), *(each for each in more if each not in (given or ()))]
+        spec["tolerations"] = [*(given or ()), *(toleration for toleration in more if toleration not in (given or ()))]
 
 
 def _written(amounts: Amounts) -> JSON:

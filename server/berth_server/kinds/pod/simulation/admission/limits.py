@@ -26,9 +26,9 @@ def apply_defaults(spec: JSON, ranges: Mapping[str, JSON]) -> None:
                 default = {**at(rule, "max"), **at(rule, "default")}
                 limits |= default
                 requests |= {**at(rule, "min"), **default, **at(rule, "defaultRequest")}
-        for each in containers(spec):
-            fill(each, ("resources", "limits"), limits)
-            fill(each, ("resources", "requests"), requests)
+        for container in containers(spec):
+            fill(container, ("resources", "limits"), limits)
+            fill(container, ("resources", "requests"), requests)
 
 
 def violations(spec: JSON, ranges: Mapping[str, JSON]) -> Iterator[str]:

@@ -74,7 +74,7 @@ FOLLOWS: Final = (
         "priorityClassName",
     ),
 )
-KINDS: Final = frozenset(each.kind for each in FOLLOWS)
+KINDS: Final = frozenset(followed.kind for followed in FOLLOWS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,8 +86,8 @@ class Policy:
 
     def decoded(self) -> JSON:
         """Return a new copy of the content."""
-        found: JSON = msgspec.json.decode(self.content)
-        return found
+        body: JSON = msgspec.json.decode(self.content)
+        return body
 
 
 def policy_of(resource: PolicyResource) -> Related:
@@ -113,11 +113,11 @@ class Policies:
 
     def __init__(self, every: Iterable[Related]) -> None:
         self._found: dict[tuple[str, str], dict[str, Policy]] = {}
-        for each in every:
-            if each.kind in KINDS:
-                self._found.setdefault((each.kind, each.namespace), {})[each.name] = each.value
+        for thing in every:
+            if thing.kind in KINDS:
+                self._found.setdefault((thing.kind, thing.namespace), {})[thing.name] = thing.value
 
     def of(self, struct: type[PolicyResource], namespace: str = "") -> Mapping[str, JSON]:
         """Return the content of the objects of one kind, in name order."""
-        found = self._found.get((struct.kind, namespace), {})
-        return {name: found[name].decoded() for name in sorted(found)}
+        by_name = self._found.get((struct.kind, namespace), {})
+        return {name: by_name[name].decoded() for name in sorted(by_name)}

@@ -38,9 +38,10 @@ def violations(spec: JSON, quotas: Mapping[str, JSON]) -> Iterator[str]:
         for limit in at(quota, "spec", "hard"):
             field, resource = _counted(limit)
             is_required = resource in (CPU, MEMORY) and resource not in at(spec, "resources", field)
-            for each in containers(spec) if is_required else ():
-                if resource not in at(each, "resources", field):
-                    yield f"ResourceQuota {name}: container {each.get('name')} must set resources.{field}.{resource}"
+            for container in containers(spec) if is_required else ():
+                if resource not in at(container, "resources", field):
+                    who = f"container {container.get('name')}"
+                    yield f"ResourceQuota {name}: {who} must set resources.{field}.{resource}"
 
 
 def charges(spec: JSON, namespace: str, quotas: Mapping[str, JSON]) -> Iterator[Charge]:
@@ -80,23 +81,25 @@ def _in_scope(spec: JSON, scope: JSON) -> bool:
         case "Terminating" | "NotTerminating" as name:
             return (spec.get("activeDeadlineSeconds") is not None) == bool(name == "Terminating")
         case "BestEffort" | "NotBestEffort" as name:
-            asks = any(of_pod(spec, field).get(each) for field in ("requests", "limits") for each in (CPU, MEMORY))
+            asks = any(
+                of_pod(spec, field).get(resource) for field in ("requests", "limits") for resource in (CPU, MEMORY)
+            )
             return asks == bool(name == "NotBestEffort")
         case "PriorityClass":
             return _selects(scope, spec.get("priorityClassName"))
         case "CrossNamespacePodAffinity":
-            return any(each.get("namespaces") or each.get("namespaceSelector") is not None for each in _terms(spec))
+            return any(term.get("namespaces") or term.get("namespaceSelector") is not None for term in _terms(spec))
     return False
 
 
 def _selects(scope: JSON, name: Any) -> bool:
     operator, values = scope.get("operator"), scope.get("values")
-    found = bool(name) and (operator in ("Exists", "DoesNotExist") or (isinstance(values, list) and name in values))
-    return found == (operator in ("In", "Exists"))
+    matches = bool(name) and (operator in ("Exists", "DoesNotExist") or (isinstance(values, list) and name in values))
+    return matches == (operator in ("In", "Exists"))
 
 
 def _terms(spec: JSON) -> Iterator[JSON]:
     for side in ("podAffinity", "podAntiAffinity"):
         affinity = at(spec, "affinity", side)
         yield from entries(affinity.get(_REQUIRED))
-        yield from (at(each, "podAffinityTerm") for each in entries(affinity.get(_PREFERRED)))
+        yield from (at(weighted, "podAffinityTerm") for weighted in entries(affinity.get(_PREFERRED)))

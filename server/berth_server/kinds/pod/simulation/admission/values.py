@@ -20,7 +20,7 @@ def at(value: Any, *path: str) -> JSON:
 
 def entries(value: Any) -> list[JSON]:
     """Return the objects in a list, or none if the value is not a list."""
-    return [each for each in value if isinstance(each, dict)] if isinstance(value, list) else []
+    return [entry for entry in value if isinstance(entry, dict)] if isinstance(value, list) else []
 
 
 def containers(spec: JSON) -> Iterator[JSON]:
@@ -56,13 +56,13 @@ def of_containers(spec: JSON, field: str) -> Amounts:
     """Return the peak of the containers' `requests` or `limits`. Init containers run beside the earlier sidecars."""
     running: Amounts = {}
     peak: Amounts = {}
-    for each in entries(spec.get("initContainers")):
-        total = added(running, parsed(at(each, "resources", field)))
+    for container in entries(spec.get("initContainers")):
+        total = added(running, parsed(at(container, "resources", field)))
         peak = largest(peak, total)
-        if each.get("restartPolicy") == "Always":
+        if container.get("restartPolicy") == "Always":
             running = total
-    for each in entries(spec.get("containers")):
-        running = added(running, parsed(at(each, "resources", field)))
+    for container in entries(spec.get("containers")):
+        running = added(running, parsed(at(container, "resources", field)))
     return largest(running, peak)
 
 
