@@ -55,8 +55,8 @@
 - name: longest step, gang of 1,000
   limit: {at_least: 0.0006, of: yardstick}
 - name: longest step, gang of 10,000
-  # A hold is checked in one step, so that step grows with the members.
-  limit: {at_least: 0.1, of: "longest step, gang of 1,000"}
+  # A group's conditions and the check of its hold each count all members in one step, so it may be three times as long.
+  limit: {at_least: 0.0002, of: yardstick}
 - name: longest step, gang of 2,000 in five shapes
   limit: {at_least: 0.0006, of: yardstick}
 - name: longest step, gang of 100, 5,000 domains
