@@ -7,6 +7,7 @@ A candidate is a Node or a Runtime Pod. A target is a placed item, which the aff
 """
 
 from enum import StrEnum
+from typing import Final
 
 
 class ChangeKind(StrEnum):
@@ -24,3 +25,15 @@ class ChangeKind(StrEnum):
     TARGET_REMOVED = "target_removed"
     RELATED_CHANGED = "related_changed"
     """A related object, such as a workspace or a Namespace, changed."""
+
+
+FREEING: Final = frozenset(
+    {
+        ChangeKind.CAPACITY_RELEASED,
+        ChangeKind.CANDIDATE_ADDED,
+        ChangeKind.CANDIDATE_AVAILABLE,
+        ChangeKind.CANDIDATE_CAPACITY,
+        ChangeKind.CANDIDATE_CHANGED,
+    }
+)
+"""The changes after which an item may fit on the candidate that they name."""

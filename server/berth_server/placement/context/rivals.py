@@ -18,7 +18,7 @@ from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import refilter
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.candidate import PoolKey
-from berth_server.objects.changes import ChangeKind
+from berth_server.objects.changes import FREEING, ChangeKind
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.related import Related
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
@@ -41,15 +41,6 @@ _MAX_RECENT: Final = 64
 """Each costs a cycle in every plan."""
 _SCORE_MARGIN: Final = 10
 """Another scheduler breaks ties at random and sees a slightly different cluster, so this close a score may win."""
-_FREEING: Final = frozenset(
-    {
-        ChangeKind.CAPACITY_RELEASED,
-        ChangeKind.CANDIDATE_ADDED,
-        ChangeKind.CANDIDATE_AVAILABLE,
-        ChangeKind.CANDIDATE_CAPACITY,
-        ChangeKind.CANDIDATE_CHANGED,
-    }
-)
 
 
 def extender_marker(kind: str) -> Related:
@@ -85,7 +76,7 @@ class Rivals:
             self._freed_at.clear()
             return
         for event in change.events:
-            if event.change in _FREEING:
+            if event.change in FREEING:
                 self._freed_at[event.subject] = self._reader.clock.monotonic()
             elif event.change is ChangeKind.CANDIDATE_REMOVED:
                 self._freed_at.pop(event.subject, None)

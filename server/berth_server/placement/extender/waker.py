@@ -13,7 +13,7 @@ from typing import Final
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
-from berth_server.objects.changes import ChangeKind
+from berth_server.objects.changes import FREEING, ChangeKind
 from berth_server.objects.clock import sleep
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.timestamps import instant
@@ -36,15 +36,6 @@ WRITERS: Final = 2
 RETRY_SECONDS: Final = 5.0
 PAUSE_SECONDS: Final = 0.25
 """How long a writer pauses after a failure, which limits the load on a failing API server."""
-_HELPFUL: Final = frozenset(
-    {
-        ChangeKind.CAPACITY_RELEASED,
-        ChangeKind.CANDIDATE_ADDED,
-        ChangeKind.CANDIDATE_AVAILABLE,
-        ChangeKind.CANDIDATE_CAPACITY,
-        ChangeKind.CANDIDATE_CHANGED,
-    }
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +103,7 @@ class Waker:
             if event.change in (ChangeKind.TARGET_REMOVED, ChangeKind.RELATED_CHANGED):
                 self._has_departures = True
                 self._has_changes.set()
-            elif event.change in _HELPFUL and event.subject in candidates:
+            elif event.change in FREEING and event.subject in candidates:
                 self._changed.add(candidates[event.subject].name)
                 self._has_changes.set()
             elif event.change is ChangeKind.CAPACITY_RELEASED and not event.subject:
