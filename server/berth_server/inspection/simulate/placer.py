@@ -95,6 +95,10 @@ class Placer:
         self._place(_on(evaluation.cycle, row))
         return name
 
+    def certainty(self, item: Item) -> Verdict:
+        """Return the verdict on an item that has got a place: FITS, or NOT_JUDGED."""
+        return self._evaluation(item).if_unjudged() or FITS
+
     def explained(self, result: StepResult, item: Item, rows: Sequence[int] = ()) -> StepResult:
         """Add why an item fits on none of the `rows`, or else nowhere."""
         evaluation = self._evaluation(item)
@@ -162,7 +166,7 @@ class Placer:
                 placed = None if self._preemptor is None else await self._preemptor.for_item(result, item)
                 if placed is None:
                     return self._rejected(result, item)
-                verdict = self._evaluation(item).if_unjudged() or FITS
+                verdict = self.certainty(item)
             else:
                 placed = _on(evaluation.cycle, evaluation.row)
             placements[self._fork.candidates[placed.candidate].name] += 1
@@ -203,10 +207,9 @@ class Placer:
             placements[evaluation.cycle.view.columns.names[row]] = 1
             self._place(_on(evaluation.cycle, row))
             item = self.next_copy(result.step, item)
-        evaluation = self._evaluation(item)
         if not failed:
-            return replace(result, last=evaluation.if_unjudged() or FITS)
-        return self._rejected_on(result, evaluation, failed)
+            return replace(result, last=self.certainty(item))
+        return self._rejected_on(result, self._evaluation(item), failed)
 
     def _rejected_on(self, result: StepResult, evaluation: Evaluation, rows: Sequence[int]) -> StepResult:
         kind = evaluation.kind

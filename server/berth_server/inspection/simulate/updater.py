@@ -132,7 +132,8 @@ class Updater:
         # The controller replaces or deletes a Pod that does not run without regard to any limit.
         uids = {item.uid for item in running}
         await self._remove_all(workload, [item for item in workload.existing if item.uid not in uids])
-        wanted = max(step.requested, len(running)) if step.autoscaled else step.requested
+        replicas = sum(not item.terminating for item in workload.existing)  # the Pending ones are wanted too
+        wanted = max(step.requested, replicas) if step.autoscaled else step.requested
         if step.per_candidate or update.by_ordinal:
             return result, await self._by_slot(step, update, workload, wanted)
         simulation = self._reader.kind(template).simulation
@@ -190,9 +191,12 @@ class Updater:
         self, result: StepResult, rollout: Rollout, reached: RolloutResult, failure: Verdict | None
     ) -> StepResult:
         step, result = rollout.step, rollout.counted(result)
+        workload = self._workloads[step.field]
         if not rollout.is_complete:
             result = rollout.explained(result) if failure is None else replace(result, last=failure)
-        existing = len(self._workloads[step.field].running)
+        elif rollout.updated > rollout.kept:
+            result = replace(result, last=self._placer.certainty(workload.templates[0]))
+        existing = len(workload.running)
         if not existing:
             return result
         assert step.update is not None

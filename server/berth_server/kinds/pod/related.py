@@ -61,7 +61,7 @@ def related_of(resource: Resource) -> Related | None:
 def _revision(resource: Resource) -> str:
     """Most ReplicaSets are history and have no Pods, so their digest is not worth its time."""
     spec = resource.spec if isinstance(resource, ReplicaSet) else None
-    return revision_of(spec.template) if spec is not None and spec.replicas != 0 else ""
+    return revision_of(spec.template, is_stored=True) if spec is not None and spec.replicas != 0 else ""
 
 
 def namespace_labels(view: View, namespace: str) -> Mapping[str, str]:

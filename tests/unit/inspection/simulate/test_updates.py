@@ -5,6 +5,7 @@ import json
 import pytest
 
 from berth.application.values import put
+from berth.v1.resources_pb2 import VERDICT_CODE_NOT_JUDGED
 from berth_server.api.errors import PlacementError
 from berth_server.kinds.pod.model.revisions import revision_of
 from testkit.pods import node_json, pod_json
@@ -43,6 +44,10 @@ def quota(limit, hard, used):
     return put(stored, ("metadata", "namespace"), "ns")
 
 
+def restarted(controller, at):
+    return put(controller, ("spec", "template", "metadata", "annotations"), {"kubectl.kubernetes.io/restartedAt": at})
+
+
 STATEFUL, DAEMONS = running("StatefulSet"), running("DaemonSet")
 CASES = {
     # The manifest, the cluster, then whether the result fits, whether the rollout completes, and how far it gets.
@@ -55,6 +60,17 @@ CASES = {
     "more-replicas": (release(replicas=3, strategy={"type": "Recreate"}), running(), (False, False, 2)),
     "replicas-are-left-alone": (release(cpu="1", replicas=None), running(), (True, True, 2)),
     "unchanged": (release(), [*running(), replica_set("new")], (True, True, 2)),
+    "replicas-that-wait-count": (
+        release(replicas=None, strategy={"type": "Recreate"}),
+        running(nodes=("n1", "n2", "")),
+        (False, False, 2),
+    ),
+    "restarted-by-hand": (release(), [*running(), restarted(replica_set("new"), "then")], (True, True, 2)),
+    "restarted-by-the-manifest": (
+        restarted(release(), "now"),
+        [*running(), restarted(replica_set("new"), "then")],
+        (True, False, 0),
+    ),
     "new-image": (release(), [*running(), replica_set("old")], (True, False, 0)),
     "quota-has-no-surge": (release(cpu="1"), [*running(), quota("pods", "2", "2")], (True, False, 0)),
     "quota-is-freed": (release(cpu="1"), [*running(), quota("requests.cpu", "7", "6")], (True, True, 2)),
@@ -77,6 +93,16 @@ async def test_rollouts(manifest, cluster, want):
     (result,) = answer.results
     assert (result.fits, result.rollout.completes, result.rollout.updated) == want
     assert (answer.fits, result.existing, result.caveats) == (want[1], 2, [])
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet"])
+@pytest.mark.parametrize("update", [False, True])
+async def test_a_constraint_that_is_not_evaluated_gives_no_plain_fit(kind, update):
+    gang = {"yunikorn.apache.org/task-group-name": "g"}
+    manifest = put(release(kind, "1"), ("spec", "template", "metadata", "annotations"), gang)
+    manifest = put(manifest, ("spec", "template", "spec", "schedulerName"), "berth")
+    answer = await ask(manifest, cluster=running(kind, "1"), update=update)
+    assert answer.verdict.code == VERDICT_CODE_NOT_JUDGED
 
 
 async def test_a_rollout_goes_on_once_another_has_freed_capacity():
@@ -159,9 +185,20 @@ def test_the_verdict(tmp_path, manifest, flags, want):
         ({"restartPolicy": "Always"}, {}, False),
         ({"args": [""]}, {}, False),
         ({}, {"terminationGracePeriodSeconds": 0}, False),
+        ({}, {"nodeSelector": {}}, True),
+        ({}, {"nodeSelector": {"node-role.kubernetes.io/gpu": ""}}, False),
+        ({}, {"nodeSelector": {"protocol": "TCP"}}, False),
     ],
 )
 def test_a_revision_ignores_only_defaults(container, spec, want_same):
     other = template("1")
     other["spec"] = {"containers": [other["spec"]["containers"][0] | container], **spec}
     assert (revision_of(other) == revision_of(template("1"))) == want_same
+
+
+def test_a_revision_keeps_the_labels_of_a_selector():
+    def avoiding(labels):
+        spread = {"topologyKey": "zone", "labelSelector": {"matchLabels": labels}}
+        return revision_of(put(template("1"), ("spec", "topologySpreadConstraints"), [spread]))
+
+    assert avoiding({"app": "w"}) != avoiding({"app": "w", "canary": ""})

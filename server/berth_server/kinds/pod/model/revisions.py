@@ -11,7 +11,7 @@ import msgspec
 from berth_server.objects.quantity import parse_quantity
 
 _DEFAULTS: Final[dict[str, Any]] = {
-    **dict.fromkeys(("securityContext", "resources", "limits", "requests", "nodeSelector"), {}),  # noqa: RUF024 - read only
+    **dict.fromkeys(("securityContext", "resources", "limits", "requests"), {}),  # noqa: RUF024 - read only
     **dict.fromkeys(("hostNetwork", "hostPID", "hostIPC", "readOnly", "stdin", "tty"), False),
     "dnsPolicy": "ClusterFirst",
     "schedulerName": "default-scheduler",
@@ -32,11 +32,13 @@ _DEFAULTS: Final[dict[str, Any]] = {
     "apiVersion": "v1",
     "divisor": "0",
 }
-_NOT_APPLIED: Final = ("pod-template-hash", "kubectl.kubernetes.io/restartedAt")
-"""The controller and `kubectl rollout restart` add these, and applying a manifest keeps them."""
+_FREE_FORM: Final = ("nodeSelector", "matchLabels", "labels", "annotations", "volumeAttributes", "options")
+"""Mappings whose keys the user chooses. They have no defaults, and an empty value counts."""
+_HASH: Final = "pod-template-hash"
+_RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
 
 
-def revision_of(template: Any) -> str:
+def revision_of(template: Any, *, is_stored: bool = False) -> str:
     """Return a digest that two templates of a Deployment share only if they are the same, or "" for a malformed one."""
     match template:
         case {"spec": dict() as given}:
@@ -45,13 +47,15 @@ def revision_of(template: Any) -> str:
             return ""
     spec = {"restartPolicy": "Always", "serviceAccountName": given.get("serviceAccount")} | given
     spec.pop("serviceAccount", None)
-    marks = [_marks(metadata, field) for field in ("labels", "annotations")]
+    # Applying a manifest keeps what the controller and `kubectl rollout restart` have added. It may also restart.
+    ignored = (_HASH, _RESTARTED) if is_stored else (_HASH,)
+    marks = [_marks(metadata, field, ignored) for field in ("labels", "annotations")]
     return sha256(msgspec.json.encode([marks, _plain(spec)], order="sorted")).hexdigest()[:32]
 
 
-def _marks(metadata: Any, field: str) -> Any:
+def _marks(metadata: Any, field: str, ignored: tuple[str, ...]) -> Any:
     marks = metadata.get(field) if isinstance(metadata, dict) else None
-    return {key: value for key, value in marks.items() if key not in _NOT_APPLIED} if isinstance(marks, dict) else {}
+    return {key: value for key, value in marks.items() if key not in ignored} if isinstance(marks, dict) else {}
 
 
 def _plain(value: Any) -> Any:
@@ -63,7 +67,9 @@ def _plain(value: Any) -> Any:
     plain: dict[str, Any] = {}
     for key, given in value.items():
         if key in ("limits", "requests") and isinstance(given, dict):
-            field = {name: str(parse_quantity(str(amount))) for name, amount in given.items()}
+            field: Any = {name: str(parse_quantity(str(amount))) for name, amount in given.items()}
+        elif key in _FREE_FORM and isinstance(given, dict):
+            field = given or None
         else:
             field = _plain(given)
         if field not in (None, "", [], _DEFAULTS.get(key)):
