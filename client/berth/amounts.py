@@ -37,6 +37,11 @@ def listed(amounts: Mapping[str, int], kind: str = "Run") -> str:
     return ", ".join(f"{name}={of_item(kind, name, amounts[name])}" for name in sorted(amounts))
 
 
+def requested(requests: Mapping[str, int], kind: str) -> str:
+    """Format the requests of an item like `listed`, without the `pods=1` that every Pod has."""
+    return listed({name: value for name, value in requests.items() if (kind, name) != ("Pod", "pods")}, kind)
+
+
 def shortage(kind: str, resource: str, needs: int, free: int) -> str:
     """Format what an item of `kind` lacks: `memory: needs 64Gi, free 16Gi`."""
     return f"{resource}: needs {of_item(kind, resource, needs)}, free {of_item(kind, resource, free)}"

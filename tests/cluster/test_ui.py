@@ -32,7 +32,7 @@ async def test_a_snapshot_is_shown(bare_cluster):
         await create_pod(api, namespace, "large", "3", scheduler="default-scheduler")
     paths = ("/", "/waiting", f"/pods/{namespace}/large", "/groups", "/decisions")
     cluster, waiting, item, groups, decisions = await asyncio.to_thread(pages, bare_cluster.kubeconfig(), *paths)
-    assert all(each in cluster for each in ("Snapshot", ">r7<", ">NotReady<"))
+    assert all(each in cluster for each in (">Reload<", ">r7<", ">NotReady<"))
     assert "insufficient cpu" in waiting
     assert "cpu: needs 3, free 2" in item
     assert "No groups" in groups or "Groups are off" in groups

@@ -132,6 +132,7 @@ async def test_reserved_and_unavailable_nodes_are_marked(serve, tmp_path):
     text = await site.text("/?name=a")
     assert "5 of 16 free at most 4 on one Node a 0 +3 /4 b 0/4 Cordoned c 0/4 NotReady d 0/4" in text
     assert "default/p held: cpu=3" in text
+    assert "pods=1" not in text
 
 
 async def test_the_map_needs_only_the_right_to_list_candidates(serve, monkeypatch):
