@@ -1774,7 +1774,7 @@ type Remedy struct {
 	Candidate   string        `protobuf:"bytes,5,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	Tolerations []*Toleration `protobuf:"bytes,6,rep,name=tolerations,proto3" json:"tolerations,omitempty"`
 	Selector    *SelectorFix  `protobuf:"bytes,7,opt,name=selector,proto3" json:"selector,omitempty"`
-	// The largest total requests of one Pod, by resource. cpu is in millicores.
+	// The largest total requests of one Pod without its overhead, by resource. cpu is in millicores.
 	Requests map[string]int64 `protobuf:"bytes,8,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Nodes    []string         `protobuf:"bytes,9,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	Like     string           `protobuf:"bytes,10,opt,name=like,proto3" json:"like,omitempty"`

@@ -941,7 +941,7 @@ class Remedy(_message.Message):
     def selector(self) -> Global___SelectorFix: ...
     @_builtins.property
     def requests(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
-        """The largest total requests of one Pod, by resource. cpu is in millicores."""
+        """The largest total requests of one Pod without its overhead, by resource. cpu is in millicores."""
 
     @_builtins.property
     def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...

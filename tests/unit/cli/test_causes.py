@@ -5,6 +5,7 @@ import json
 import pytest
 
 from testkit.builders import metadata
+from testkit.declared_gangs import COSCHEDULING, VOLCANO
 from testkit.group_objects import pod_group
 from testkit.pods import node_json, pod_json
 from testkit.remedies import CONTROL_PLANE
@@ -66,6 +67,15 @@ def test_only_a_dedicated_taint_is_to_be_tolerated(tmp_path, objects, want_reaso
     assert len(answer.get("wouldFitIf", ())) == len(kinds)
 
 
+@pytest.mark.parametrize(
+    ("key", "value", "want"), [("arch", "arm64", False), ("os", "windows", False), ("arch", "x86_64", True)]
+)
+def test_another_platform_is_no_remedy(tmp_path, key, value, want):
+    node = node_json(labels={"kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64"})
+    cluster = Cluster(tmp_path, node, pod_json("p", nodeSelector={f"kubernetes.io/{key}": value}))
+    assert ("in place of" in cluster.ask("why", "pod/p").stdout) == want
+
+
 def test_a_toleration_is_valid_yaml_on_the_page_too(tmp_path):
     cluster = Cluster(tmp_path, tainted("team", value="true"), pod_json("p"))
     assert '\n  {key: team, operator: Equal, value: "true", effect: NoSchedule}\n' in cluster.ask("why", "pod/p").stdout
@@ -94,6 +104,32 @@ def test_a_manifest_gets_a_remedy_for_all_replicas(tmp_path):
         "All 9 Pods would fit with 4 more Nodes like n1.",
         "Or with requests of at most 222m cpu per Pod.",
     ]
+
+
+@pytest.mark.parametrize(
+    ("requests", "spec", "want"),
+    [
+        pytest.param({"cpu": "3"}, {"overhead": {"cpu": "250m"}}, "416m cpu", id="overhead"),
+        pytest.param({"cpu": "1m", "hugepages-2Mi": "12Mi"}, {}, "2Mi hugepages-2Mi", id="whole-pages"),
+    ],
+)
+def test_lower_requests_can_be_written_into_the_manifest(tmp_path, requests, spec, want):
+    node = node_json()
+    node["status"]["allocatable"]["hugepages-2Mi"] = "10Mi"
+    pods = [replica(name, **spec) for name in "abc"]
+    for pod in pods:
+        pod["spec"]["containers"][0]["resources"] = {"requests": requests}
+    assert f"requests of at most {want} per Pod" in Cluster(tmp_path, node, *pods).ask("why", "job/web").stdout
+
+
+@pytest.mark.parametrize("source", [COSCHEDULING, VOLCANO], ids=lambda source: source.name)
+@pytest.mark.parametrize("has_other_groups", [False, True])
+def test_a_dump_may_lack_the_groups_of_other_projects(tmp_path, source, has_other_groups):
+    others = source.groups("other", 1) * has_other_groups
+    result = Cluster(tmp_path, node_json(), source.join(pod_json("p"), "g", 2), *others).ask("why", "pod/p")
+    advice = f"add `podgroups.{source.api_version.partition('/')[0]}` to kubectl get"
+    assert "does not exist" in result.stdout
+    assert (advice in result.stderr) != has_other_groups
 
 
 @pytest.mark.parametrize("is_group_stored", [True, False])

@@ -28,6 +28,7 @@ from berth_server.kube.memory.errors import IsDumpError, ManifestError
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
+from berth_server.objects.declarations import FOREIGN_GROUPS
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import RpcServer, build_server
 
@@ -57,6 +58,7 @@ async def serving(
     driving = None
     try:
         async with listening(parts, grace=0.0 if driver else 1.0) as server:
+            _note_missing_groups(parts, lacking, reporter)
             tasks += [asyncio.create_task(begin(), name=name) for name, begin in parts.background.items()]
             served = EmbeddedCluster(str(server.addresses[0]), parts.service, lacking, driver=driver)
             if placing is not None:
@@ -102,6 +104,15 @@ def config_of(path: str, scheduler_path: str, warn: Callable[[str], None], *, dr
     """Return the configuration of the given files, if any. Only a driver may evict. Raises StartError."""
     config = read_config(path, warn, scheduler_path)
     return config if driver else replace(config, preemption=replace(config.preemption, enabled=None))
+
+
+def _note_missing_groups(parts: Parts, lacking: frozenset[str], reporter: LoadReporter) -> None:
+    """Say so if a gang may be refused only because the files leave out the PodGroups of its project."""
+    refused = {group.source for group in parts.service.state.groups if group.refusal}
+    for source, followed in FOREIGN_GROUPS.items():
+        if source in refused and followed.kind in lacking:
+            fix = f"add `podgroups.{source}` to kubectl get"
+            reporter.note(f"the dump contains no PodGroups of {source}, but the cluster may: {fix}")
 
 
 def _build(

@@ -26,6 +26,7 @@ from berth_server.kinds.pod.simulation.admission.policies import LimitRange, Pol
 from berth_server.kinds.pod.simulation.admission.values import at, entries, parsed
 from berth_server.objects.advice import NewToleration, Remedy, RemedyKind, SelectorFix
 from berth_server.objects.item import Item
+from berth_server.objects.quantity import parse_quantity
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
@@ -33,8 +34,12 @@ _ALTERNATIVES: Final = 4
 _MAX_COMPARED: Final = 200
 """The most labels whose spelling is compared. A key such as the host name has thousands of values."""
 _SIMILAR_KEY: Final = 0.6
-_UNITS: Final = {MEMORY: 2**20, EPHEMERAL_STORAGE: 2**20}
-"""Nobody writes a request in single bytes."""
+_PLATFORMS: Final = {
+    "kubernetes.io/os": ("linux", "windows"),
+    "kubernetes.io/arch": ("amd64", "arm64", "arm", "ppc64le", "s390x", "riscv64"),
+}
+"""These are no typing errors. On another platform the Pod would be bound, but its images might not run."""
+_PAGES: Final = "hugepages-"
 _PLAIN: Final = re.compile(r"(?!(true|false|yes|no|on|off|null|y|n)$)[a-z][\w./-]*", re.IGNORECASE)
 _SOON: Final = "TopologySpread"
 """This may reject a Node only until other Pods of the request are placed."""
@@ -71,7 +76,7 @@ def selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
     rules = [rule for term in needs.nodes or () for rule in term.requirements if rule.operator is NodeOperator.IN]
     wanted = [*((key, (value,)) for key, value in needs.selector), *((rule.key, rule.values) for rule in rules)]
     for key, values in wanted[:_ALTERNATIVES] if len(rows) else ():
-        if view.domains(key).values.keys().isdisjoint(values):
+        if view.domains(key).values.keys().isdisjoint(values) and values[0] not in _PLATFORMS.get(key, ()):
             for label in _similar_labels(rejections, rows, key, values[0])[:_ALTERNATIVES]:
                 yield Ladder([SelectorFix(key, values[0], *label)], _selecting)
 
@@ -140,10 +145,19 @@ def lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[L
         # Counting ignores the topology of a group and the rules between its Pods, so it is only an upper bound.
         options.append({name: min(largest, requests[name] - 1) if wanted > 1 else largest})
     options.append(_of_nearest_node(requests, free))
+    overhead = dict(rejections.needs.asked.overhead)
     for option in options:
-        most = {name: amount - amount % _UNITS.get(name, 1) for name, amount in option.items()}
+        own = {name: amount - overhead.get(name, 0) for name, amount in option.items()}
+        most = {name: amount - amount % _unit(name) for name, amount in own.items()}
         if most and all(0 < option[name] < requests[name] for name in most):
             yield from _lowering(most, _minimums(item, shortage))
+
+
+def _unit(resource: str) -> int:
+    """Nobody writes a request in single bytes, and the API server takes only whole huge pages."""
+    if resource.startswith(_PAGES):
+        return max(int(parse_quantity(resource.removeprefix(_PAGES)) or 1), 1)
+    return 2**20 if resource in (MEMORY, EPHEMERAL_STORAGE) else 1
 
 
 def _largest(free: Int64s, room: Int64s, wanted: int, request: int) -> int:
@@ -180,9 +194,7 @@ def _lowering(most: Mapping[str, int], least: Mapping[str, int]) -> Iterator[Lad
     """Lower the first resource unit by unit. Any others stay at their largest amount."""
     name = next(iter(most))
     if all(amount >= max(least.get(other, 0), 1) for other, amount in most.items()):
-        yield Ladder(
-            range(most[name], max(least.get(name, 0), 1) - 1, -_UNITS.get(name, 1)), partial(_requesting, most)
-        )
+        yield Ladder(range(most[name], max(least.get(name, 0), 1) - 1, -_unit(name)), partial(_requesting, most))
 
 
 def _requesting(most: Mapping[str, int], amounts: Sequence[int]) -> Proposal:
@@ -190,7 +202,9 @@ def _requesting(most: Mapping[str, int], amounts: Sequence[int]) -> Proposal:
 
     def edit(item: Item) -> Item:
         needs = needs_of(item)
-        requests = tuple((name, min(amount, limits.get(name, amount))) for name, amount in item.requests)
+        overhead = dict(needs.asked.overhead)
+        totals = {name: amount + overhead.get(name, 0) for name, amount in limits.items()}
+        requests = tuple((name, min(amount, totals.get(name, amount))) for name, amount in item.requests)
         return replace(item, requests=requests, spec=replace(needs, asked=replace(needs.asked, requests=requests)))
 
     shown = " and ".join(f"{of_item(POD, name, amount)} {name}" for name, amount in limits.items())

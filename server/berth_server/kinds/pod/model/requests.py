@@ -51,6 +51,8 @@ class Asked:
     """The cpu (millicores) and memory (bytes) that NodeResourcesFit assumes for this Pod while scoring Nodes for it."""
     tally: Requests
     """The same amounts, as the usage that this Pod adds to its Node when later Pods are scored."""
+    overhead: Requests = ()
+    """The part of `requests` that the Pod's RuntimeClass adds."""
 
 
 def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
@@ -68,6 +70,7 @@ def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
         tuple(sorted((name, amount) for name, amount in whole.items() if amount)),
         (_bounded(CPU, assumed), _bounded(MEMORY, assumed)),
         tuple((name, amount) for name, amount in tally if amount),
+        tuple((name, _bounded(name, pod.overhead)) for name in sorted(pod.overhead)) if pod.overhead else (),
     )
 
 
@@ -121,11 +124,11 @@ class _PodAmounts:
             *self._parse(spec.init_containers, status.init_container_statuses, faults, is_init=True),
         ]
         self._pod_level = self._parse_pod_level(spec.resources, faults)
-        self._overhead = amounts(spec.overhead, "spec.overhead", faults)
+        self.overhead = amounts(spec.overhead, "spec.overhead", faults)
         self._extra = _extra_requests(status)
         # Kubelets report these two totals since 1.36. They include the overhead, which `total` adds again.
         totals = (_reported(status.allocated_resources), _reported_requests(status.resources))
-        self._totals = [_less(total, self._overhead) for total in totals if total is not None]
+        self._totals = [_less(total, self.overhead) for total in totals if total is not None]
         self._has_both_totals = None not in totals
         self._has_pod_status = status.allocated_resources is not None or status.resources is not None
         self._is_spec_only = status is _NO_STATUS
@@ -140,7 +143,7 @@ class _PodAmounts:
         else:
             # Of the amounts in a container's status, only the actuated ones include its extra resources.
             held = [added(self._sum("allocated", missing), self._extra), self._sum("actuated", missing)]
-        return added(largest(desired, *held) | self._effective_pod_level(), self._overhead)
+        return added(largest(desired, *held) | self._effective_pod_level(), self.overhead)
 
     def _sum(self, step: Literal["desired", "allocated", "actuated"], missing: Mapping[str, Amount]) -> Amounts:
         """Return the peak of the containers' amounts at one step of a resize."""
