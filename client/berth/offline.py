@@ -162,7 +162,7 @@ class SyncOfflineClient(SyncClient):
         progress: Callable[[str], None] | None = None,
         note: Callable[[str], None] | None = None,
     ) -> None:
-        """See OfflineClient."""
+        """The arguments are those of `OfflineClient`."""
         super().__init__("")
         self._client = OfflineClient(
             source,

@@ -56,7 +56,7 @@ class _Stream:
         )
 
     async def ask(self, verb: str, request: Any, seconds: float) -> Any:
-        """See Pipe.ask. If the caller is cancelled or times out, a late answer is dropped."""
+        """Send one call and wait for its answer. If the caller is cancelled or times out, a late answer is dropped."""
         self._number += 1
         number, call = self._number, pb.DriveCall(id=self._number)
         getattr(call, verb).CopyFrom(request)

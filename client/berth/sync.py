@@ -50,7 +50,7 @@ class SyncClient:
         credentials: grpc.ChannelCredentials | None = None,
         options: Sequence[tuple[str, Any]] = (),
     ) -> None:
-        """See Client."""
+        """The arguments are those of `Client`."""
         self.target = target
         self._client = Client(target, deadline=deadline, credentials=credentials, options=options)
         self._loop: LoopThread | None = None
@@ -112,17 +112,17 @@ class SyncClient:
                 self._loop.spawn(end())
 
     def watch_queue_stats(self, *, interval: float = 0.0) -> Iterator[queue_pb.WatchQueueStatsResponse]:
-        """See Client."""
+        """Yield the statistics of the queue, as `Client.watch_queue_stats` does."""
         return self.each(Client.watch_queue_stats, interval=interval)
 
     def watch_decisions(
         self, *, since_id: str = "", namespace: str = "", once: bool = False
     ) -> Iterator[history_pb.WatchDecisionsResponse]:
-        """See Client."""
+        """Yield the scheduling decisions, as `Client.watch_decisions` does."""
         return self.each(Client.watch_decisions, since_id=since_id, namespace=namespace, once=once)
 
     def dump(self, *, redact: bool = True) -> Iterator[history_pb.DumpResponse]:
-        """See Client."""
+        """Yield the chunks of a dump of the server's state, as `Client.dump` does."""
         return self.each(Client.dump, redact=redact)
 
     filter = _waiting(Client.filter)

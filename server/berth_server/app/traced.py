@@ -6,6 +6,7 @@ Node or Runtime Pod, so tracing is slower but changes no decision.
 """
 
 import numpy as np
+from typing_extensions import override
 
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Choice, Engine
@@ -20,8 +21,8 @@ class TracedEngine(Engine):
         super().__init__(profile)
         self._tracer = tracer
 
+    @override
     def decide(self, cycle: Cycle) -> Choice:
-        """See Engine."""
         with self._tracer.span("prefilter"):
             _ = cycle.cycle_state
         with self._tracer.span("filter"):

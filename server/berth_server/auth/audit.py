@@ -7,6 +7,8 @@ change results, and does not log reads. Its lines contain no tokens, labels or r
 from collections.abc import Awaitable, Sequence
 from typing import TypeVar
 
+from typing_extensions import override
+
 from berth_server.api import group_results, requests, results
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import LEASE_SECONDS, Service
@@ -16,23 +18,24 @@ from berth_server.observability.logging import Log
 Answer = TypeVar("Answer")
 
 
-class AuditedService:
+class AuditedService(Service):
     """Wraps a `ports.Service` and logs its writes."""
 
     def __init__(self, service: Service, log: Log) -> None:
         self._service = service
         self._log = log
 
+    @override
     async def filter(self, request: requests.FilterRequest) -> results.FilterResult:
-        """See ports.Service."""
         return await self._service.filter(request)
 
+    @override
     async def score(self, request: requests.ScoreRequest) -> results.ScoreResult:
-        """See ports.Service."""
         return await self._service.score(request)
 
+    @override
     async def plan(self, request: requests.PlanRequest) -> results.PlanResult:
-        """See ports.Service. A dry run is not logged."""
+        """A dry run is not logged."""
         work = self._service.plan(request)
         if request.dry_run:
             return await work
@@ -40,10 +43,11 @@ class AuditedService:
         self._planned(request, answer)
         return answer
 
+    @override
     async def plan_batch(
         self, batch: Sequence[requests.PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
-        """See ports.Service. Logs one line for each plan, or one line if the whole batch fails."""
+        """Logs one line for each plan, or one line if the whole batch fails."""
         owner = next((request.owner for request in batch if isinstance(request, requests.PlanRequest)), "")
         outcomes = await self._logging_failure(
             "plan_batch", owner, self._service.plan_batch(batch, independent=independent), {}
@@ -53,12 +57,14 @@ class AuditedService:
                 self._planned(request, result)
         return outcomes
 
+    @override
     async def plan_group(self, request: requests.PlanGroupRequest) -> group_results.PlanGroupResult:
-        """See ports.Service. It is a read, and is not logged."""
+        """It is a read, and is not logged."""
         return await self._service.plan_group(request)
 
+    @override
     async def reserve_group(self, request: requests.ReserveGroupRequest) -> group_results.ReserveGroupResult:
-        """See ports.Service. Logs one line for the whole group."""
+        """Logs one line for the whole group."""
         about = _named(request.what)
         answer = await self._logging_failure(
             "reserve_group", request.owner, self._service.reserve_group(request), about
@@ -67,8 +73,9 @@ class AuditedService:
         self._audit("reserve_group", request.owner, outcome, {**about, "members": str(answer.held)})
         return answer
 
+    @override
     async def bind_group(self, request: requests.BindGroupRequest) -> group_results.BindGroupResult:
-        """See ports.Service. Logs one line for the whole group."""
+        """Logs one line for the whole group."""
         about = _named(request.what)
         answer = await self._logging_failure("bind_group", request.owner, self._service.bind_group(request), about)
         bound = sum(isinstance(member.result, results.BindResult) for member in answer.members)
@@ -76,8 +83,9 @@ class AuditedService:
         self._audit("bind_group", request.owner, outcome, {**about, "members": str(bound)})
         return answer
 
+    @override
     async def release_group(self, request: requests.ReleaseGroupRequest) -> int:
-        """See ports.Service. Logs one line for the whole group."""
+        """Logs one line for the whole group."""
         about = _named(request.what)
         released = await self._logging_failure(
             "release_group", request.owner, self._service.release_group(request), about
@@ -86,22 +94,22 @@ class AuditedService:
         self._audit("release_group", request.owner, outcome, {**about, "members": str(released)})
         return released
 
+    @override
     async def reserve(self, request: requests.ReserveRequest) -> results.ReserveResult:
-        """See ports.Service."""
         about = {**_item(request.item), "candidate": request.candidate.name}
         answer = await self._logging_failure("reserve", request.owner, self._service.reserve(request), about)
         self._audit("reserve", request.owner, "Reserved", {**about, **_ids(answer.reservation)})
         return answer
 
+    @override
     async def release(self, request: requests.ReleaseRequest) -> bool:
-        """See ports.Service."""
         about = self._reserved(request.reservation_id)
         released = await self._logging_failure("release", request.owner, self._service.release(request), about)
         self._audit("release", request.owner, "Released" if released else "Nothing", about)
         return released
 
+    @override
     async def bind(self, request: requests.BindRequest) -> results.BindResult:
-        """See ports.Service."""
         if isinstance(request.what, str):
             about = self._reserved(request.what)
         else:
@@ -111,12 +119,12 @@ class AuditedService:
         self._audit("bind", request.owner, answer.outcome.value, {**about, "candidate": answer.candidate.name})
         return answer
 
+    @override
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
-        """See ports.Service."""
         return self._service.reservation(reservation_id)
 
+    @override
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
-        """See ports.Service."""
         popped = await self._logging_failure(
             "pop", audited_caller(), self._service.pop(max_items=max_items, wait=wait, lease=lease), {}
         )
@@ -124,15 +132,15 @@ class AuditedService:
             self._audit("pop", audited_caller(), "Popped", {**_item(attempt.item), "attempt_id": attempt.attempt_id})
         return popped
 
+    @override
     async def done(self, attempt_id: str) -> None:
-        """See ports.Service."""
         await self._logging_failure(
             "done", audited_caller(), self._service.done(attempt_id), {"attempt_id": attempt_id}
         )
         self._audit("done", audited_caller(), "Done", {"attempt_id": attempt_id})
 
+    @override
     def abandon(self, attempt_ids: Sequence[str]) -> None:
-        """See ports.Service."""
         self._service.abandon(attempt_ids)
         for attempt_id in attempt_ids:
             self._audit("pop", audited_caller(), "Abandoned", {"attempt_id": attempt_id})

@@ -8,6 +8,8 @@ bypasses them.
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import replace
 
+from typing_extensions import override
+
 from berth_server.api import explanation, group_results, preemption, requests, results, simulation
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.paging import ListQuery
@@ -21,23 +23,25 @@ from berth_server.objects.advice import Remedy
 from berth_server.objects.candidate import PoolKey
 
 
-class AuthorizingService:
+class AuthorizingService(Service):
     """Wraps a `ports.Service`. Raises PERMISSION_DENIED before the call has any effect."""
 
     def __init__(self, service: Service, authorizer: Authorizer) -> None:
         self._service = service
         self._authorizer = authorizer
 
+    @override
     async def filter(self, request: requests.FilterRequest) -> results.FilterResult:
-        """See ports.Service. A caller who may not list candidates gets only counts."""
+        """A caller who may not list candidates gets only counts."""
         await self._check(rights.READ, request.item.namespace)
         answer = await self._service.filter(request)
         if await self._may_list(answer.pool):
             return answer
         return replace(answer, diagnosis=counts(answer.diagnosis), rows=(), next_page_token="")
 
+    @override
     async def score(self, request: requests.ScoreRequest) -> results.ScoreResult:
-        """See ports.Service. A caller who may not list candidates gets only counts."""
+        """A caller who may not list candidates gets only counts."""
         await self._check(rights.READ, request.item.namespace)
         answer = await self._service.score(request)
         if await self._may_list(answer.pool):
@@ -45,15 +49,16 @@ class AuthorizingService:
         # `unknown_candidates` would reveal which names exist.
         return replace(answer, diagnosis=counts(answer.diagnosis), chosen=None, rows=(), unknown_candidates=())
 
+    @override
     async def plan(self, request: requests.PlanRequest) -> results.PlanResult:
-        """See ports.Service."""
         await self._check(_planning(request), request.item.namespace)
         return await self._redacted(await self._service.plan(request))
 
+    @override
     async def plan_batch(
         self, batch: Sequence[requests.PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
-        """See ports.Service. If any request is denied, the whole batch is denied."""
+        """If any request is denied, the whole batch is denied."""
         plans = [request for request in batch if isinstance(request, requests.PlanRequest)]
         for right in dict.fromkeys(_planning(plan).within(plan.item.namespace) for plan in plans):
             await self._authorizer.check(right)
@@ -62,8 +67,9 @@ class AuthorizingService:
             outcome if isinstance(outcome, results.Failure) else await self._redacted(outcome) for outcome in outcomes
         ]
 
+    @override
     async def plan_group(self, request: requests.PlanGroupRequest) -> group_results.PlanGroupResult:
-        """See ports.Service. A group and its members share a namespace, so one check covers them."""
+        """A group and its members share a namespace, so one check covers them."""
         await self._check(rights.READ, request.what.namespace)
         answer = await self._service.plan_group(request)
         for pool in answer.pools:
@@ -71,8 +77,9 @@ class AuthorizingService:
                 return decided(answer)
         return answer
 
+    @override
     async def reserve_group(self, request: requests.ReserveGroupRequest) -> group_results.ReserveGroupResult:
-        """See ports.Service. The result is redacted as in `plan_group`."""
+        """The result is redacted as in `plan_group`."""
         await self._check(rights.RESERVE, request.what.namespace)
         answer = await self._service.reserve_group(request)
         for pool in answer.plan.pools:
@@ -80,32 +87,34 @@ class AuthorizingService:
                 return replace(answer, plan=decided(answer.plan))
         return answer
 
+    @override
     async def bind_group(self, request: requests.BindGroupRequest) -> group_results.BindGroupResult:
-        """See ports.Service."""
         await self._check(rights.BIND, request.what.namespace)
         return await self._service.bind_group(request)
 
+    @override
     async def release_group(self, request: requests.ReleaseGroupRequest) -> int:
-        """See ports.Service. Even the owner needs a right: a group's name can be guessed, unlike a reservation ID."""
+        """Even the owner needs a right: a group's name can be guessed, unlike a reservation ID."""
         await self._check(rights.RESERVE, request.what.namespace)
         of_others = await self._authorizer.allows(rights.DELETE.within(request.what.namespace))
         return await self._service.release_group(replace(request, of_others=of_others))
 
+    @override
     async def reserve(self, request: requests.ReserveRequest) -> results.ReserveResult:
-        """See ports.Service."""
         await self._check(rights.RESERVE, request.item.namespace)
         return await self._service.reserve(request)
 
+    @override
     async def release(self, request: requests.ReleaseRequest) -> bool:
-        """See ports.Service. The owner needs no right; any other caller needs the right to delete reservations."""
+        """The owner needs no right; any other caller needs the right to delete reservations."""
         held = self._service.reservation(request.reservation_id)
         if held is None or held.owner == request.owner:
             return await self._service.release(request)
         await self._check(rights.DELETE, held.namespace)
         return await self._service.release(replace(request, of_others=True))
 
+    @override
     async def bind(self, request: requests.BindRequest) -> results.BindResult:
-        """See ports.Service."""
         if isinstance(request.what, str):
             # The service reports an unknown reservation ID itself.
             held = self._service.reservation(request.what)
@@ -116,22 +125,25 @@ class AuthorizingService:
             await self._check(rights.BIND, namespace)
         return await self._service.bind(request)
 
+    @override
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
-        """See ports.Service. It needs no check, because only the server calls it."""
+        """It needs no check, because only the server calls it."""
         return self._service.reservation(reservation_id)
 
+    @override
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
-        """See ports.Service. There is one queue, so the right is cluster-wide."""
+        """There is one queue, so the right is cluster-wide."""
         await self._authorizer.check(rights.QUEUE)
         return await self._service.pop(max_items=max_items, wait=wait, lease=lease)
 
+    @override
     async def done(self, attempt_id: str) -> None:
-        """See ports.Service."""
         await self._authorizer.check(rights.QUEUE)
         await self._service.done(attempt_id)
 
+    @override
     def abandon(self, attempt_ids: Sequence[str]) -> None:
-        """See ports.Service. It needs no check, because only the server calls it."""
+        """It needs no check, because only the server calls it."""
         self._service.abandon(attempt_ids)
 
     async def _check(self, right: Right, namespace: str) -> None:
@@ -147,21 +159,23 @@ class AuthorizingService:
         return await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace))
 
 
-class AuthorizingInspection:
+class AuthorizingInspection(Inspection):
     """Wraps a `ports.Inspection`. Listing all namespaces needs a cluster-wide right."""
 
     def __init__(self, inspection: Inspection, authorizer: Authorizer) -> None:
         self._inspection = inspection
         self._authorizer = authorizer
 
+    @override
     async def explain(self, request: explanation.ExplainRequest) -> explanation.ExplainResult:
-        """See ports.Inspection. A caller who may not list candidates gets only the reason and counts."""
+        """A caller who may not list candidates gets only the reason and counts."""
         await self._authorizer.check(rights.READ.within(request.item.namespace))
         answer = await self._inspection.explain(request)
         return await self._of_item(answer) if await self._may_list(answer.plan.pool) else explained(answer)
 
+    @override
     async def explain_pending(self, request: explanation.ExplainPendingRequest) -> explanation.ExplainPendingResult:
-        """See ports.Inspection. The result lists items, and each cause is redacted as in `explain`."""
+        """The result lists items, and each cause is redacted as in `explain`."""
         await self._authorizer.check(rights.READ.within(request.namespace))
         await self._authorizer.check(rights.ITEMS.within(request.namespace))
         answer = await self._inspection.explain_pending(request)
@@ -173,11 +187,9 @@ class AuthorizingInspection:
         ]
         return replace(answer, causes=causes)
 
+    @override
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
-        """See ports.Inspection.
-
-        A caller who may not list candidates gets only counts, and may not simulate changes to candidates.
-        """
+        """A caller who may not list candidates gets only counts, and may not simulate changes to candidates."""
         named = [*(step.what for step in request.steps), *(change.what for change in request.changes)]
         for right in dict.fromkeys(
             (rights.CANDIDATES if isinstance(what, simulation.CandidateKey) else rights.READ).within(what.namespace)
@@ -196,8 +208,9 @@ class AuthorizingInspection:
         evicted = [await self._of_step(step) for step in answer.evicted]
         return replace(answer, results=outcomes, evicted=evicted, remedies=remedies)
 
+    @override
     async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:
-        """See ports.Inspection. Victims and budgets are named only where the caller may list items."""
+        """Victims and budgets are named only where the caller may list items."""
         await self._authorizer.check(rights.READ.within(request.what.namespace))
         return await self._of_preview(await self._inspection.preview_preemption(request))
 
@@ -222,50 +235,55 @@ class AuthorizingInspection:
             return namespaces
         return {name for name in namespaces if await self._authorizer.allows(rights.ITEMS.within(name))}
 
+    @override
     async def list_items(self, query: ListQuery) -> results.Page[results.ItemSummary]:
-        """See ports.Inspection."""
         await self._authorizer.check(rights.ITEMS.within(query.namespace))
         return await self._inspection.list_items(query)
 
+    @override
     async def list_groups(self, query: ListQuery) -> results.Page[group_results.GroupSummary]:
-        """See ports.Inspection."""
         await self._authorizer.check(rights.ITEMS.within(query.namespace))
         return await self._inspection.list_groups(query)
 
+    @override
     async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
-        """See ports.Inspection."""
         await self._authorizer.check(rights.CANDIDATES.within(query.namespace))
         return await self._inspection.list_candidates(query)
 
+    @override
     async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:
-        """See ports.Inspection."""
         await self._authorizer.check(rights.RESERVATIONS.within(query.namespace))
         return await self._inspection.list_reservations(query)
 
+    @override
     async def list_pending(self, query: ListQuery) -> results.Page[results.PendingItem]:
-        """See ports.Inspection. A caller who may not list items gets only the queue."""
+        """A caller who may not list items gets only the queue."""
         await self._authorizer.check(rights.PENDING.within(query.namespace))
         if query.include_unqueued and not await self._authorizer.allows(rights.ITEMS.within(query.namespace)):
             query = replace(query, include_unqueued=False)
         return await self._inspection.list_pending(query)
 
+    @override
     async def queue_stats(self) -> results.QueueStats:
-        """See ports.Inspection. The statistics cover all namespaces, so the right is cluster-wide."""
+        """The statistics cover all namespaces, so the right is cluster-wide."""
         await self._authorizer.check(rights.PENDING)
         return await self._inspection.queue_stats()
 
+    @override
     async def decisions(self, request: DecisionsRequest) -> DecisionsResult:
-        """See ports.Inspection. Decisions name only the chosen candidates, so they need no redaction."""
+        """Decisions name only the chosen candidates, so they need no redaction."""
         await self._authorizer.check(rights.DECISIONS.within(request.namespace))
         return await self._inspection.decisions(request)
 
+    @override
     async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
-        """See ports.Inspection. A dump covers all namespaces, so the right is cluster-wide."""
+        """A dump covers all namespaces, so the right is cluster-wide."""
         await self._authorizer.check(rights.DUMPS)
         return await self._inspection.dump(redact=redact)
 
+    @override
     async def server_info(self) -> ServerInfo:
-        """See ports.Inspection. Every authenticated caller may read it."""
+        """Every authenticated caller may read it."""
         return await self._inspection.server_info()
 
     async def _may_list(self, pool: PoolKey) -> bool:

@@ -5,8 +5,10 @@ from dataclasses import dataclass
 from typing import ClassVar, Final
 
 import numpy as np
+from typing_extensions import override
 
 from berth_server.framework.contracts import Codes, Lifted, Nearest
+from berth_server.framework.fast_paths import Alike
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
@@ -28,7 +30,7 @@ class _Kept:
     """For each requested resource: its index, the request, and the amount that is kept on each row."""
 
 
-class StandingReservations:
+class StandingReservations(Alike):
     """Filter: the item must fit beside the capacity that is kept on the candidate. Each kind subclasses it."""
 
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
@@ -39,6 +41,7 @@ class StandingReservations:
         REASON: frozenset({ADDED, *(QueueingHint(change, Scope.POOL) for change in _FREED)})
     }
 
+    @override
     def prepare(self, item: Item, view: View) -> _Kept | None:
         """Skip the filter unless a standing reservation applies to the item."""
         if not view.standings:
@@ -47,18 +50,20 @@ class StandingReservations:
         asked = [(known[name], amount, kept[known[name]]) for name, amount in item.requests if name in known]
         return _Kept(item, view.standings, asked)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return what decides which reservations apply. An owner's view is never shared, so it needs no key."""
         return item.requests, item.priority, item.max_run_time, item.namespace, item.group
 
+    @override
     def signature(self, item: Item, view: View) -> Hashable:
-        """See Alike. The result does not depend on the current reservations, so that the queue's classes last."""
+        """The result does not depend on the current reservations, so that the queue's classes last."""
         if not view.pool.is_contested:
             return None
         return item.priority, item.max_run_time, view.is_owner and item.uid
 
+    @override
     def filter(self, prepared: _Kept, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
         short = np.zeros(len(view.columns.availability[rows]), np.bool_)
         for index, amount, kept in prepared.asked:
             free = view.columns.capacity[index, rows] - view.used[index, rows]
@@ -67,15 +72,16 @@ class StandingReservations:
             short |= (kept[rows] > 0) & (np.maximum(free, 0) - kept[rows] < amount)
         return short.astype(np.uint8)
 
+    @override
     def detail(self, prepared: _Kept, view: View, row: int, code: int) -> str:
         """Name the owner, unless it is in another namespace, and the run time that backfill allows."""
-        del code
         there = [standing for standing in prepared.standings if view.columns.uids[row] in standing.kept]
         first, window = min(there, key=lambda standing: standing.order), int(min(standing.window for standing in there))
         owner = first.title if first.namespace == prepared.item.namespace else f"a {first.kind} of another namespace"
         backfill = f"; a maximum run time of {window}s or less may use it" if window else ""
         return f"reserved for {owner}, which has waited long{backfill}"
 
+    @override
     def nearest(self, prepared: _Kept, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the first row."""
         return Nearest(int(rows[0]), self.detail(prepared, view, int(rows[0]), code))

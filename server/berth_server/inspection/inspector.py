@@ -7,10 +7,13 @@ from dataclasses import replace
 from datetime import datetime
 from importlib.metadata import version as version_of
 
+from typing_extensions import override
+
 from berth_server.api import group_results, paging, preemption, results, simulation
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, ExplainRequest, ExplainResult
 from berth_server.api.paging import ListQuery
+from berth_server.api.ports import Inspection
 from berth_server.api.requests import ReadOptions
 from berth_server.api.server_info import ClusterInfo, PluginInfo, ProfileInfo, ServerInfo, ViewInfo
 from berth_server.config.file import Config
@@ -42,7 +45,7 @@ from berth_server.queue.key import Rank
 from berth_server.state.reservations import Reservation, State
 
 
-class Inspector:
+class Inspector(Inspection):
     """Implements `ports.Inspection`."""
 
     def __init__(
@@ -63,25 +66,25 @@ class Inspector:
         self._explainer = Explainer(service.reader, service.reservations, service.queue, service.breaker, as_of)
         self._pending = PendingExplainer(service, self._explainer)
 
+    @override
     async def explain(self, request: ExplainRequest) -> ExplainResult:
-        """See ports.Inspection."""
         return await self._pending.explain_one(request)
 
+    @override
     async def explain_pending(self, request: ExplainPendingRequest) -> ExplainPendingResult:
-        """See ports.Inspection."""
         answer = await self._pending.explain(request)
         unseen = list(scope.blind_spots(self._service, request.namespace, has_items=answer.selected > 0))
         kinds = scope.listed_kinds(self._service)
         return replace(answer, notes=[*unseen, *answer.notes], kinds=kinds, incomplete=bool(unseen))
 
+    @override
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
-        """See ports.Inspection."""
         if request.remedies and not (request.repeats or request.preempt):
             return await simulate_with_remedies(self._simulator, request)
         return await self._simulator.simulate(request, self._preemption_planner())
 
+    @override
     async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:
-        """See ports.Inspection."""
         is_off = self._as_of is None and self._service.preemption is None
         return await Previewer(self._preemption_planner(), request.read, is_off=is_off).preview(request.what)
 
@@ -89,8 +92,8 @@ class Inspector:
         """Return the scheduler's planner, with the cluster's time, which stands still if it was loaded from files."""
         return replace(self._service.preemption_planner, now=self._explainer.now())
 
+    @override
     async def list_items(self, query: ListQuery) -> results.Page[results.ItemSummary]:
-        """See ports.Inspection."""
         self._service.reader.check_kind(query.kind, "kind")
         phases = {phase or "Pending" for phase in query.phases}
 
@@ -103,8 +106,8 @@ class Inspector:
         items, following = await paging.smallest(self._service.state.items.values(), _by_name, wants, query, "items")
         return results.Page([self._item(item) for item in items], following)
 
+    @override
     async def list_groups(self, query: ListQuery) -> results.Page[group_results.GroupSummary]:
-        """See ports.Inspection."""
         Trees(self._service.reader).check_followed()
         groups, following = await paging.smallest(
             list(self._service.state.groups),
@@ -117,8 +120,8 @@ class Inspector:
         )
         return results.Page(await summaries(self._service.reader, groups), following)
 
+    @override
     async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
-        """See ports.Inspection."""
         self._service.reader.check_kind(query.kind, "kind")
         candidates = self._service.state.candidates
 
@@ -131,8 +134,8 @@ class Inspector:
         current = [candidates[candidate.uid] for candidate in scanned if candidate.uid in candidates]
         return results.Page([self._candidate(candidate, query) for candidate in current], following)
 
+    @override
     async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:
-        """See ports.Inspection."""
         service = self._service
         service.reader.require_leader()
 
@@ -150,8 +153,8 @@ class Inspector:
         rows = [reservation_info(service.clock, row) if isinstance(row, Reservation) else row for row in page]
         return results.Page(rows, following)
 
+    @override
     async def list_pending(self, query: ListQuery) -> results.Page[results.PendingItem]:
-        """See ports.Inspection."""
         self._service.reader.require_leader()
         state, queue = self._service.state, self._service.queue
         scope, size = query.scope("pending"), query.page_size
@@ -179,16 +182,16 @@ class Inspector:
         following = paging.encode(scope, str(start + size)) if len(shown) > size else ""
         return results.Page(shown[:size], following)
 
+    @override
     async def queue_stats(self) -> results.QueueStats:
-        """See ports.Inspection."""
         self._service.reader.require_leader()
         counts = {state.name.lower(): count for state, count in self._service.queue.counts().items()}
         return results.QueueStats(
             counts, self._service.work.popped, self._service.work.ended, self._service.breaker.reason()
         )
 
+    @override
     async def server_info(self) -> ServerInfo:
-        """See ports.Inspection."""
         service = self._service
         counts = await self._counts()
         views = [
@@ -218,13 +221,13 @@ class Inspector:
             cluster=replace(self._cluster(), uid=scope.cluster_uid(service)),
         )
 
+    @override
     async def decisions(self, request: DecisionsRequest) -> DecisionsResult:
-        """See ports.Inspection."""
         self._service.reader.require_leader()
         return await self._service.decisions.read(request)
 
+    @override
     async def dump(self, *, redact: bool) -> AsyncGenerator[str, None]:
-        """See ports.Inspection."""
         self._service.reader.check_view(ReadOptions())
         as_of = None if self._as_of is None else micros(format_time(self._as_of))
         return dump.write(await dump.take(self._service, self._config, as_of, redact=redact), self._dump_records)

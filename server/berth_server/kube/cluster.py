@@ -12,12 +12,14 @@ from math import inf
 from typing import Any, Final
 
 import msgspec
+from typing_extensions import override
 
 from berth_server.api.ports import (
     Listing,
     ObjectRef,
     OutcomeUnknownError,
     RefusedError,
+    Store,
     ThrottledError,
     WatchEvent,
 )
@@ -62,7 +64,7 @@ class _Written(msgspec.Struct):
 _written: Final = msgspec.json.Decoder(_Written)
 
 
-class KubernetesStore:
+class KubernetesStore(Store):
     """Implements `api.ports.Store`. Belongs to one event loop."""
 
     def __init__(
@@ -87,16 +89,18 @@ class KubernetesStore:
             for name, followed in scheme.followed.items()
         }
 
+    @override
     def list(self, kind: str) -> AsyncIterator[Listing]:
-        """See Store. Waits while the API server is unavailable or does not yet serve a required resource."""
+        """Waits while the API server is unavailable or does not yet serve a required resource."""
         return self._informers[kind].list()
 
+    @override
     def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:
-        """See Store. Reconnects when a connection is lost."""
+        """Reconnects when a connection is lost."""
         return self._informers[kind].watch(since)
 
+    @override
     def age(self, kind: str) -> float:
-        """See Store."""
         return self._informers[kind].age()
 
     def busy(self) -> bool:
@@ -107,8 +111,8 @@ class KubernetesStore:
         """Return the API server's current resource version for `kind`. Raises a KubeError."""
         return await self._informers[kind].newest()
 
+    @override
     async def read(self, ref: ObjectRef) -> Resource:
-        """See Store."""
         answer = await self._connection.request("GET", self._scheme.api(ref.kind).path(ref.namespace, ref.name))
         if answer.code != _OK:
             raise read_failure(answer.code, answer.body, answer.retry_after)
@@ -117,12 +121,13 @@ class KubernetesStore:
         except DecodeError as error:
             raise UnavailableError(str(error)) from None
 
+    @override
     async def minor(self) -> int:
-        """See Store. The result is not cached, because the API server may be upgraded at any time."""
+        """The result is not cached, because the API server may be upgraded at any time."""
         return await minor_version(self._connection)
 
+    @override
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
-        """See Store."""
         content = STRATEGIC_PATCH if self._scheme.api(ref.kind).merges_conditions else MERGE_PATCH
         body = {"metadata": {"resourceVersion": str(version)}, "status": status}
         answer = await self._write("PATCH", ref, "status", body, content)
@@ -132,16 +137,16 @@ class KubernetesStore:
             # The write succeeded, but the returned object cannot be decoded.
             raise OutcomeUnknownError(str(error)) from None
 
+    @override
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
-        """See Store."""
         await self._write("POST", ref, "binding", _binding(ref, target, resourceVersion=str(version)), JSON_TYPE)
 
+    @override
     async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:
-        """See Store."""
         await self._write("POST", ref, "binding", _binding(ref, target), JSON_TYPE, dry_run=True)
 
+    @override
     async def apply(self, write: ObjectWrite) -> Identity:
-        """See Store."""
         ref, api = ObjectRef(write.kind, write.namespace, write.name), self._scheme.api(write.kind)
         required = {"uid": write.uid} | ({"resourceVersion": str(write.version)} if write.version else {})
         match write:

@@ -15,8 +15,9 @@ from math import inf
 from typing import Any, Final, NamedTuple
 
 import msgspec
+from typing_extensions import override
 
-from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, RefusedError
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, Recorder, RefusedError
 from berth_server.kube.client.api_errors import write_failure
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, Connection
 from berth_server.kube.scheme import EVENTS, Scheme
@@ -93,7 +94,7 @@ class _Event:
     is_created: bool = False
 
 
-class EventRecorder:
+class EventRecorder(Recorder):
     """Implements `api.ports.Recorder`. `record` never waits; `run` sends."""
 
     def __init__(
@@ -119,10 +120,11 @@ class EventRecorder:
         self._has_queued = asyncio.Event()
         self._sending = Tasks()
 
+    @override
     def record(
         self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None, decision_id: str = ""
     ) -> None:
-        """See Recorder. A series keeps the note and the decision ID of its first occurrence."""
+        """A series keeps the note and the decision ID of its first occurrence."""
         now = self._monotonic()
         event = _Event(regarding, reason, note, related, decision_id, self._now(), now)
         if _REASONS[reason].type == "Warning":
@@ -148,8 +150,8 @@ class EventRecorder:
             self._sending.cancel()
             await self._sending.drain()
 
+    @override
     async def drain(self) -> None:
-        """See Recorder."""
         until = self._monotonic() + DRAIN_SECONDS
         untried = [events for queue, events in self._queues.items() if queue is not _Queue.RETRIES]
         while (self._sending or any(untried)) and self._monotonic() < until:  # noqa: ASYNC110 -- only at shutdown

@@ -8,7 +8,18 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from berth_server.api.ports import FencedError, KubeError, Listing, NotFoundError, ObjectRef, RefusedError, WatchEvent
+from typing_extensions import override
+
+from berth_server.api.ports import (
+    FencedError,
+    KubeError,
+    Listing,
+    NotFoundError,
+    ObjectRef,
+    RefusedError,
+    Store,
+    WatchEvent,
+)
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, Connection
 from berth_server.kube.client.discovery import older_api, serves
@@ -43,46 +54,53 @@ class Listed:
         return sum(len(part.undecodable) for part in self.parts)
 
 
-class SnapshotStore:
+class SnapshotStore(Store):
     """Implements `api.ports.Store` on lists that are in memory. It has no connection, so it cannot write."""
 
     def __init__(self, listed: Mapping[str, Listed]) -> None:
         self.listed = listed
 
+    @override
     async def list(self, kind: str) -> AsyncIterator[Listing]:
-        """See Store."""
         for part in self.listed[kind].parts:
             yield part
 
-    async def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:  # noqa: ARG002 - see Store
-        """See Store. Nothing ever changes."""
+    @override
+    async def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:
+        """Nothing ever changes."""
         yield await asyncio.Future[WatchEvent]()
 
-    def age(self, kind: str) -> float:  # noqa: ARG002 - see Store
-        """See Store."""
+    @override
+    def age(self, kind: str) -> float:
         return 0.0
 
-    async def read(self, ref: ObjectRef) -> Resource:  # noqa: ARG002 - see Store
+    @override
+    async def read(self, ref: ObjectRef) -> Resource:
         """Raise FencedError. Only code that writes needs this method, and a snapshot is read-only."""
         raise FencedError(_READ_ONLY)
 
+    @override
     async def minor(self) -> int:
         """Raise FencedError. Only code that writes needs this method, and a snapshot is read-only."""
         raise FencedError(_READ_ONLY)
 
-    async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:  # noqa: ARG002 - see Store
+    @override
+    async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
         """Raise FencedError."""
         raise FencedError(_READ_ONLY)
 
-    async def apply(self, write: ObjectWrite) -> Identity:  # noqa: ARG002 - see Store
+    @override
+    async def apply(self, write: ObjectWrite) -> Identity:
         """Raise FencedError."""
         raise FencedError(_READ_ONLY)
 
-    async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:  # noqa: ARG002 - see Store
+    @override
+    async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:
         """Raise FencedError."""
         raise FencedError(_READ_ONLY)
 
-    async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:  # noqa: ARG002 - see Store
+    @override
+    async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
         """Raise FencedError."""
         raise FencedError(_READ_ONLY)
 

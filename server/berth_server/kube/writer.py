@@ -14,7 +14,9 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
-from berth_server.api.ports import ConflictError, KubeError, OutcomeUnknownError, Outgoing, Store
+from typing_extensions import override
+
+from berth_server.api.ports import ConflictError, KubeError, OutcomeUnknownError, Outgoing, Store, Writer
 from berth_server.objects.conditions import with_own
 from berth_server.objects.decode import version_of
 from berth_server.objects.resources import Resource
@@ -41,7 +43,7 @@ class _Slot:
     """The version after the last non-message write. A status message for an older version would undo that write."""
 
 
-class StatusWriter:
+class StatusWriter(Writer):
     """Implements `api.ports.Writer` over any store."""
 
     def __init__(self, store: Store, now: Callable[[], datetime]) -> None:
@@ -49,8 +51,8 @@ class StatusWriter:
         self._now = now
         self._slots: dict[str, _Slot] = {}
 
+    @override
     async def write(self, item: Outgoing, what: Write) -> int:
-        """See Writer."""
         slot = self._supersede(item)
         async with self._turn(item, slot):
             match what:
@@ -62,8 +64,9 @@ class StatusWriter:
                     slot.decided = await self._patch(item, slot, what)
             return slot.decided
 
+    @override
     async def invalidate(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
-        """See Writer. Raises OutcomeUnknownError if the patch changes nothing.
+        """Raises OutcomeUnknownError if the patch changes nothing.
 
         Such a patch leaves the version at `sent`, so the earlier write with that version could still be applied.
         """
@@ -75,8 +78,8 @@ class StatusWriter:
             raise OutcomeUnknownError("the fence changed nothing", version=sent)
         return version
 
+    @override
     async def note(self, item: Outgoing, what: StatusPatch) -> int | None:
-        """See Writer."""
         slot = self._slot(item)
         before = slot.superseded
         async with self._turn(item, slot):
@@ -84,15 +87,16 @@ class StatusWriter:
                 return None
             return await self._patch(item, slot, what)
 
+    @override
     def seen(self, uid: str, version: int) -> None:
-        """See Writer."""
         slot = self._slots.get(uid)
         if slot is not None:
             slot.seen = max(slot.seen, version)
             self._let_go(uid, slot)
 
+    @override
     def rewound(self) -> None:
-        """See Writer. A write in flight records its version when its response arrives."""
+        """A write in flight records its version when its response arrives."""
         self._slots = {uid: slot for uid, slot in self._slots.items() if slot.users}
         for slot in self._slots.values():
             slot.version = slot.seen = slot.decided = 0

@@ -10,6 +10,8 @@ import time
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from typing_extensions import override
+
 SECOND: Final = 1_000_000
 """Wall time is integer microseconds since the epoch, so that a boundary such as 15.000 s compares exactly."""
 _SINCE_BOOT: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
@@ -33,11 +35,12 @@ def ignored(_at: float) -> None:
     """Do nothing. This is the default `ScheduleWakeup`, for callers that run no timers."""
 
 
-class _Never:
+class _Never(Timer):
     """A timer that never fires."""
 
+    @override
     def cancel(self) -> None:
-        """See Timer."""
+        pass
 
 
 class Clock(Protocol):
@@ -56,19 +59,20 @@ class Clock(Protocol):
         ...
 
 
-class SystemClock:
+class SystemClock(Clock):
     """The clocks of this machine."""
 
+    @override
     def monotonic(self) -> float:
-        """See Clock."""
         return time.monotonic()
 
+    @override
     def wall(self) -> int:
-        """See Clock."""
         return time.time_ns() // 1000
 
+    @override
     def call_at(self, when: float, call: Callable[[], object]) -> Timer:
-        """See Clock. It never fires early: timers, like the clock, pause while the machine is suspended."""
+        """It never fires early: timers, like the clock, pause while the machine is suspended."""
         if when == math.inf:
             return _Never()
         return asyncio.get_running_loop().call_later(max(when - self.monotonic(), 0.0) + _RESOLUTION, call)
@@ -80,12 +84,13 @@ class SinceBoot(SystemClock):
     Use it for a timeout that other machines also measure, because their clocks keep running during the suspension.
     """
 
+    @override
     def monotonic(self) -> float:
-        """See Clock. Do not compare the value with that of another clock."""
+        """Do not compare the value with that of another clock."""
         return time.clock_gettime(_SINCE_BOOT)
 
 
-class StoppedClock:
+class StoppedClock(Clock):
     """A clock that stays at the time it was set to, such as the time of a dump or of a replayed decision."""
 
     def __init__(self, wall: int, monotonic: float) -> None:
@@ -95,16 +100,17 @@ class StoppedClock:
         """Move both clocks, forwards or back."""
         self._wall, self._monotonic = wall, monotonic
 
+    @override
     def monotonic(self) -> float:
-        """See Clock."""
         return self._monotonic
 
+    @override
     def wall(self) -> int:
-        """See Clock."""
         return self._wall
 
-    def call_at(self, when: float, call: Callable[[], object]) -> Timer:  # noqa: ARG002 -- the Protocol requires them
-        """See Clock. The timer never fires."""
+    @override
+    def call_at(self, when: float, call: Callable[[], object]) -> Timer:
+        """The timer never fires."""
         return _Never()
 
 

@@ -10,6 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from typing_extensions import override
+
 from berth.extras import missing
 
 if TYPE_CHECKING:
@@ -39,25 +41,27 @@ class Tracer(Protocol):
         ...
 
 
-class NoTracer:
+class NoTracer(Tracer):
     """A Tracer that does nothing."""
 
-    def span(self, name: str, *, default_parent: object = None, **attributes: str) -> AbstractContextManager[object]:  # noqa: ARG002 -- as the Protocol has it
-        """See Tracer."""
+    @override
+    def span(self, name: str, *, default_parent: object = None, **attributes: str) -> AbstractContextManager[object]:
         return _NOTHING
 
+    @override
     def failed(self, error: Exception) -> None:
-        """See Tracer."""
+        pass
 
+    @override
     def annotate(self, key: str, value: str) -> None:
-        """See Tracer."""
+        pass
 
 
 class TracingError(Exception):
     """Tracing is enabled but unavailable. The message is one sentence for the operator."""
 
 
-class OtelTracer:
+class OtelTracer(Tracer):
     """A Tracer on the OpenTelemetry SDK. `otlp_tracer` creates it; tests pass an in-memory exporter."""
 
     def __init__(self, processor: "SpanProcessor") -> None:
@@ -79,8 +83,8 @@ class OtelTracer:
             logging.getLogger(name).setLevel(logging.ERROR)
 
     @contextmanager
+    @override
     def span(self, name: str, *, default_parent: Any = None, **attributes: str) -> Iterator[object]:
-        """See Tracer."""
         parent = None if self.trace_id() else default_parent
         with self._tracer.start_as_current_span(
             name, context=parent, attributes=attributes, record_exception=False, set_status_on_exception=False
@@ -91,12 +95,12 @@ class OtelTracer:
                 self.failed(error)
                 raise
 
+    @override
     def failed(self, error: Exception) -> None:
-        """See Tracer."""
         self._current_span().set_status(self._error, type(error).__name__)
 
+    @override
     def annotate(self, key: str, value: str) -> None:
-        """See Tracer."""
         self._current_span().set_attribute(key, value)
 
     @contextmanager

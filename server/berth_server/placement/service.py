@@ -4,9 +4,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+from typing_extensions import override
+
 from berth_server.api import results
 from berth_server.api.group_results import BindGroupResult, PlanGroupResult, ReserveGroupResult
-from berth_server.api.ports import LEASE_SECONDS, NoEvents, Recorder, Store, Writer
+from berth_server.api.ports import LEASE_SECONDS, NoEvents, Recorder, Service, Store, Writer
 from berth_server.api.requests import (
     BindGroupRequest,
     BindRequest,
@@ -110,7 +112,7 @@ class Dependencies:
     preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
 
 
-class PlacementService:
+class PlacementService(Service):
     """Implements `ports.Service`, on one event loop. Its attributes are for `app` and `inspection`."""
 
     def __init__(self, given: Dependencies) -> None:
@@ -253,77 +255,77 @@ class PlacementService:
         await self._pre_binder.stop()
         await self.ingest.stop()
 
+    @override
     async def filter(self, request: FilterRequest) -> results.FilterResult:
-        """See ports.Service."""
         return await filter_candidates(self.reader, request)
 
+    @override
     async def score(self, request: ScoreRequest) -> results.ScoreResult:
-        """See ports.Service."""
         return await score_candidates(self.reader, request)
 
+    @override
     async def plan(self, request: PlanRequest) -> results.PlanResult:
-        """See ports.Service."""
         self._begin(writes=not request.dry_run)
         return await self._planner.plan(request)
 
+    @override
     async def plan_batch(
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
-        """See ports.Service."""
         self._begin(writes=any(isinstance(request, PlanRequest) and not request.dry_run for request in batch))
         return await self._planner.plan_batch(batch, independent=independent)
 
+    @override
     async def plan_group(self, request: PlanGroupRequest) -> PlanGroupResult:
-        """See ports.Service."""
         return await self._group_planner.plan(request)
 
+    @override
     async def reserve_group(self, request: ReserveGroupRequest) -> ReserveGroupResult:
-        """See ports.Service."""
         self._begin()
         return await self._group_placer.reserve(request)
 
+    @override
     async def bind_group(self, request: BindGroupRequest) -> BindGroupResult:
-        """See ports.Service."""
         self._begin()
         return await self._group_binder.bind(request)
 
+    @override
     async def release_group(self, request: ReleaseGroupRequest) -> int:
-        """See ports.Service."""
         self._begin()
         return await self._group_holds.release(request)
 
+    @override
     async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
-        """See ports.Service."""
         self._begin()
         return await self._reserver.reserve(request)
 
+    @override
     async def release(self, request: ReleaseRequest) -> bool:
-        """See ports.Service."""
         self._begin()
         return await self._reserver.release(request)
 
+    @override
     async def bind(self, request: BindRequest) -> results.BindResult:
-        """See ports.Service."""
         self._begin()
         return await self.binder.bind(request)
 
+    @override
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
-        """See ports.Service."""
         held = self.reservations.get(reservation_id)
         return None if held is None else reservation_info(self.clock, held)
 
+    @override
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
-        """See ports.Service."""
         self._begin()
         return await self.work.pop(max_items=max_items, wait=wait, lease=lease)
 
+    @override
     async def done(self, attempt_id: str) -> None:
-        """See ports.Service."""
         self._begin()
         await self.work.done(attempt_id)
 
+    @override
     def abandon(self, attempt_ids: Sequence[str]) -> None:
-        """See ports.Service."""
         self.work.abandon(attempt_ids)
 
     def _begin(self, *, writes: bool = True) -> None:

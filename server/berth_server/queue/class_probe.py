@@ -184,7 +184,7 @@ class ClassProbe:
         return bool(self._unreported)
 
     def take_unreported(self) -> tuple[str, str] | None:
-        """See `PendingQueue.take_unreported`."""
+        """Return the UID of a key that needs a status update and its class's message, or None if it needs none."""
         uid, _ = self._unreported.popitem(last=False)
         known = self._places.waiting.class_of(uid)
         if known is None:

@@ -12,13 +12,14 @@ from functools import partial
 from typing import Final
 
 import grpc
+from typing_extensions import override
 
 import berth
 from berth.items import GroupLike
 from berth.v1 import queue_service_pb2 as queue_pb
 from berth.v1 import resources_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.ports import GroupDecided
+from berth_server.api.ports import GroupDecided, Placing
 from berth_server.api.requests import (
     BindGroupRequest,
     BindRequest,
@@ -48,7 +49,7 @@ class _Decided:
     reservation_id: str
 
 
-class RemotePlacing:
+class RemotePlacing(Placing):
     """Implements `ports.Placing` over an open client. Belongs to one event loop."""
 
     def __init__(self, client: berth.Client, clock: Clock, log: Log, *, lease: float) -> None:
@@ -58,8 +59,9 @@ class RemotePlacing:
         self._log = log
         self._lease = lease
 
+    @override
     async def pop(self, *, max_items: int, wait: float) -> Sequence[PoppedItem]:
-        """See ports.Placing. Retries until a server responds. Raises PlacementError if a retry cannot help."""
+        """Retries until a server responds. Raises PlacementError if a retry cannot help."""
         tries = 0
         while True:
             try:
@@ -76,8 +78,8 @@ class RemotePlacing:
                 until = self._clock.monotonic() + self._lease
                 return [_popped(item, until) for item in popped]
 
+    @override
     async def plan(self, request: PlanRequest) -> _Decided:
-        """See ports.Placing."""
         try:
             answer = await self._client.plan(
                 _item(existing(request.item)), attempt_id=request.attempt_id, owner_token=request.owner
@@ -86,15 +88,16 @@ class RemotePlacing:
             raise _failure(error) from None
         return _Decided(answer.reserved.id or answer.already_reserved.id)
 
+    @override
     async def bind(self, request: BindRequest) -> object:
-        """See ports.Placing. Supports only binding by reservation ID, which is all that a driver uses."""
+        """Supports only binding by reservation ID, which is all that a driver uses."""
         assert isinstance(request.what, str)
         return await _patiently(
             partial(self._client.bind, request.what, attempt_id=request.attempt_id, owner_token=request.owner)
         )
 
+    @override
     async def reserve_group(self, request: ReserveGroupRequest) -> GroupDecided:
-        """See ports.Placing."""
         try:
             return await self._client.reserve_group(
                 _group(request.what), attempt_id=request.attempt_id, owner_token=request.owner, brief=True
@@ -102,15 +105,15 @@ class RemotePlacing:
         except berth.BerthError as error:
             raise _failure(error) from None
 
+    @override
     async def bind_group(self, request: BindGroupRequest) -> object:
-        """See ports.Placing."""
         group = _group(request.what)
         return await _patiently(
             partial(self._client.bind_group, group, attempt_id=request.attempt_id, owner_token=request.owner)
         )
 
+    @override
     async def done(self, attempt_id: str) -> None:
-        """See ports.Placing."""
         try:
             await self._client.done(attempt_id)
         except berth.BerthError as error:

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Protocol
 
+from typing_extensions import override
+
 from berth_server.objects.decode import Undecodable
 from berth_server.objects.followed import Absence, OlderApi
 from berth_server.objects.resources import Identity, Resource
@@ -248,13 +250,15 @@ class Recorder(Protocol):
         ...
 
 
-class NoEvents:
+class NoEvents(Recorder):
     """A Recorder that discards all Events."""
 
+    @override
     def record(
         self, regarding: ObjectRef, reason: str, note: str, *, related: ObjectRef | None = None, decision_id: str = ""
     ) -> None:
-        """See Recorder."""
+        pass
 
+    @override
     async def drain(self) -> None:
         """Return at once."""

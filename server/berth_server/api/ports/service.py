@@ -120,25 +120,25 @@ class Placing(Protocol):
     """The part of `Service` that a driver needs, in process or over gRPC. Raises `PlacementError`."""
 
     async def pop(self, *, max_items: int, wait: float) -> "Sequence[results.PoppedItem]":
-        """See Service."""
+        """Pop the next keys from the queue. If there are none, wait up to `wait` seconds."""
         ...
 
     async def plan(self, request: "requests.PlanRequest") -> Decided:
-        """See Service."""
+        """Choose a candidate and reserve it."""
         ...
 
     async def bind(self, request: "requests.BindRequest") -> object:
-        """See Service."""
+        """Write the assignment of a reservation, and wait for the outcome."""
         ...
 
     async def reserve_group(self, request: "requests.ReserveGroupRequest") -> GroupDecided:
-        """See Service."""
+        """Evaluate a group tree, and reserve all placed members or none."""
         ...
 
     async def bind_group(self, request: "requests.BindGroupRequest") -> object:
-        """See Service."""
+        """Bind each reserved member of a tree."""
         ...
 
     async def done(self, attempt_id: str) -> None:
-        """See Service."""
+        """End an attempt, and requeue its key according to the results."""
         ...

@@ -65,7 +65,7 @@ def restored_parts(
 async def replay_file(
     source: str, config: str, progress: Callable[[int, int], None], warn: Callable[[str], None]
 ) -> list[dict[str, Any]]:
-    """See `berth.embedded.replay`. Raises StartError."""
+    """Replay the decisions of a dump, and return one row for each. Raises StartError."""
     given = read_config(config, warn) if config else None
     with _reading(source):
         dump = _load(source)

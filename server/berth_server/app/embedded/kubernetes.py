@@ -71,7 +71,7 @@ async def serving(
     as_user: str = "",
     as_groups: Sequence[str] = (),
 ) -> AsyncIterator[tuple[str, list[str]]]:
-    """See `berth.embedded.snapshot`. Raises StartError."""
+    """Serve a snapshot of the cluster. Yield its address and the warnings. Raises StartError."""
     source, total = Source(kubeconfig, context, like_kubectl=True, as_user=as_user, as_groups=tuple(as_groups)), 0
     warnings: list[str] = []
     given = config_of(config_file, scheduler_file, warnings.append)

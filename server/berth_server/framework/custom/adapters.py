@@ -38,12 +38,12 @@ class Adapter:
         self._caller = PluginCaller(name)
 
     def prepare(self, item: Item, view: View) -> Values:
-        """See Plugin."""
+        """Return the values that the plugin reads of the item."""
         del view
         return self.class_key(item)
 
     def observe(self, observer: PluginObserver) -> None:
-        """See Custom."""
+        """Report each call of the plugin to `observer` from now on."""
         self._caller.observer = observer
 
 
@@ -106,7 +106,7 @@ class ScoreAdapter(Adapter):
         self.score_row = self.raw = self._scores.of_row
 
     def score(self, prepared: Values, view: View, rows: Rows | slice) -> Int64s:
-        """See Score."""
+        """Return the plugin's score for each of `rows`."""
         return self._scores.of_rows(prepared, view, rows).astype(np.int64)
 
     def normalize(self, keys: Int64s) -> Int64s:
@@ -134,7 +134,7 @@ class SortAdapter(Adapter):
         self._sort_keys: dict[Values, int] = {}
 
     def sort_key(self, item: Item) -> int:
-        """See QueueOrder."""
+        """Return the plugin's sort key for the item, or LAST if the plugin fails."""
         values = self.class_key(item)
         key = self._sort_keys.get(values)
         if key is None:

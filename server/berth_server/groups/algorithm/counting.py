@@ -8,12 +8,13 @@ passes over all candidates give that sum for every domain. Members are placed on
 from typing import Final
 
 import numpy as np
+from typing_extensions import override
 
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import ALL
 from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
 from berth_server.groups.algorithm.bounds import copies
-from berth_server.groups.algorithm.domain_evaluator import Subject
+from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, Subject
 from berth_server.groups.algorithm.scores import Load
 from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.algorithm.shortfall import leaf_outcome
@@ -25,15 +26,15 @@ _FEW: Final = 8
 """Selecting one row by index costs as much as reading this many rows of a slice."""
 
 
-class CountingEvaluator:
+class CountingEvaluator(DomainEvaluator):
     """The DomainEvaluator for members of one shape."""
 
     def __init__(self, subject: Subject) -> None:
         self._subject = subject
         (self._shape,) = subject.shapes.distinct
 
+    @override
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
-        """See DomainEvaluator."""
         subject, leaf, cycle = self._subject, self._subject.leaf, self._shape.cycle
         size, everywhere = len(cycle.view.columns), np.concatenate(list(subject.places.values()))
         # A gang that is tied to one rack needs only a few rows of a large pool.
@@ -54,8 +55,8 @@ class CountingEvaluator:
             outcomes.append((outcome, load))
         return outcomes
 
+    @override
     async def completed(self, outcome: Outcome) -> Outcome:
-        """See DomainEvaluator."""
         subject, cycle = self._subject, self._shape.cycle
         rows, refusals = subject.places[outcome.region], self._refusals(outcome.found)
         why = subject.explain(cycle, rows, cycle.filter(rows), False) if refusals > 1 else None

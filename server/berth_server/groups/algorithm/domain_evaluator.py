@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol
 
 import numpy as np
+from typing_extensions import override
 
 from berth_server.groups.algorithm.batch_placer import NO_ROW, BatchPlacer
 from berth_server.groups.algorithm.context import PlacementContext, chunks
@@ -77,7 +78,7 @@ class Subject:
         return replace(outcome, placed=tuple(placed), refused=(*outcome.refused, *refused[1:]))
 
 
-class MixedEvaluator:
+class MixedEvaluator(DomainEvaluator):
     """The DomainEvaluator for several shapes. It places every member in every domain.
 
     Refused members of the same shape share one explanation.
@@ -89,8 +90,8 @@ class MixedEvaluator:
         self._chosen: dict[Region, Rows] = {}
         self._whys: dict[Region, dict[int, Any]] = {place: {} for place in subject.places}
 
+    @override
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
-        """See DomainEvaluator."""
         for places in self._grids():
             await self._fill(places)
         results = []
@@ -99,8 +100,8 @@ class MixedEvaluator:
             results.append(self._outcome(place))
         return results
 
+    @override
     async def completed(self, outcome: Outcome) -> Outcome:
-        """See DomainEvaluator."""
         place = outcome.region
         return await self._subject.with_members(outcome, self._tried(place).tolist(), self._whys[place])
 

@@ -8,6 +8,7 @@ group is not placed.
 from typing import Any, ClassVar, Final
 
 import msgspec
+from typing_extensions import override
 
 from berth_server.objects.conditions import check_conditions
 from berth_server.objects.followed import Api, Followed, Role
@@ -46,14 +47,14 @@ class GroupResource(Resource, frozen=True, rename="camel"):
     spec: GroupSpec | None = None
     status: GroupStatus | None = None
 
+    @override
     def detach(self) -> None:
-        """See Resource."""
         if self.status is not None and (raw := self.status.conditions):
             check_conditions(raw)
             msgspec.structs.force_setattr(self.status, "conditions", raw.copy())
 
+    @override
     def raw_conditions(self) -> bytes:
-        """See Resource."""
         return b"" if self.status is None else bytes(self.status.conditions or b"")
 
 

@@ -53,7 +53,7 @@ class PendingExplainer:
         return await advisor.advised(answer, item, request.item, await advisor.cause(item, request.item))
 
     async def explain(self, request: ExplainPendingRequest) -> ExplainPendingResult:
-        """See ports.Inspection."""
+        """Group the pending items of every scheduler by cause."""
         self._reader.engines_of(request.read.profile)
         self._reader.check_view(request.read)
         workload = request.workload.lower()

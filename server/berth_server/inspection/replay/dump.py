@@ -13,6 +13,7 @@ from itertools import chain
 from typing import Any, Final
 
 import msgspec
+from typing_extensions import override
 
 from berth_server.api.decisions import Decision
 from berth_server.config.file import Config
@@ -209,8 +210,8 @@ class _Redacting(Encoder):
         earlier = (value for _, table, _, value in dump.journal if table is Table.GROUPS and value is not None)
         self._topology_keys = {group.key for group in chain(dump.groups, earlier)}
 
+    @override
     def encode(self, value: Any) -> Any:
-        """See Encoder."""
         if type(value) is Related and value.kind == "Namespace":
             value = replace(value, value=self.pseudonyms(value.value))
         elif type(value) is Candidate and value.namespace and value.labels:

@@ -72,7 +72,7 @@ class Simulator:
         self._slots = asyncio.Semaphore(AT_ONCE)
 
     async def simulate(self, request: SimulateRequest, planner: PreemptionPlanner) -> SimulateResult:
-        """See ports.Inspection. `planner` is used only if the request preempts."""
+        """Run all steps on a copy of the state. `planner` is used only if the request preempts."""
         async with self.prepared(request, planner) as simulation:
             return await simulation.run(simulation.steps)
 

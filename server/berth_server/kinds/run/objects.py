@@ -7,6 +7,7 @@ module distinguishes such unknown values from invalid ones. This module only dec
 from typing import Any, ClassVar, Final
 
 import msgspec
+from typing_extensions import override
 
 from berth_server.objects.conditions import check_conditions
 from berth_server.objects.followed import Api, Followed, Role
@@ -51,14 +52,15 @@ class Run(Resource, frozen=True, rename="camel"):
     spec: RunSpec | None = None
     status: RunStatus | None = None
 
+    @override
     def detach(self) -> None:
-        """See Resource. Copies the raw conditions, which would otherwise keep the whole list response in memory."""
+        """Copies the raw conditions, which would otherwise keep the whole list response in memory."""
         if self.status is not None and (raw := self.status.conditions):
             check_conditions(raw)
             msgspec.structs.force_setattr(self.status, "conditions", raw.copy())
 
+    @override
     def raw_conditions(self) -> bytes:
-        """See Resource."""
         return b"" if self.status is None else bytes(self.status.conditions or b"")
 
 

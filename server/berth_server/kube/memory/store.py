@@ -13,8 +13,9 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 import msgspec
+from typing_extensions import override
 
-from berth_server.api.ports import ConflictError, EventType, Listing, NotFoundError, ObjectRef, RefusedError
+from berth_server.api.ports import ConflictError, EventType, Listing, NotFoundError, ObjectRef, RefusedError, Store
 from berth_server.kube.memory.history import History, StoredChange
 from berth_server.kube.memory.mergepatch import merge_by_type, merge_patch
 from berth_server.kube.memory.verbatim import Verbatim
@@ -45,7 +46,7 @@ class _Encoded:
 _Stored = _Encoded | Verbatim
 
 
-class EmbeddedStore:
+class EmbeddedStore(Store):
     """Implements `api.ports.Store`, plus create, update and delete to simulate other clients.
 
     Kinds are named by `Scheme.store_name`. Use the store on one event loop. A write is atomic, and watches may see it
@@ -75,8 +76,9 @@ class EmbeddedStore:
 
     # --- api.ports.Store ---------------------------------------------------------------------------------------
 
+    @override
     async def list(self, kind: str) -> AsyncIterator[Listing]:
-        """See Store. Objects are sorted by namespace and name."""
+        """Objects are sorted by namespace and name."""
         version, every = self._version, [stored for _, stored in sorted(self._objects.get(kind, {}).items())]
         for start in range(0, len(every) or 1, PAGE):
             is_last = start + PAGE >= len(every)
@@ -86,24 +88,27 @@ class EmbeddedStore:
             )
             yield Listing(kind, version, resources, undecodable, first=not start, last=is_last)
 
+    @override
     def watch(self, kind: str, since: int) -> Watch:
-        """See Store. Iteration raises GoneError if `since` has expired or is newer than the store."""
+        """Iteration raises GoneError if `since` has expired or is newer than the store."""
         return Watch(kind, self._history(kind), since, newest=self._version, decoder=self._scheme.decoder)
 
-    def age(self, kind: str) -> float:  # noqa: ARG002 -- as the Protocol has it
-        """See Store. An in-memory watch never lags."""
+    @override
+    def age(self, kind: str) -> float:
+        """An in-memory watch never lags."""
         return 0.0
 
+    @override
     async def read(self, ref: ObjectRef) -> Resource:
-        """See Store."""
         return self._decoded(ref.kind, self._find(replace(ref, uid="")))
 
+    @override
     async def minor(self) -> int:
-        """See Store."""
         return MINOR
 
+    @override
     async def patch_status(self, ref: ObjectRef, status: Mapping[str, Any], *, version: int) -> Resource:
-        """See Store. A no-op patch succeeds and keeps the version.
+        """A no-op patch succeeds and keeps the version.
 
         Also raises RefusedError if the patched object cannot be decoded.
         """
@@ -125,8 +130,9 @@ class EmbeddedStore:
         await self._commit(ref, EventType.MODIFIED, successor)
         return resource
 
+    @override
     async def bind(self, ref: ObjectRef, target: str, *, version: int) -> None:
-        """See Store. Like an API server, it sets PodScheduled, clears the nomination and keeps the generation."""
+        """Like an API server, it sets PodScheduled, clears the nomination and keeps the generation."""
         stored = self._find(replace(ref, uid=""))
         if ref.uid and ref.uid != stored.uid:
             raise ConflictError(f"{_named(ref)} has the uid {stored.uid}, not {ref.uid}")
@@ -141,11 +147,12 @@ class EmbeddedStore:
         new = {**old, "spec": {**spec, "nodeName": target}, "status": {**status, "conditions": [*others, bound]}}
         await self._commit(ref, EventType.MODIFIED, self._successor(stored, new))
 
+    @override
     async def dry_run_bind(self, ref: ObjectRef, target: str) -> None:
         """Accept every binding, because this store has no admission."""
 
+    @override
     async def apply(self, write: ObjectWrite) -> Identity:
-        """See Store."""
         if isinstance(write, CreateObject):
             return msgspec.convert(
                 (await self.create(write.manifest(self._scheme.api(write.kind))))["metadata"], Identity

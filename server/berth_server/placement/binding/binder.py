@@ -72,7 +72,7 @@ class Binder:
         self._slots = WriteSlots(MAX_BINDS_IN_FLIGHT, self._reader.clock)
 
     async def bind(self, request: BindRequest, *, with_group: bool = False) -> results.BindResult:
-        """See ports.Service. BindGroup sets `with_group`, which allows the item to be a group member."""
+        """Recheck and write an assignment. BindGroup sets `with_group`, which allows the item to be a group member."""
         self._attempts.of(request.attempt_id)
         target = await self._target(request)
         if isinstance(target, results.BindResult):

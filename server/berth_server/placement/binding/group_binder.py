@@ -63,7 +63,7 @@ class GroupBinder:
     """Oldest first. A tree has two entries if it gets a new hold while the previous one is still being bound."""
 
     async def bind(self, request: BindGroupRequest) -> BindGroupResult:
-        """See ports.Service."""
+        """Recheck the owner's hold on a tree, then bind each member."""
         root = self._trees.root(await self._trees.find(request.what, request.read))
         self._attempts.of(request.attempt_id, None if root is None else root.uid)
         if root is None:

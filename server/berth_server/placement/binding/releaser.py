@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 
 import numpy as np
+from typing_extensions import override
 
 from berth_server.framework.binding import Releaser
 from berth_server.framework.contracts import PluginError
@@ -20,7 +21,7 @@ from berth_server.state.view import Rows
 
 
 @dataclass(eq=False)
-class ClaimReleaser:
+class ClaimReleaser(PostFilter):
     """A PostFilter that runs the Releaser plugins, and `_next` only if none of them has anything to do."""
 
     _reader: Reader
@@ -28,8 +29,9 @@ class ClaimReleaser:
     _log: Log
     _next: PostFilter | None
 
+    @override
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
-        """See PostFilter. The writes are not awaited, because their watch events wake the key."""
+        """The writes are not awaited, because their watch events wake the key."""
         subject, suffix = request.preemptor, ""
         items: Iterable[Item] = (
             [subject] if isinstance(subject, Item) else (item for leaf in leaves(subject.tree) for item in leaf.pending)
@@ -45,8 +47,8 @@ class ClaimReleaser:
             return PostFilterResult(suffix, shared=not suffix)
         return await self._next.run(request)
 
+    @override
     def class_key(self, uid: str) -> Hashable:
-        """See PostFilter."""
         return None if self._next is None else self._next.class_key(uid)
 
     def _release(self, item: Item, profile: str) -> str:

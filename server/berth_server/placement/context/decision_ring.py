@@ -87,7 +87,7 @@ class DecisionRing:
             self._keep(decision)
 
     async def read(self, request: DecisionsRequest) -> DecisionsResult:
-        """See ports.Inspection.decisions."""
+        """Return the decisions after `request.since_id`. If there is none, wait up to `request.wait` seconds."""
         if request.wait > 0 and request.since_id == self._id(self._newest):
             await self._news.until(self._clock.monotonic() + request.wait)
         evicted = self._newest - len(self._kept)

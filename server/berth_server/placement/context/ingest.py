@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import Final
 
 from msgspec import Struct
+from typing_extensions import override
 
 from berth_server.api.ports import EventType, GoneError, KubeError, Listing, Store, WatchEvent
 from berth_server.framework.kind import Kind
@@ -31,6 +32,7 @@ from berth_server.observability.logging import Log
 from berth_server.placement.context.declared_groups import DeclaredGroups
 from berth_server.placement.context.listings import KindView, Named, assigned_first, key_of, mark_absence
 from berth_server.placement.context.related_objects import RelatedObjects
+from berth_server.placement.context.timers import Timed
 from berth_server.state.cluster import ClusterState
 from berth_server.state.events import StateEvent
 
@@ -56,7 +58,7 @@ Rewound = Callable[[], None]
 """Called when the store was restored from a backup, before any relist. Earlier versions are then invalid."""
 
 
-class Ingest:
+class Ingest(Timed):
     """Keeps a `ClusterState` in sync with a `Store`. Not thread-safe."""
 
     def __init__(
@@ -210,12 +212,14 @@ class Ingest:
 
     # --- time -----------------------------------------------------------------------------------------------------
 
+    @override
     def next_due(self) -> float:
-        """See Timed. Heartbeats need a timer, because no watch event reports that one has expired."""
+        """Heartbeats need a timer, because no watch event reports that one has expired."""
         return min(self.state.heartbeats.next_change(), self._related.deadlines.next_due())
 
+    @override
     def pass_time(self, now: float) -> None:
-        """See Timed. Also detects a jump of the wall clock, for which there is no event."""
+        """Also detects a jump of the wall clock, for which there is no event."""
         self.state.advance(monotonic=now, wall=self._clock.wall())
         self._related.deadlines.pass_time(now)
         self.flush_events()

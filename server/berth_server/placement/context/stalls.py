@@ -9,8 +9,11 @@ from itertools import islice
 from math import inf
 from typing import Final
 
+from typing_extensions import override
+
 from berth_server.api.ports import STALL_SECONDS
 from berth_server.objects.clock import Clock, ScheduleWakeup
+from berth_server.placement.context.timers import Timed
 from berth_server.placement.context.workload import Tenant, Workload
 
 OF_A_WORKLOAD: Final = 32
@@ -27,7 +30,7 @@ Resume = Callable[[Iterable[str]], None]
 """Returns parked keys to the queue."""
 
 
-class Stalls:
+class Stalls(Timed):
     """The stalled binds, and the keys that are parked because of them."""
 
     def __init__(self, clock: Clock, schedule_wakeup: ScheduleWakeup, resume: Resume) -> None:
@@ -78,10 +81,11 @@ class Stalls:
         self._batch = _FIRST_BATCH
         return self._parked.setdefault(workload, {})
 
+    @override
     def next_due(self) -> float:
-        """See Timed."""
         return self._due
 
+    @override
     def pass_time(self, now: float) -> None:
         """Resume a batch of the keys whose workload is no longer paused."""
         if now < self._due:

@@ -78,7 +78,7 @@ class Planner:
     _rivals: Rivals
 
     async def plan(self, request: PlanRequest, batch: _Batch | None = None) -> results.PlanResult:
-        """See ports.Service."""
+        """Choose a candidate and, unless this is a dry run, reserve it."""
         reader = self._reader
         if request.dry_run:
             return await self._dry_run(request, batch)
@@ -119,7 +119,7 @@ class Planner:
     async def plan_batch(
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool
     ) -> Sequence[results.PlanResult | results.Failure]:
-        """See ports.Service."""
+        """Plan the requests in order. A failure does not stop the batch."""
         earlier = None if independent else _Batch(Trial(self._reader.state), Admission(self._reader))
         planned: list[results.PlanResult | results.Failure] = []
         pause = ShortSteps(self._reader.clock)

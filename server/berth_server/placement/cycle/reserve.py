@@ -46,7 +46,7 @@ class Reserver:
     _telemetry: Telemetry
 
     async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
-        """See ports.Service."""
+        """Run the filters on the named candidate, then reserve it. A repeated call renews the hold."""
         read = ReadOptions(profile=request.profile, deadline=request.deadline)
         item = await self._reader.locate(request.item, read)
         cycle = self._reader.new_cycle(item, request.profile)
@@ -54,7 +54,7 @@ class Reserver:
         return results.ReserveResult(self._reader.snapshot(cycle), reservation_info(self._reader.clock, reservation))
 
     async def release(self, request: ReleaseRequest) -> bool:
-        """See ports.Service."""
+        """Release a HELD reservation. Return False if it does not exist."""
         reservation = self._reservations.get(request.reservation_id)
         if reservation is None:
             return False

@@ -41,7 +41,7 @@ class ExtenderBinder:
     """Requires leadership, and runs the timers that are due."""
 
     async def bind(self, named: ExistingItem, node: str) -> BindOutcome:
-        """See ports.Extender."""
+        """Check, reserve and bind in one step. Repeating a call is safe."""
         clock = self._reader.clock
         deadline, stale = clock.monotonic() + WAIT_SECONDS, -1
         while True:

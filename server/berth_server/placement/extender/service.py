@@ -5,7 +5,10 @@ from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import Final
 
+from typing_extensions import override
+
 from berth_server.api.errors import invalid_field
+from berth_server.api.ports.extender import Extender
 from berth_server.api.requests import Consistency, ExistingItem, HypotheticalItem, ReadOptions
 from berth_server.api.results import BindOutcome
 from berth_server.framework.profile import Profile
@@ -21,7 +24,7 @@ _FROM_LEADER: Final = ReadOptions(consistency=Consistency.LEADER)
 _CAUSES: Final = {RESERVED: "reservation", CLAIMED: "reservation", CONFLICTS: "reservation", UNKNOWN: "unknown_node"}
 
 
-class ExtenderService:
+class ExtenderService(Extender):
     """Extends another scheduler for items of one kind. `custom` has the profile's custom plugins."""
 
     def __init__(self, service: PlacementService, kind: str, custom: Profile, filters: GuardFilters) -> None:
@@ -35,8 +38,8 @@ class ExtenderService:
         service.state.put_related(extender_marker(kind))
         service.ingest.subscribe(self.waker.updated)
 
+    @override
     def filter(self, manifest: bytes, names: Sequence[str]) -> Mapping[str, str]:
-        """See ports.Extender."""
         item = self._item(manifest)
         rejected = self._checks.rejections(item, names)
         self.waker.retried(item)
@@ -48,12 +51,12 @@ class ExtenderService:
                 self.waker.rejected(item, names, set(counts))
         return rejected
 
+    @override
     def prioritize(self, manifest: bytes, names: Sequence[str]) -> Sequence[int]:
-        """See ports.Extender."""
         return self._checks.scores(self._item(manifest), names)
 
+    @override
     def preempt(self, manifest: bytes, victims: Mapping[str, Sequence[str]]) -> Sequence[str]:
-        """See ports.Extender."""
         item = self._item(manifest)
         names = list(victims)
         # One trial serves all candidates: the victims of one free nothing on another.
@@ -62,8 +65,8 @@ class ExtenderService:
             self.waker.rejected(item, names, set(rejected.values()))
         return [name for name in names if name not in rejected]
 
+    @override
     async def bind(self, namespace: str, name: str, uid: str, candidate: str) -> BindOutcome:
-        """See ports.Extender."""
         return await self._binder.bind(ExistingItem(self._kind, namespace, name, uid), candidate)
 
     def _begin(self) -> None:

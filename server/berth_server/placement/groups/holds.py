@@ -58,7 +58,7 @@ class GroupHolds:
         return hold
 
     async def release(self, request: ReleaseGroupRequest) -> int:
-        """See ports.Service."""
+        """Release the reservations of a group tree, and return how many there were."""
         root = self._trees.root(await self._trees.find(request.what, request.read))
         held = [] if root is None else self.own(root, None if request.of_others else request.owner)
         self._reservations.drop_all(held, End.RELEASED)

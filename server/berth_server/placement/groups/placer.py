@@ -69,7 +69,7 @@ class GroupPlacer:
     """One lock per root UID, so that a second call on a tree sees either the first call's whole hold or none."""
 
     async def reserve(self, request: ReserveGroupRequest) -> ReserveGroupResult:
-        """See ports.Service."""
+        """Evaluate a group tree, and reserve all placed members or none."""
         self._reader.engines_of(request.read.profile)
         self._attempts.of(request.attempt_id)
         top = await self._trees.find(request.what, request.read)

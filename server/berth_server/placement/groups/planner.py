@@ -35,7 +35,7 @@ class GroupPlanner:
     _trees: Trees
 
     async def plan(self, request: PlanGroupRequest) -> PlanGroupResult:
-        """See ports.Service."""
+        """Return where each member of a group tree would go, or why it does not fit."""
         read = request.read
         self._reader.engines_of(read.profile)
         what, pause = request.what, ShortSteps(self._reader.clock)

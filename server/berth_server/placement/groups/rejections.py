@@ -50,7 +50,7 @@ class Rejections:
         self._at_fault: Item | None = None
 
     def __call__(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> object:  # noqa: FBT001 -- see Explain
-        """See Explain."""
+        """Record the reasons of one rejection, and return the explanation of `explain`, if there is one."""
         for code in sorted(set(codes.tolist())):
             if code and (cycle.item.kind, code) not in self._seen:
                 self._seen.add((cycle.item.kind, code))

@@ -9,6 +9,8 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Final
 
+from typing_extensions import override
+
 from berth_server.api.decisions import Basis, Placement, Preempted, RecordedVictim, Result
 from berth_server.api.ports import ObjectRef
 from berth_server.api.results import Diagnosis
@@ -23,7 +25,7 @@ from berth_server.placement.binding.retries import Retries
 from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.ingest import Ingest
-from berth_server.placement.context.post_filter import PostFilterRequest, PostFilterResult
+from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator, subject_of
@@ -61,7 +63,7 @@ class _Ending:
     own: bool = False
 
 
-class DefaultPreemption:
+class DefaultPreemption(PostFilter):
     """Implements `PostFilter`, and builds the parts that evict. Not thread-safe."""
 
     def __init__(
@@ -136,8 +138,9 @@ class DefaultPreemption:
         if self._reader.replica.leader and self._ingest.synced:
             self._evictor.resume()
 
+    @override
     def class_key(self, uid: str) -> Hashable:
-        """See PostFilter. The signature of a tree has its priority already."""
+        """The signature of a tree has its priority already."""
         state, kind = self._reader.state, self._reader.kind
         if (item := state.items.get(uid)) is not None:
             return item.priority, kind(item).preemption.preempts(item) and self._reader.profile_of(item).preempts
@@ -145,8 +148,8 @@ class DefaultPreemption:
         members = map(state.items.__getitem__, members_below(state, root))
         return root.preemption_policy or all(kind(member).preemption.preempts(member) for member in members)
 
+    @override
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
-        """See PostFilter."""
         async with self._lock:
             self.resume()
             verdict = await self._waits(request) or await self._plan_again(request)

@@ -49,7 +49,7 @@ class Previewer:
         self._steps = ShortSteps(reader.clock)
 
     async def preview(self, what: ItemRef | GroupRef | InlineGroup) -> PreviewResult:
-        """See ports.Inspection. For manifests, the caveats include a PriorityClass that cannot be resolved."""
+        """Return the preemption that Berth would make. A manifest's unresolved PriorityClass is among the caveats."""
         self._reader.engines_of(self._read.profile)
         if isinstance(what, ExistingItem | HypotheticalItem):
             item = await self._reader.locate_for_cycle(what, self._read)

@@ -41,7 +41,7 @@ class WorkQueue:
     """`popped` and `ended` count attempts since the server started."""
 
     async def pop(self, *, max_items: int, wait: float, lease: float) -> Sequence[results.PoppedItem]:
-        """See ports.Service."""
+        """Pop the next keys, each for `lease` seconds. If there are none, wait up to `wait` seconds."""
         deadline = self._reader.clock.monotonic() + wait
         while True:
             popped = self.take(max_items, lease)
@@ -93,7 +93,7 @@ class WorkQueue:
         return self._queue.ready(self._reader.clock.monotonic())
 
     async def done(self, attempt_id: str) -> None:
-        """See ports.Service."""
+        """End an attempt, and requeue its key according to the results of Plan and Bind."""
         if self._attempts.defer_end(attempt_id):
             return
         try:
@@ -103,7 +103,7 @@ class WorkQueue:
         self.ended += 1
 
     def abandon(self, attempt_ids: Sequence[str]) -> None:
-        """See ports.Service."""
+        """End the attempts of a driver that has disconnected. Those that have already ended are ignored."""
         for attempt in filter(None, map(self._attempts.find, attempt_ids)):
             if not self._attempts.defer_end(attempt.id):
                 self._requeuer.lose(self._attempts.end(attempt.id))

@@ -11,6 +11,7 @@ from math import inf
 
 import numpy as np
 from numpy.typing import NDArray
+from typing_extensions import override
 
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.algorithm.context import Pause, chunks
@@ -128,8 +129,9 @@ class _Later(Trial):
         super().__init__(state)
         self._later = later
 
+    @override
     def view(self, item: Item) -> View:
-        """See Trial. Raises OutdatedError."""
+        """Raises OutdatedError."""
         view = super().view(item)
         if item.pool in self._later:
             columns, used = self._later[item.pool]

@@ -9,6 +9,8 @@ from collections.abc import Iterable, Iterator
 from math import inf
 from typing import Final
 
+from typing_extensions import override
+
 from berth_server.groups.model.assembly import (
     IncompleteTree,
     InvalidTree,
@@ -32,6 +34,7 @@ from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import STEP_SECONDS
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.context.timers import Timed
 from berth_server.placement.status.group_conditions import GroupConditions, ref_of
 
 GATHER_SECONDS: Final = 0.5
@@ -43,7 +46,7 @@ LOOKS: Final = 20
 _LOOK_PAUSE: Final = 0.01
 
 
-class GroupReporter:
+class GroupReporter(Timed):
     """Reconciles the conditions of a whole tree at a time. Not thread-safe.
 
     A group whose tree has no valid root is reconciled separately.
@@ -130,8 +133,8 @@ class GroupReporter:
 
     # --- time -----------------------------------------------------------------------------------------------------
 
+    @override
     def next_due(self) -> float:
-        """See Timed."""
         return self._due(self._reader.clock.monotonic())
 
     def _due(self, now: float) -> float:
@@ -140,8 +143,9 @@ class GroupReporter:
             return inf
         return max(head[0], self._not_before, self._api.budget.free_at(now))
 
+    @override
     def pass_time(self, now: float) -> None:
-        """See Timed. Reconciles the trees that are due, within the write budget."""
+        """Reconciles the trees that are due, within the write budget."""
         left = LOOKS
         while self._due(now) <= now:
             if not self._reader.replica.leader:

@@ -41,7 +41,7 @@ _specs: Final = msgspec.json.Decoder(ExtendedClaim)
 
 
 def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
-    """See Reserve.pre_bind. All claims are written first, and then their binding conditions are awaited."""
+    """Return the next step of PreBind: write all claims first, then wait for their binding conditions."""
     own, row = pod_claims(item, view), view.columns.row_of_name.get(node)
     if isinstance(own, DeviceRefusal):
         return Fail(own.message)
@@ -62,7 +62,7 @@ def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int
 
 
 def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWrite]:
-    """See Reserve.roll_back. A claim that no other Pod needs is deallocated, so that it does not keep its devices."""
+    """Yield the writes that undo PreBind. A claim that no other Pod needs is deallocated, to free its devices."""
     for assumption in assumed:
         claim = view.index(DeviceIndex).claims.get(assumption.claim)
         if claim is None or not claim.is_meant_by(devices_of(assumption).uid):

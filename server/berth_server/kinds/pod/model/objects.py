@@ -8,6 +8,7 @@ from operator import attrgetter
 from typing import Any, ClassVar, Final
 
 import msgspec
+from typing_extensions import override
 
 from berth_server.kinds.pod.model.pod_selectors import WORKLOADS, PodMeta
 from berth_server.kinds.pod.model.reports import ContainerState, NodeCondition
@@ -206,8 +207,9 @@ class Pod(resources.BasePod, frozen=True, rename="camel"):
     spec: PodSpec | None = None
     status: PodStatus | None = None
 
+    @override
     def raw_conditions(self) -> bytes:
-        """See Resource. Returns only PodScheduled, because the API server merges conditions by type."""
+        """Returns only PodScheduled, because the API server merges conditions by type."""
         scheduled = None if self.status is None else pod_scheduled(self.status)
         return b"" if scheduled is None else msgspec.json.encode([scheduled])
 

@@ -128,7 +128,7 @@ class PodNeeds:
 
     @property
     def tally(self) -> Requests:
-        """See `Item.tally`."""
+        """The amounts that are summed for each Node, but never checked against a capacity."""
         return self.asked.tally
 
     @property

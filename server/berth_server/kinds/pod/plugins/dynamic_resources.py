@@ -4,9 +4,11 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from typing import ClassVar, Final
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.binding import PreBindStep
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted, Nearest
+from berth_server.framework.binding import PreBindStep, Releaser
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted, Nearest, Score
+from berth_server.framework.fast_paths import Alike
 from berth_server.kinds.pod.devices import claim_writes, explain, extended
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.index import DeviceIndex
@@ -33,7 +35,7 @@ _EVENTS: Final = CHANGED | {
 }
 
 
-class DynamicResources(Flat):
+class DynamicResources(Flat, Alike, Releaser, Score):
     """Filter: Nodes on which all claims can be allocated. Score: Nodes with earlier entries of prioritized lists."""
 
     NAME: ClassVar[str] = DYNAMIC_RESOURCES
@@ -46,6 +48,7 @@ class DynamicResources(Flat):
         WORDS[DeviceReason.INSUFFICIENT][0]: _EVENTS | GONE
     }
 
+    @override
     def prepare(self, item: Item, view: View) -> Demand | None:
         """Find the Pod's claims."""
         needs = needs_of(item)
@@ -53,6 +56,7 @@ class DynamicResources(Flat):
             return None
         return demand_of(item, view)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the Pod's identity if it may own claims, because their allocations can differ."""
         needs = needs_of(item)
@@ -60,8 +64,9 @@ class DynamicResources(Flat):
             return None
         return item.namespace, item.uid, item.name, item.group, needs.resource_claims, needs.extended, item.status
 
+    @override
     def signature(self, item: Item, view: View) -> Hashable:
-        """See Alike. Pods whose claims are their own and still unallocated are alike if the claims have equal specs."""
+        """Pods whose claims are their own and still unallocated are alike if the claims have equal specs."""
         needs = needs_of(item)
         if not needs.resource_claims and not needs.extended:
             return None
@@ -75,47 +80,46 @@ class DynamicResources(Flat):
             return self.class_key(item)
         return tuple(pod_claim.claim.requests for pod_claim in own), needs.extended, routing.allocates
 
+    @override
     def filter(self, prepared: Demand, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
         return prepared.filter(np.arange(len(view.columns))[rows] if isinstance(rows, slice) else rows)
 
+    @override
     def detail(self, prepared: Demand, view: View, row: int, code: int) -> str:
         """Name the claim, class or selector at fault."""
-        del view
         return explain.detail(prepared, row, code)
 
+    @override
     def nearest(self, prepared: Demand, view: View, rows: Rows, code: int) -> Nearest:
         """Return the Node that misses the fewest devices."""
-        del view
         return explain.nearest(prepared, rows, code)
 
+    @override
     def score(self, prepared: Demand, view: View, rows: Rows) -> Int64s:
-        """See Score."""
-        del view
         return prepared.score(rows)
 
+    @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the keys so that the best Node scores 100."""
         return keys * MAX_NODE_SCORE // max(int(keys.max(initial=0)), 1)
 
+    @override
     def raw(self, prepared: Demand, view: View, row: int) -> int:
         """Return the sum of 8 for each first choice, 7 for each second choice, and so on."""
         return int(self.score(prepared, view, np.array([row]))[0])
 
+    @override
     def release(self, prepared: Demand, view: View, reached: Callable[[], Rows]) -> Sequence[ObjectWrite]:
-        """See Releaser."""
-        del view
         return release(prepared, reached)
 
+    @override
     def reserve(self, prepared: Demand, view: View, row: int) -> Assumptions:
-        """See Reserve."""
-        del view
         return prepared.reserve(row)
 
+    @override
     def pre_bind(self, item: Item, candidate: Candidate, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
-        """See Reserve."""
         return claim_writes.next_step(item, candidate.name, assumed, view, wall)
 
+    @override
     def roll_back(self, item: Item, assumed: Assumptions, view: View) -> Sequence[ObjectWrite]:
-        """See Reserve."""
         return list(claim_writes.roll_back(item, assumed, view))

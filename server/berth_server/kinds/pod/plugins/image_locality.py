@@ -7,8 +7,10 @@ from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar, Final
 
 import numpy as np
+from typing_extensions import override
 
 from berth_server.framework.contracts import MAX_NODE_SCORE
+from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.candidate import Candidate
@@ -22,7 +24,7 @@ _MOST: Final = 1000 * _MIB
 """The total size is clamped to the range from `_LEAST` to `_MOST * number of images`."""
 
 
-class ImageLocality:
+class ImageLocality(IncrementalScore):
     """Score: the total size of the Pod's images on the Node, each weighted by the fraction of Nodes with that image."""
 
     NAME: ClassVar[str] = "ImageLocality"
@@ -31,6 +33,7 @@ class ImageLocality:
     FIXED: ClassVar[bool] = True
     SCALED: ClassVar[bool] = False
 
+    @override
     def prepare(self, item: Item, view: View) -> Int64s | None:
         """Compute the score of every row, or return None if no Node has any of the images."""
         wanted = needs_of(item).images
@@ -53,27 +56,28 @@ class ImageLocality:
         scores[rows] = MAX_NODE_SCORE * (np.minimum(sums[rows], most) - _LEAST) // (most - _LEAST)
         return scores
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the images."""
         return needs_of(item).images
 
+    @override
     def score(self, prepared: Int64s, view: View, rows: Rows | slice) -> Int64s:
         """Return the score."""
-        del view
         return prepared[rows]
 
+    @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Return `keys` unchanged, because `score` already returns values from 0 to 100."""
         return keys
 
+    @override
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """See IncrementalScore."""
-        del low, high
         return keys
 
+    @override
     def raw(self, prepared: Int64s, view: View, row: int) -> int:
         """Return the score."""
-        del view
         return int(prepared[row])
 
 

@@ -15,8 +15,10 @@ from operator import and_, iadd
 from typing import Any, ClassVar
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted, Score
+from berth_server.framework.fast_paths import Alike, Excluding, Repeatable
 from berth_server.kinds.pod.holds import held_domains
 from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
 from berth_server.kinds.pod.model.spec import needs_of
@@ -44,7 +46,7 @@ class _Prepared:
     """int64[N]: the sum of the weights of the matching terms, both the Pod's own and those of existing Pods."""
 
 
-class InterPodAffinity(Flat):
+class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score):
     """Filter: the Pod's required terms and existing Pods' anti-affinity. Score: the weights of preferred terms."""
 
     NAME: ClassVar[str] = "InterPodAffinity"
@@ -78,6 +80,7 @@ class InterPodAffinity(Flat):
             "ignorePreferredTermsOfExistingPods", ignorePreferredTermsOfExistingPods, bool
         )
 
+    @override
     def prepare(self, item: Item, view: View) -> _Prepared | None:
         """Find the Pods that match this Pod's terms, and the terms of existing Pods that match this Pod."""
         own = needs_of(item).affinities
@@ -104,29 +107,34 @@ class InterPodAffinity(Flat):
         scoring = [] if self._ignores_existing and not own.preferred else bearing
         return _Prepared(codes, _sums(own, scoring, self._hard_weight, view))
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the Pod's terms, and the namespace and labels that other Pods' terms can select."""
         return needs_of(item).affinities, item.namespace, frozenset(item.labels.items())
 
+    @override
     def signature(self, item: Item, view: View) -> Hashable:
         """Return the class key, or None if the Pod has no terms and no other Pod's term selects it."""
         moot = needs_of(item).affinities == _NONE and not (view.bears_anywhere and _bearing(item, view))
         return None if moot and not _repelling_holds(item, view) else self.class_key(item)
 
+    @override
     def exclusions(self, item: Item, view: View) -> list[tuple[Term, str]]:
-        """See Excluding. These are the required anti-affinity terms that match the Pod itself."""
+        """These are the required anti-affinity terms that match the Pod itself."""
         return [(term, term.topology_key) for term in needs_of(item).affinities.repelled if _selects(term, item, view)]
 
+    @override
     def copy_key(self, item: Item, view: View) -> Hashable:
-        """See Repeatable. Labels count only through the terms that match them, so a Job's Pods are copies."""
+        """Labels count only through the terms that match them, so a Job's Pods are copies."""
         own = needs_of(item).affinities
         selecting = tuple(_selects(bearing.term, item, view) for bearing in own.bearings)
         bearing = frozenset(bears for bears, _ in _bearing(item, view))
         held = tuple((key, row) for key, holds in _repelling_holds(item, view).items() for row, _ in holds)
         return own, item.namespace, selecting, bearing, held
 
+    @override
     def repulsion(self, prepared: _Prepared, item: Item, view: View) -> tuple[Codes, Codes] | None:
-        """See Repeatable. The Pod may match its own terms only if they repel it from domains of one Node each."""
+        """The Pod may match its own terms only if they repel it from domains of one Node each."""
         beside = np.zeros(len(view.columns), np.uint8)
         for bearing in needs_of(item).affinities.bearings:
             if _selects(bearing.term, item, view):
@@ -137,16 +145,16 @@ class InterPodAffinity(Flat):
                 beside[domains.present] = _ANTI_AFFINITY
         return prepared.codes, beside
 
+    @override
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
-        del view
         return prepared.codes[rows]
 
+    @override
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
         """Return the sum of weights."""
-        del view
         return prepared.sums[rows]
 
+    @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the sums linearly from 0 for the smallest to 100 for the largest, in float64, and truncate."""
         low, high = keys.item(keys.argmin()), keys.item(keys.argmax())
@@ -154,9 +162,9 @@ class InterPodAffinity(Flat):
             return np.zeros(len(keys), np.int64)
         return (MAX_NODE_SCORE * ((keys - low) / (high - low))).astype(np.int64)
 
+    @override
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the sum of weights."""
-        del view
         return int(prepared.sums[row])
 
 

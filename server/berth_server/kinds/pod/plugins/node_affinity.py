@@ -5,8 +5,10 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, Filter
+from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.node_masks import Mask, any_term, term_rows
 from berth_server.kinds.pod.model.node_selectors import NodeTerm, compile_node_selector
 from berth_server.kinds.pod.model.spec import needs_of, preferred_nodes
@@ -36,7 +38,7 @@ class _Prepared:
     weights: Int64s
 
 
-class NodeAffinity(Flat, Configurable):
+class NodeAffinity(Flat, Configurable, Filter, IncrementalScore):
     """Filter: nodeSelector and required node affinity. Score: the sum of the weights of the preferred terms."""
 
     NAME: ClassVar[str] = "NodeAffinity"
@@ -66,6 +68,7 @@ class NodeAffinity(Flat, Configurable):
         if fault := faults.first():
             raise ArgumentError(fault.message)
 
+    @override
     def prepare(self, item: Item, view: View) -> _Prepared | None:
         """Match every term."""
         needs = needs_of(item)
@@ -82,33 +85,33 @@ class NodeAffinity(Flat, Configurable):
             codes[~any_term(view, self._required)] = _ADDED  # kube-scheduler checks it first
         return _Prepared(codes, weights)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the node selector and all node affinity terms."""
         needs = needs_of(item)
         return needs.selector, needs.nodes, needs.preferred_nodes
 
+    @override
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
-        del view
         return prepared.codes[rows].copy()
 
+    @override
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
         """Return the sum of weights."""
-        del view
         return prepared.weights[rows]
 
+    @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the sums so that the largest is 100, rounding down."""
         return self.scale(keys, 0, int(keys.max()))
 
+    @override
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """See IncrementalScore."""
-        del low
         return keys * MAX_NODE_SCORE // high if high else keys
 
+    @override
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the sum of weights."""
-        del view
         return int(prepared.weights[row])
 
 

@@ -5,8 +5,9 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import Codes, Filter
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
@@ -22,7 +23,7 @@ class _Prepared:
     codes: Codes
 
 
-class NodeDeclaredFeatures(Flat):
+class NodeDeclaredFeatures(Flat, Filter):
     """Filter: `status.declaredFeatures` of the Node must list every feature that the Pod needs."""
 
     NAME: ClassVar[str] = "NodeDeclaredFeatures"
@@ -32,6 +33,7 @@ class NodeDeclaredFeatures(Flat):
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't match Pod's required features",)
     HINTS: ClassVar[QueueingHints] = {"MissingFeature": CHANGED}
 
+    @override
     def prepare(self, item: Item, view: View) -> _Prepared | None:
         """Compare the Pod's features with those of every Node."""
         features = needs_of(item).features
@@ -43,15 +45,16 @@ class NodeDeclaredFeatures(Flat):
         )
         return _Prepared(features, codes)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the features that the Pod needs."""
         return needs_of(item).features
 
+    @override
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
-        del view
         return prepared.codes[rows].copy()
 
+    @override
     def detail(self, prepared: _Prepared, view: View, row: int, code: int) -> str:
         """Name the missing features."""
         missing = prepared.features - facts_of(view.pool.candidates()[row]).features

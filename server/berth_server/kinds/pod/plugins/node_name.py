@@ -4,15 +4,16 @@ from collections.abc import Hashable
 from typing import ClassVar
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import Codes, Filter
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.objects.item import Item
 from berth_server.queue.events import ADDED, QueueingHints
 from berth_server.state.view import Rows, View
 
 
-class NodeName(Flat):
+class NodeName(Flat, Filter):
     """Filter: the Node that `spec.nodeName` names."""
 
     NAME: ClassVar[str] = "NodeName"
@@ -22,17 +23,18 @@ class NodeName(Flat):
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't match the requested node name",)
     HINTS: ClassVar[QueueingHints] = {"OtherNode": frozenset({ADDED})}
 
+    @override
     def prepare(self, item: Item, view: View) -> str | None:
         """Return the Pod's node name, or None if it has none."""
-        del view
         return item.assigned_name or None
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the node name."""
         return item.assigned_name
 
+    @override
     def filter(self, prepared: str, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
         codes = np.ones(len(view.columns), np.uint8)
         row = view.columns.row_of_name.get(prepared)
         if row is not None:

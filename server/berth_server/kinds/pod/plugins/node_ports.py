@@ -4,8 +4,10 @@ from collections.abc import Hashable, Mapping
 from typing import ClassVar
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Lifted
+from berth_server.framework.contracts import Codes, Filter, Lifted
+from berth_server.framework.fast_paths import Excluding
 from berth_server.kinds.pod.model.spec import HostPort, needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import GONE
@@ -15,7 +17,7 @@ from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
 
 
-class NodePorts(Flat):
+class NodePorts(Flat, Filter, Excluding):
     """Filter: Nodes on which the Pod's host ports are free."""
 
     NAME: ClassVar[str] = "NodePorts"
@@ -25,6 +27,7 @@ class NodePorts(Flat):
     RESOLVABLE: ClassVar[Mapping[str, Lifted]] = {"PortsTaken": Lifted.AT_ONCE}
     HINTS: ClassVar[QueueingHints] = {"PortsTaken": GONE}
 
+    @override
     def prepare(self, item: Item, view: View) -> Mask | None:
         """Find the Nodes on which one of the Pod's host ports is in use."""
         wanted = needs_of(item).host_ports
@@ -36,16 +39,15 @@ class NodePorts(Flat):
 
         return conflicting(view, conflicts, wanted)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the host ports."""
         return needs_of(item).host_ports
 
+    @override
     def exclusions(self, item: Item, view: View) -> list[tuple[HostPort, str]]:
-        """See Excluding."""
-        del view
         return [(port, "") for port in needs_of(item).host_ports]
 
+    @override
     def filter(self, prepared: Mask, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
-        del view
         return prepared[rows].astype(np.uint8)

@@ -4,8 +4,10 @@ from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
 
 import numpy as np
+from typing_extensions import override
 
 from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError
+from berth_server.framework.fast_paths import RowScore
 from berth_server.kinds.pod.model.requests import CPU, MEMORY
 from berth_server.kinds.pod.plugins.arguments import WeightedResource, argument
 from berth_server.kinds.pod.plugins.shares import (
@@ -26,7 +28,7 @@ from berth_server.state.view import Rows, View
 _HALF = MAX_NODE_SCORE // 2
 
 
-class NodeResourcesBalancedAllocation:
+class NodeResourcesBalancedAllocation(RowScore):
     """Score: 75 if the Pod does not change the balance between the resources, and more if it improves the balance."""
 
     NAME: ClassVar[str] = "NodeResourcesBalancedAllocation"
@@ -42,6 +44,7 @@ class NodeResourcesBalancedAllocation:
         if len({resource.name for resource in self._resources}) < len(self._resources):
             raise ArgumentError("resources: names a resource twice; remove one")
 
+    @override
     def prepare(self, item: Item, view: View) -> Int64s | ScoredResources | None:
         """Return the requests of the resources, or None if the Pod requests none of them."""
         amounts = dict(item.requests)
@@ -51,10 +54,12 @@ class NodeResourcesBalancedAllocation:
         cpu, memory = amounts.get(CPU, 0), amounts.get(MEMORY, 0)
         return np.array([[cpu], [memory]], np.int64) if cpu or memory else None
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the requests."""
         return item.requests
 
+    @override
     def score(self, prepared: Int64s | ScoredResources, view: View, rows: Rows | slice) -> Int64s:
         """Return the score."""
         if isinstance(prepared, ScoredResources):
@@ -71,8 +76,8 @@ class NodeResourcesBalancedAllocation:
         score >>= 1
         return score
 
+    @override
     def score_row(self, prepared: Int64s | ScoredResources, view: View, row: int) -> int:
-        """See RowScore."""
         if isinstance(prepared, ScoredResources):
             return self.raw(prepared, view, row)
         have = capacities(view)
@@ -81,15 +86,16 @@ class NodeResourcesBalancedAllocation:
         after = _balance_of(cpu + asked_cpu, memory + asked_memory, have, row)
         return _HALF + ((_HALF + after - _balance_of(cpu, memory, have, row)) >> 1)
 
+    @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Return `keys` unchanged, because `score` already returns values from 0 to 100."""
         return keys
 
+    @override
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """See IncrementalScore."""
-        del low, high
         return keys
 
+    @override
     def raw(self, prepared: Int64s | ScoredResources, view: View, row: int) -> int:
         """Return the score."""
         return int(self.score(prepared, view, slice(row, row + 1))[0])

@@ -12,12 +12,14 @@ from berth_server.framework.contracts import (
     AN_OBJECT,
     MAX_NODE_SCORE,
     ArgumentError,
+    CapacityFilter,
     Codes,
     Configurable,
     Lack,
     Lifted,
     Nearest,
 )
+from berth_server.framework.fast_paths import RowFilter, RowScore
 from berth_server.kinds.pod.devices.extended import delegated, lacking
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.model.spec import needs_of
@@ -67,7 +69,7 @@ class _Wanted:
     """None for the default strategy, which needs it only on unusual Nodes."""
 
 
-class NodeResourcesFit(Flat, Configurable):
+class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
     """Filter: every request must fit. Score: the projected utilization of the strategy's resources."""
 
     NAME: ClassVar[str] = "NodeResourcesFit"
@@ -121,6 +123,7 @@ class NodeResourcesFit(Flat, Configurable):
             return False
         return "/" in resource and "kubernetes.io/" not in resource
 
+    @override
     def prepare(self, item: Item, view: View) -> _Wanted:
         """Look up the array index of each requested resource."""
         requests = sorted(item.requests, key=lambda request: (_ORDER.get(request[0], _OTHER), request[0]))
@@ -143,12 +146,14 @@ class NodeResourcesFit(Flat, Configurable):
         cpu, memory = assumed
         return scored_resources(self._resources, dict(requests) | {CPU: cpu, MEMORY: memory}, view, _TALLIED_AS)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the requests, and the amounts that are assumed for scoring."""
         return item.requests, needs_of(item).asked.assumed
 
+    @override
     def filter(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Codes:
-        """See Filter. Compares requests with free capacity, because usage plus requests could overflow int64."""
+        """Compares requests with free capacity, because usage plus requests could overflow int64."""
         free = by_use(view, "free", _free_now, rows)
         if view.nominated is not None:
             free = free - view.nominated[:, rows]
@@ -165,8 +170,8 @@ class NodeResourcesFit(Flat, Configurable):
                     np.putmask(codes, short, code)
         return codes
 
+    @override
     def filter_row(self, prepared: _Wanted, view: View, row: int) -> int:
-        """See RowFilter."""
         capacity, taken = view.columns.capacity, view.used
         for (name, needs), index, code in prepared.asked:
             if name in prepared.delegated and (index < 0 or capacity.item(index, row) <= 0):
@@ -178,9 +183,9 @@ class NodeResourcesFit(Flat, Configurable):
                 return code
         return 0
 
+    @override
     def words(self, prepared: _Wanted, view: View, row: int, code: int) -> tuple[str, ...]:
         """Return a message for every insufficient resource, as kube-scheduler does."""
-        del code
         short = self._short(prepared, view, slice(row, row + 1))[:, 0]
         return tuple(
             "Too many pods" if name == PODS else f"Insufficient {name}"
@@ -188,20 +193,20 @@ class NodeResourcesFit(Flat, Configurable):
             if lacks
         )
 
+    @override
     def lacks(self, prepared: _Wanted, view: View, row: int, code: int) -> tuple[Lack, ...]:
-        """See CapacityFilter."""
-        del code
         return tuple(self._lacks(prepared, view, row))
 
+    @override
     def nearest(self, prepared: _Wanted, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the Node with the fewest insufficient resources. Ties go to the smallest relative shortfall."""
-        del code
         short = self._short(prepared, view, rows)
         asked = prepared.amounts.astype(np.float64)
         lack = np.where(short, 1.0 - self._free(prepared, view, rows) / asked, 0.0)
         row = int(rows[np.lexsort((lack.sum(axis=0), short.sum(axis=0)))[0]])
         return Nearest(row, lacks=tuple(self._lacks(prepared, view, row)))
 
+    @override
     def score(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Int64s:
         """Return the weighted mean of the scores of the resources, from 0 to 100."""
         have = capacities(view)
@@ -232,8 +237,9 @@ class NodeResourcesFit(Flat, Configurable):
         mean: Int64s = (2 * total + divisor) // (2 * divisor) if self._strategy == RATIO else total // divisor
         return mean
 
+    @override
     def score_row(self, prepared: _Wanted, view: View, row: int) -> int:
-        """See RowScore. Uses the same float64 operations as `score`, so that both round alike."""
+        """Uses the same float64 operations as `score`, so that both round alike."""
         have = capacities(view)
         if not self._is_default or not (have.exact and have.complete):
             return self.raw(prepared, view, row)
@@ -245,15 +251,16 @@ class NodeResourcesFit(Flat, Configurable):
         ]
         return sum(lacks) >> 1
 
+    @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Return `keys` unchanged, because `score` already returns values from 0 to 100."""
         return keys
 
+    @override
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """See IncrementalScore."""
-        del low, high
         return keys
 
+    @override
     def raw(self, prepared: _Wanted, view: View, row: int) -> int:
         """Return the score."""
         return int(self.score(prepared, view, slice(row, row + 1))[0])

@@ -4,8 +4,9 @@ from collections.abc import Hashable
 from typing import ClassVar
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import Codes, Filter
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import UNSCHEDULABLE, tolerated
@@ -19,7 +20,7 @@ from berth_server.state.view import Rows, View
 _INVALID, _UNSCHEDULABLE = 1, 2
 
 
-class NodeUnschedulable(Flat):
+class NodeUnschedulable(Flat, Filter):
     """Filter: rejects Nodes that are cordoned or malformed."""
 
     NAME: ClassVar[str] = "NodeUnschedulable"
@@ -29,26 +30,29 @@ class NodeUnschedulable(Flat):
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) can't be read", "node(s) were unschedulable")
     HINTS: ClassVar[QueueingHints] = {"InvalidNode": READABLE, "NodeUnschedulable": CHANGED}
 
+    @override
     def prepare(self, item: Item, view: View) -> bool | None:
         """Return whether the Pod tolerates a cordon, or None if no Node is cordoned or malformed."""
         if not np.count_nonzero(view.columns.availability) and not any_unschedulable(view):
             return None
         return tolerated(UNSCHEDULABLE, needs_of(item).tolerations)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the tolerations."""
         return needs_of(item).tolerations
 
-    def filter(self, prepared: bool, view: View, rows: Rows | slice) -> Codes:  # noqa: FBT001 -- see Filter
-        """See Filter."""
+    @override
+    def filter(self, prepared: bool, view: View, rows: Rows | slice) -> Codes:
         codes = np.zeros(len(view.columns), np.uint8)
         if not prepared:
             codes[unschedulable(view)] = _UNSCHEDULABLE
         codes[view.columns.availability != 0] = _INVALID
         return codes[rows]
 
-    def detail(self, prepared: bool, view: View, row: int, code: int) -> str:  # noqa: FBT001 -- see Filter
-        """See Filter. For a malformed Node, return its parse error."""
+    @override
+    def detail(self, prepared: bool, view: View, row: int, code: int) -> str:
+        """For a malformed Node, return its parse error."""
         if code == _INVALID:
             fault = facts_of(view.pool.candidates()[row]).fault
             if fault is not None:

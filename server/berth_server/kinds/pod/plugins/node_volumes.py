@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from typing import ClassVar, Final, Literal
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Configurable, Lifted, Nearest
+from berth_server.framework.contracts import Codes, Configurable, Filter, Lifted, Nearest
 from berth_server.kinds.pod.model.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
@@ -74,7 +75,7 @@ class _Filtered:
         return next(names, "") if self.refusal is None else self.refusal.note
 
 
-class NodeVolumes(Flat, Configurable):
+class NodeVolumes(Flat, Configurable, Filter):
     """Filter: Nodes on which all volumes of the Pod can be attached."""
 
     NAME: ClassVar[str] = "NodeVolumes"
@@ -93,6 +94,7 @@ class NodeVolumes(Flat, Configurable):
         """`disabledChecks` names plugins of kube-scheduler that this one combines."""
         self.disabled_checks = argument("disabledChecks", disabledChecks or [], tuple[_Check, ...])
 
+    @override
     def prepare(self, item: Item, view: View) -> _Filtered | None:
         """Compute the filter result for all Nodes. The checks run backwards, so that the first failure remains."""
         needs = needs_of(item)
@@ -128,28 +130,30 @@ class NodeVolumes(Flat, Configurable):
             reject("DiskConflict", _conflicting(view, needs.disks), "")
         return _Filtered(codes, causes)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the claims and disks, and the Pod's UID if it must own a claim."""
         needs = needs_of(item)
         return needs.claims, needs.disks, needs.claim_templates, item.uid if needs.ephemeral else ""
 
+    @override
     def filter(self, prepared: _Filtered, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
-        del view
         return prepared.codes[rows]
 
+    @override
     def words(self, prepared: _Filtered, view: View, row: int, code: int) -> tuple[str, ...]:
         """Return kube-scheduler's message, with the name of the claim, volume or driver."""
-        del view
         if code == _CODES["DriverNotInstalled"]:
             return (f"{prepared.cause(row, code)} {self.MESSAGES[code - 1]}",)
         return (self.MESSAGES[code - 1] if prepared.refusal is None else prepared.refusal.message,)
 
+    @override
     def detail(self, prepared: _Filtered, view: View, row: int, code: int) -> str:
         """Return kube-scheduler's message, followed by the claim if the message does not name it."""
         (message,), cause = self.words(prepared, view, row, code), prepared.cause(row, code)
         return f"{message}: {cause}" if cause and code != _CODES["DriverNotInstalled"] else message
 
+    @override
     def nearest(self, prepared: _Filtered, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the first Node as an example."""
         row, missing_kind = int(rows[0]), "" if prepared.refusal is None else prepared.refusal.missing_kind

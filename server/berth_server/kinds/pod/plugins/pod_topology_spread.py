@@ -12,8 +12,10 @@ from typing import Any, ClassVar
 
 import numpy as np
 from numpy.typing import NDArray
+from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, Lifted
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, Lifted, Score
+from berth_server.framework.fast_paths import Skippable
 from berth_server.kinds.pod.model.affinity import HOSTNAME, Spread, TermOwner, parse_spreads
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
 from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING
@@ -68,7 +70,7 @@ class _ScoredDomains:
     """The Nodes that have the label, or None if all have it."""
 
 
-class PodTopologySpread(Flat, Configurable):
+class PodTopologySpread(Flat, Configurable, Skippable, Score):
     """Filter: rejects Nodes that would violate a constraint. Score: domains with fewer matching Pods are better."""
 
     NAME: ClassVar[str] = "PodTopologySpread"
@@ -87,6 +89,7 @@ class PodTopologySpread(Flat, Configurable):
         )
         self.couples_items = bool(self._hard)
 
+    @override
     def prepare(self, item: Item, view: View) -> _Spreading | None:
         """Count the matching Pods of every constraint."""
         needs = needs_of(item)
@@ -102,6 +105,7 @@ class PodTopologySpread(Flat, Configurable):
         counts = (_count(soft[0], item, view),) * len(soft) if soft else ()
         return _Spreading(_filter_codes(needs, item, view), needs, soft, self._soft is not SYSTEM_DEFAULTS, counts)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the constraints and the Pod fields that affect their counts, or None if it has no constraints.
 
@@ -113,15 +117,15 @@ class PodTopologySpread(Flat, Configurable):
         own = (needs.spreads, needs.preferred_spreads, item.namespace, frozenset(item.labels.items()))
         return own, needs.selector, needs.nodes, needs.tolerations, needs.controller if self._hard else None
 
+    @override
     def can_reject(self, prepared: _Spreading) -> bool:
-        """See Skippable."""
         return bool(prepared.needs.spreads)
 
+    @override
     def filter(self, prepared: _Spreading, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
-        del view
         return prepared.codes[rows]
 
+    @override
     def score(self, prepared: _Spreading, view: View, rows: Rows) -> Int64s:
         """Return each Node's penalty, summed over the ScheduleAnyway constraints. Lower is better.
 
@@ -153,6 +157,7 @@ class PodTopologySpread(Flat, Configurable):
         scores[labelled[rows]] = sums
         return scores
 
+    @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the sums so that the smallest scores 100. A Node that lacks a topology key scores 0."""
         low, high = keys.item(keys.argmin()), keys.item(keys.argmax())
@@ -165,6 +170,7 @@ class PodTopologySpread(Flat, Configurable):
             return np.full(len(keys), MAX_NODE_SCORE, np.int64)
         return (high + low - keys) * MAX_NODE_SCORE // high
 
+    @override
     def raw(self, prepared: _Spreading, view: View, row: int) -> int:
         """Return the matching Pods in the Node's domains, summed over the preferred constraints."""
         return sum(

@@ -5,8 +5,10 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Filter
+from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.pod import tolerations_of
 from berth_server.kinds.pod.model.taints import (
     PREFER_NO_SCHEDULE,
@@ -36,7 +38,7 @@ class _Prepared:
     """int64[N]: the number of untolerated PreferNoSchedule taints."""
 
 
-class TaintToleration(Flat):
+class TaintToleration(Flat, Filter, IncrementalScore):
     """Filter: the Pod must tolerate the Node's taints. Score: fewer untolerated PreferNoSchedule taints are better."""
 
     NAME: ClassVar[str] = "TaintToleration"
@@ -48,6 +50,7 @@ class TaintToleration(Flat):
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) had untolerated taint(s)",)
     HINTS: ClassVar[QueueingHints] = {"UntoleratedTaint": CHANGED}
 
+    @override
     def prepare(self, item: Item, view: View) -> _Prepared:
         """Evaluate each distinct list of taints once."""
         tolerations = tolerations_of(item)
@@ -55,39 +58,39 @@ class TaintToleration(Flat):
         disliked = view.facet(("disliked", mild), lambda _: by_taints(view, lambda taints: _disliked(taints, mild)))
         return _Prepared(tolerations, tolerated_rows(view, tolerations), disliked)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the tolerations."""
         return tolerations_of(item)
 
+    @override
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
-        del view
         return (~prepared.entered[rows]).astype(np.uint8)
 
+    @override
     def detail(self, prepared: _Prepared, view: View, row: int, code: int) -> str:
         """Name the first taint that is not tolerated."""
-        del code
         taint = first_untolerated(view.pool.candidates()[row].status.taints, prepared.tolerations)
         assert taint is not None
         return f"node(s) had untolerated taint {{{taint.key}: {taint.value}}}"
 
+    @override
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
         """Return the number of untolerated PreferNoSchedule taints."""
-        del view
         return prepared.disliked[rows]
 
+    @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the counts linearly: a count of 0 scores 100 and the highest scores 0. If all are 0, all score 100."""
         return self.scale(keys, 0, int(keys.max()))
 
+    @override
     def scale(self, keys: Int64s, low: int, high: int) -> Int64s:
-        """See IncrementalScore."""
-        del low
         return MAX_NODE_SCORE - keys * MAX_NODE_SCORE // high if high else np.full(len(keys), MAX_NODE_SCORE, np.int64)
 
+    @override
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the number of untolerated PreferNoSchedule taints."""
-        del view
         return int(prepared.disliked[row])
 
 

@@ -8,9 +8,10 @@ from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.binding import PreBindStep
-from berth_server.framework.contracts import Codes, Nearest
+from berth_server.framework.binding import PreBindStep, Reserve
+from berth_server.framework.contracts import Codes, Nearest, Score
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING, needs_of
 from berth_server.kinds.pod.plugins.arguments import ShapePoint, argument, interpolated
 from berth_server.kinds.pod.plugins.flat import Flat
@@ -27,7 +28,7 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 
-class VolumeBinding(Flat):
+class VolumeBinding(Flat, Reserve, Score):
     """Filter, Score, Reserve and PreBind: Nodes on which each waiting claim can get a volume, the roomiest first."""
 
     NAME: ClassVar[str] = VOLUME_BINDING
@@ -46,6 +47,7 @@ class VolumeBinding(Flat):
         points = argument("shape", shape or [], tuple[ShapePoint, ...])
         self._score_by_utilization = interpolated("shape", points or (ShapePoint(0, 10), ShapePoint(100, 0)))
 
+    @override
     def prepare(self, item: Item, view: View) -> VolumePlan | None:
         """Plan the waiting claims on all Nodes."""
         needs = needs_of(item)
@@ -53,51 +55,49 @@ class VolumeBinding(Flat):
             return None
         return plan_volumes(item, view)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the claims and their templates."""
         needs = needs_of(item)
         return needs.claims, needs.claim_templates
 
+    @override
     def filter(self, prepared: VolumePlan, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
-        del view
         return prepared.codes[rows]
 
+    @override
     def detail(self, prepared: VolumePlan, view: View, row: int, code: int) -> str:
         """Return kube-scheduler's message, followed by the claim and its class."""
-        del view
         return f"{self.MESSAGES[code - 1]}: {prepared.explain(row)}"
 
+    @override
     def nearest(self, prepared: VolumePlan, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the Node with the most available storage."""
-        del view, code
         row = prepared.nearest(rows)
         return Nearest(row, prepared.explain(row))
 
+    @override
     def score(self, prepared: VolumePlan, view: View, rows: Rows) -> Int64s:
-        """See Score."""
-        del view
         return prepared.scores(rows, self._score_by_utilization)
 
+    @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Return the keys, which are percentages."""
         return keys
 
+    @override
     def raw(self, prepared: VolumePlan, view: View, row: int) -> int:
-        """See Score."""
         return int(self.score(prepared, view, np.array([row]))[0])
 
+    @override
     def reserve(self, prepared: VolumePlan, view: View, row: int) -> Assumptions:
-        """See Reserve."""
-        del view
         return prepared.choices(row)
 
+    @override
     def pre_bind(self, item: Item, candidate: Candidate, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
-        """See Reserve."""
-        del item, candidate, wall
         return next_step(assumed, view)
 
+    @override
     def roll_back(self, item: Item, assumed: Assumptions, view: View) -> Sequence[ObjectWrite]:
         """Return no writes."""
-        del item, assumed, view
         return ()

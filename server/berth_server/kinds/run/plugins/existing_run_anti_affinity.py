@@ -7,15 +7,17 @@ from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
 
 import numpy as np
+from typing_extensions import override
 
 from berth_server.framework.contracts import Codes, Lifted, Nearest
+from berth_server.framework.fast_paths import Alike
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows, View
 
 
-class ExistingRunAntiAffinity:
+class ExistingRunAntiAffinity(Alike):
     """Filter: rejects Pods with an active or reserved Run whose anti-affinity selects this Run."""
 
     NAME: ClassVar[str] = "ExistingRunAntiAffinity"
@@ -28,6 +30,7 @@ class ExistingRunAntiAffinity:
         "ExistingRunAntiAffinity": frozenset({ADDED, QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)})
     }
 
+    @override
     def prepare(self, item: Item, view: View) -> Rows | None:
         """Find the rows with a Run whose anti-affinity selects this Run."""
         if not view.bears:
@@ -36,26 +39,28 @@ class ExistingRunAntiAffinity:
         rows = view.bearing(lambda selector: selector.matches(labels)).rows
         return rows if len(rows) else None
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the labels."""
         return frozenset(item.labels.items())
 
+    @override
     def signature(self, item: Item, view: View) -> Hashable:
         """Return the labels if another Run's anti-affinity selects them, else None."""
         return None if self.prepare(item, view) is None else self.class_key(item)
 
+    @override
     def filter(self, prepared: Rows, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
         codes = np.zeros(len(view.columns), np.uint8)
         codes[prepared] = 1
         return codes[rows]
 
+    @override
     def detail(self, prepared: Rows, view: View, row: int, code: int) -> str:
         """Explain that the rule belongs to another Run."""
-        del prepared, view, row, code
         return "a Run on this Pod has anti-affinity to this Run"
 
+    @override
     def nearest(self, prepared: Rows, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return None: no Pod is closer to fitting than another."""
-        del prepared, view, rows, code
         return None

@@ -10,8 +10,10 @@ from typing import Any, ClassVar
 
 import numpy as np
 from numpy.typing import NDArray
+from typing_extensions import override
 
 from berth_server.framework.contracts import MAX_NODE_SCORE
+from berth_server.framework.fast_paths import Comparable, RowArgmaxScore
 from berth_server.kinds.run.plugins.load_order import LoadOrder
 from berth_server.kinds.run.plugins.rank_beside import best_beside
 from berth_server.objects.item import Item
@@ -22,26 +24,29 @@ _MICRO = 1_000_000
 _MAX_RAW = 2**63 - 1
 
 
-class LeastLoaded:
+class LeastLoaded(Comparable, RowArgmaxScore):
     """Score: ranks Pods by (used + requested) / capacity, over all resources with a positive capacity."""
 
     NAME: ClassVar[str] = "LeastLoaded"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     DEFAULT_WEIGHT: ClassVar[int] = 1
 
+    @override
     def prepare(self, item: Item, view: View) -> LoadOrder | None:
         """Set up the exact comparison of loads for this pool."""
         return LoadOrder(view, item.requests) if len(view.columns) else None
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the request vector."""
         return item.requests
 
+    @override
     def score(self, prepared: LoadOrder, view: View, rows: Rows) -> Int64s:
         """Return dense ranks, with 0 for the least loaded row. Equal loads have equal ranks."""
-        del view
         return prepared.ranks(rows)
 
+    @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Convert ranks to scores. A single row scores 100.
 
@@ -53,39 +58,35 @@ class LeastLoaded:
         starts = np.searchsorted(np.sort(keys), keys, side="left")
         return ((count - 1 - starts) * MAX_NODE_SCORE // (count - 1)).astype(np.int64)
 
+    @override
     def raw(self, prepared: LoadOrder, view: View, row: int) -> int:
         """Return the largest utilization in millionths, rounded down and capped at 2^63-1."""
-        del view
         largest, _ = prepared.exact(row)
         return min(int(largest * _MICRO), _MAX_RAW)
 
+    @override
     def measure(
         self, prepared: LoadOrder, view: View, rows: Rows | slice, feasible: NDArray[np.bool_]
     ) -> Sequence[NDArray[Any]]:
-        """See ArgmaxScore."""
-        del view
         return prepared.masked(rows, feasible)
 
+    @override
     def measure_row(self, prepared: LoadOrder, view: View, row: int, code: int) -> Sequence[float]:
-        """See RowArgmaxScore."""
-        del view
         return prepared.masked_row(row, feasible=not code)
 
+    @override
     def leader_beside(
         self, prepared: LoadOrder, view: View, measures: Sequence[NDArray[Any]], others: Int64s, weight: int
     ) -> int | None:
-        """See ArgmaxScore. Among rows with equal other scores, the least loaded one has the best total."""
-        del view
+        """Among rows with equal other scores, the least loaded one has the best total."""
         loads = prepared.integers(measures)
         return None if loads is None else best_beside(loads, others, weight)
 
+    @override
     def comparables(self, prepared: LoadOrder, view: View, rows: Rows) -> list[Int64s] | None:
-        """See Comparable."""
-        del view
         loads = prepared.integers(prepared.measure(rows))
         return None if loads is None else list(loads)
 
+    @override
     def leader(self, prepared: LoadOrder, view: View, measures: Sequence[NDArray[Any]]) -> int:
-        """See ArgmaxScore."""
-        del view
         return prepared.first(measures)

@@ -4,21 +4,23 @@ from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE
+from berth_server.framework.contracts import MAX_NODE_SCORE, Score
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 
-class PreferredRunAffinity:
+class PreferredRunAffinity(Score):
     """Score: the sum of the weights of the satisfied terms, relative to the largest sum among the feasible Pods."""
 
     NAME: ClassVar[str] = "PreferredRunAffinity"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     DEFAULT_WEIGHT: ClassVar[int] = 1
 
+    @override
     def prepare(self, item: Item, view: View) -> Int64s | None:
         """Sum the weights of the satisfied terms for each row."""
         spec = parsed(item)
@@ -33,17 +35,18 @@ class PreferredRunAffinity:
                 sums = points if sums is None else sums + points
         return sums
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the preferred terms."""
         spec = parsed(item)
         return spec.preferred_affinity, spec.preferred_anti
 
+    @override
     def score(self, prepared: Int64s, view: View, rows: Rows) -> Int64s:
-        """See Score."""
-        del view
         # `rows` is ascending, so if the lengths are equal it selects the whole array.
         return prepared if len(rows) == len(prepared) else prepared[rows]
 
+    @override
     def normalize(self, keys: Int64s) -> Int64s:
         """Scale the sums so that the largest is 100, rounding down. All scores are 0 if no term is satisfied."""
         largest = keys.item(keys.argmax())  # half the cost of max()
@@ -53,7 +56,7 @@ class PreferredRunAffinity:
         scores //= largest
         return scores
 
+    @override
     def raw(self, prepared: Int64s, view: View, row: int) -> int:
         """Return the sum of weights."""
-        del view
         return int(prepared[row])

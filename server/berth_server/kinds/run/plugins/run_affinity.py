@@ -12,8 +12,9 @@ from typing import ClassVar
 
 import numpy as np
 from numpy.typing import NDArray
+from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Lifted, Nearest
+from berth_server.framework.contracts import Codes, Filter, Lifted, Nearest
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
@@ -36,7 +37,7 @@ class _Terms:
     """The affinity terms that this Run cannot seed, each with the rows that have a target."""
 
 
-class RunAffinity:
+class RunAffinity(Filter):
     """Filter: accepts the Pods that satisfy the Run's required terms."""
 
     NAME: ClassVar[str] = "RunAffinity"
@@ -60,6 +61,7 @@ class RunAffinity:
         "UnsatisfiedRunAntiAffinity": frozenset({ADDED, QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)}),
     }
 
+    @override
     def prepare(self, item: Item, view: View) -> _Terms | None:
         """Find the targets of every term."""
         spec = parsed(item)
@@ -80,21 +82,21 @@ class RunAffinity:
             repelled[view.targets(selector).rows] = True
         return _Terms(attracted, repelled, tuple(targets))
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the terms, and the Run's labels if it has affinity terms. The labels decide whether it can seed."""
         spec = parsed(item)
         labels = frozenset(item.labels.items()) if spec.required_affinity else None
         return spec.required_affinity, spec.required_anti, labels
 
+    @override
     def filter(self, prepared: _Terms, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
-        del view
         repelled = np.where(prepared.repelled[rows], np.uint8(_ANTI_AFFINITY), np.uint8(0))
         return np.where(prepared.attracted[rows], repelled, np.uint8(_AFFINITY))
 
+    @override
     def detail(self, prepared: _Terms, view: View, row: int, code: int) -> str:
         """Explain which rule failed, and whether the pool has a target at all."""
-        del view, row
         if code == _ANTI_AFFINITY:
             return "a Run on this Pod matches the anti-affinity"
         absent = any(not len(rows) for _, rows in prepared.targets)
@@ -102,12 +104,12 @@ class RunAffinity:
             "no Run on a Pod of this runtime matches the affinity" if absent else "the matching Runs are on other Pods"
         )
 
+    @override
     def nearest(self, prepared: _Terms, view: View, rows: Rows, code: int) -> Nearest | None:
         """Report where the targets are, for the affinity term whose targets are on the fewest Pods.
 
         The result names no row, because no Pod is closer to fitting than another.
         """
-        del rows
         if code == _ANTI_AFFINITY:
             return None
         selector, targets = min(prepared.targets, key=lambda pair: len(pair[1]))

@@ -8,9 +8,11 @@ from typing import ClassVar
 
 import numpy as np
 from msgspec import Struct
+from typing_extensions import override
 
 from berth.amounts import shortage
-from berth_server.framework.contracts import Codes, Lack, Lifted, Nearest
+from berth_server.framework.contracts import CapacityFilter, Codes, Lack, Lifted, Nearest
+from berth_server.framework.fast_paths import RowFilter
 from berth_server.kinds.run.messages import UNAVAILABLE, Availability
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
@@ -31,7 +33,7 @@ class _Wanted(Struct, frozen=True):
     """Each request's index in the capacity matrix. None if some requested resource is not advertised by any Pod."""
 
 
-class RuntimePodAvailability:
+class RuntimePodAvailability(CapacityFilter, RowFilter):
     """Filter: checks the Pod's availability, then its free capacity."""
 
     NAME: ClassVar[str] = "RuntimePodAvailability"
@@ -50,18 +52,21 @@ class RuntimePodAvailability:
         "InsufficientCapacity": frozenset({ADDED, _CAPACITY, QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.POOL)}),
     }
 
+    @override
     def prepare(self, item: Item, view: View) -> _Wanted:
         """Look up the array index of each requested resource."""
         requests, known = item.requests, view.columns.resources
         indexes = [known[resource] for resource, _ in requests if resource in known]
         return _Wanted(requests, indexes if len(indexes) == len(requests) else None)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the request vector."""
         return item.requests
 
+    @override
     def filter(self, prepared: _Wanted, view: View, rows: Rows | slice) -> Codes:
-        """See Filter. Compares requests with free capacity, because usage plus requests could overflow int64."""
+        """Compares requests with free capacity, because usage plus requests could overflow int64."""
         state = view.columns.availability[rows]
         if prepared.indexes is None:
             return np.where(state, state, np.uint8(_NOT_ADVERTISED))
@@ -80,8 +85,8 @@ class RuntimePodAvailability:
         lack = np.where(missing, np.uint8(_NOT_ADVERTISED), np.where(short, np.uint8(_INSUFFICIENT), np.uint8(0)))
         return np.where(state, state, lack)
 
+    @override
     def filter_row(self, prepared: _Wanted, view: View, row: int) -> int:
-        """See RowFilter."""
         state = view.columns.availability.item(row)
         if state or prepared.indexes is None:
             return state or _NOT_ADVERTISED
@@ -96,6 +101,7 @@ class RuntimePodAvailability:
                 verdict = _INSUFFICIENT
         return verdict
 
+    @override
     def detail(self, prepared: _Wanted, view: View, row: int, code: int) -> str:
         """Name the first resource that is not advertised or is insufficient."""
         if code == _NOT_ADVERTISED:
@@ -106,10 +112,11 @@ class RuntimePodAvailability:
             return shortage(view.pool.key.kind, lack.resource, lack.needs, lack.free)
         return ""
 
+    @override
     def lacks(self, prepared: _Wanted, view: View, row: int, code: int) -> tuple[Lack, ...]:
-        """See CapacityFilter."""
         return tuple(_lacks(prepared, view, row)) if code == _INSUFFICIENT else ()
 
+    @override
     def nearest(self, prepared: _Wanted, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return the Pod with the fewest insufficient resources. Ties go to the smallest total shortfall."""
         if code != _INSUFFICIENT:

@@ -5,8 +5,9 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
+from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Nearest
+from berth_server.framework.contracts import Codes, Filter, Nearest
 from berth_server.kinds.run.objects import PersistentWorkspace
 from berth_server.kinds.run.spec import parsed
 from berth_server.kinds.run.workspace import Workspace
@@ -31,7 +32,7 @@ class _Filtered:
     detail: str
 
 
-class WorkspacePlacement:
+class WorkspacePlacement(Filter):
     """Filter: accepts only the Pod to which the Run's workspace is bound.
 
     The argument `unbound` applies to a workspace that is missing or not bound yet. With `ignore` the Run can go to any
@@ -61,6 +62,7 @@ class WorkspacePlacement:
     def __init__(self, unbound: str = "ignore") -> None:
         self._wait = unbound == "wait"
 
+    @override
     def prepare(self, item: Item, view: View) -> _Filtered | None:
         """Look up the workspace, and compute the result for all rows."""
         spec = parsed(item)
@@ -78,24 +80,25 @@ class WorkspacePlacement:
             return _Filtered(_PENDING, -1, f"workspace {name} is not bound yet") if self._wait else None
         return _bound(workspace, view)
 
+    @override
     def class_key(self, item: Item) -> Hashable:
         """Return the workspace name and the runtime."""
         spec = parsed(item)
         return spec.workspace_name, spec.runtime
 
+    @override
     def filter(self, prepared: _Filtered, view: View, rows: Rows | slice) -> Codes:
-        """See Filter."""
         numbers = np.arange(len(view.columns))[rows]
         return np.where(numbers == prepared.pinned_to, np.uint8(0), np.uint8(prepared.code))
 
+    @override
     def detail(self, prepared: _Filtered, view: View, row: int, code: int) -> str:
         """Describe the workspace's state, or name the Pod to which the workspace is bound."""
-        del view, row, code
         return prepared.detail
 
+    @override
     def nearest(self, prepared: _Filtered, view: View, rows: Rows, code: int) -> Nearest | None:
         """Return None: no Pod is closer to fitting than another."""
-        del prepared, view, rows, code
         return None
 
 
