@@ -1,4 +1,4 @@
-"""Parses the arguments of `berth simulate` that name a candidate (Node or Runtime Pod), such as `node/n1=2:cpu=8`.
+"""Parses the arguments of `berth simulate` that name a candidate, such as `node/n1=2:cpu=8`.
 
 Bad syntax raises BadParameter. The server validates the quantities.
 """

@@ -1,7 +1,4 @@
-"""Lays out one screen of `berth top`. It calls no server and prints nothing.
-
-A candidate is a Node or a Runtime Pod. A pool is either all Nodes, or the Runtime Pods of one runtime in one namespace.
-"""
+"""Lays out one screen of `berth top`. It calls no server and prints nothing."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""Formats the Explain response for one item (a Run or Pod) as text. It must not call a server or print."""
+"""Formats the Explain response for one item as text. It must not call a server or print."""
 
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final

@@ -1,4 +1,4 @@
-"""Turns a command's arguments into items (Runs or Pods): existing objects by name, or manifests from a file."""
+"""Turns a command's arguments into items: existing objects by name, or manifests from a file."""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final

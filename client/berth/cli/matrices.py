@@ -1,6 +1,6 @@
 """Builds the three matrices of `berth explain` (filters, raw scores, weighted scores). It prints nothing.
 
-Each matrix has one row for each candidate (a Node or Runtime Pod) and one column for each plugin.
+Each matrix has one row for each candidate and one column for each plugin.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""`berth filter` shows the candidates (Nodes, Runtime Pods) that a Pod or Run fits on; `berth score` ranks them."""
+"""`berth filter` shows the candidates that a Pod or Run fits on; `berth score` ranks them."""
 
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,4 @@
-"""The methods of `berth.Client` for PlacementService. They build requests; `transport` sends them.
-
-An item is a Run or a Pod. A candidate is where an item can go: a Runtime Pod for a Run, a Node for a Pod.
-"""
+"""The methods of `berth.Client` for PlacementService. They build requests; `transport` sends them."""
 
 from collections.abc import Sequence
 

@@ -1,6 +1,6 @@
 """The methods of `berth.Client` for QueueService. They build requests; `transport` sends them.
 
-An item is a Run or a Pod. An attempt is one try at scheduling an item, from `pop` to `done`.
+An attempt is one try at scheduling an item, from `pop` to `done`.
 """
 
 from collections.abc import AsyncGenerator, Sequence

@@ -2,8 +2,6 @@
 
 Every cycle creates a record, so records are msgspec structs, which are ten times cheaper to build than frozen
 dataclasses.
-
-An item is a Pod or Run, and a candidate is the Node or Runtime Pod that it can be placed on.
 """
 
 from collections.abc import Sequence

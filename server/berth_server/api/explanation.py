@@ -1,7 +1,4 @@
-"""The requests and results of Explain and ExplainPending, as plain values without protobuf.
-
-An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the set of an item's candidates.
-"""
+"""The requests and results of Explain and ExplainPending, as plain values without protobuf."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,7 @@
 """The responses of GroupService as plain values, without protobuf.
 
 A tree is a PodGroup, or a CompositePodGroup with its descendants. Its members are Pods or Runs, which are placed on
-candidates (Nodes or Runtime Pods). A domain is one value of a group's topology key, such as one rack.
+candidates. A domain is one value of a group's topology key, such as one rack.
 """
 
 from collections.abc import Sequence

@@ -1,6 +1,6 @@
 """The request and result of PreviewPreemption, as plain values.
 
-A preemptor is the Pod, Run or tree of groups that needs capacity. A candidate is a Node or Runtime Pod.
+A preemptor is the Pod, Run or tree of groups that needs capacity.
 """
 
 from collections.abc import Sequence

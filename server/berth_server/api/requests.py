@@ -1,7 +1,6 @@
 """The requests of the gRPC API as plain values, without protobuf. They are validated when they are decoded.
 
-An item is a Pod or Run, and a candidate is a Node or Runtime Pod. An inline group is given as manifests, and need not
-exist in the cluster.
+An inline group is given as manifests, and need not exist in the cluster.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,7 +1,6 @@
 """The responses of the gRPC API as plain values, without protobuf.
 
-An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the set of an item's candidates. A key is a
-queue entry: an item or a tree of groups. The view is the server's cached copy of the cluster.
+A key is a queue entry: an item or a tree of groups. The view is the server's cached copy of the cluster.
 """
 
 from collections.abc import Mapping, Sequence

@@ -1,8 +1,6 @@
 """The request and result of Simulate, as plain values.
 
 Each `field` attribute is the object's path in the request, for use in error messages.
-
-An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the set of an item's candidates.
 """
 
 from collections.abc import Mapping, Sequence

@@ -1,4 +1,4 @@
-"""Redacts results for a caller who may not list candidates (Nodes or Runtime Pods).
+"""Redacts results for a caller who may not list candidates.
 
 Such a caller still sees where its own Pod or Run is placed, and how many candidates were rejected for each reason. The
 victims of a preemption are redacted by another right: that to list the items of their namespace.

@@ -3,7 +3,7 @@
 Items are planned in queue order, so each decision sees the earlier reservations, while binds run concurrently. The
 driver keeps no results, because the server records them. If an item fails, the driver still calls Done and continues.
 
-A key is a queue entry: an item (a Pod or Run) or a tree of groups. An attempt is the work on one key, from Pop to Done.
+A key is a queue entry: an item or a tree of groups. An attempt is the work on one key, from Pop to Done.
 """
 
 import asyncio

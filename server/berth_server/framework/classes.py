@@ -1,4 +1,4 @@
-"""The class cache: filter and score results that equivalent items (Pods or Runs) share.
+"""The class cache: filter and score results that equivalent items share.
 
 A class is a set of items that the plugins cannot distinguish. A pool holds an item's candidates, one per row. A pool's
 layout is the arrangement of its arrays (`Columns`), and a code is a row's filter result (0 means feasible).

@@ -1,7 +1,7 @@
-"""The extension points, in the order in which an item (a Pod or Run) passes them.
+"""The extension points, in the order in which an item passes them.
 
-A plugin reads a view of the item's pool of candidates (Nodes or Runtime Pods). Each candidate is a row, and each column
-is an array with one value per row. Plugins do no I/O and do not modify their arguments.
+A plugin reads a view of the item's pool of candidates. Each candidate is a row, and each column is an array with one
+value per row. Plugins do no I/O and do not modify their arguments.
 
 1. PreEnqueue: `KindEligibility.is_queued`, in the adapter for Pods or Runs, decides whether the item enters the queue.
 2. PreFilter: `Plugin.prepare` computes the plugin's `Prepared` value for one cycle. None skips the plugin.

@@ -1,4 +1,4 @@
-"""One scheduling cycle for one item (a Pod or Run): run PreFilter, Filter and Score, then choose a candidate.
+"""One scheduling cycle for one item: run PreFilter, Filter and Score, then choose a candidate.
 
 The result depends only on the item and on the view, which presents the item's candidates as rows in name order. A code
 is a row's filter result: 0 means feasible, and any other value identifies the reason for the rejection.

@@ -1,4 +1,4 @@
-"""The PreFilter phase: finds the plugins that apply to an item (a Pod or Run) and keeps their prepared values.
+"""The PreFilter phase: finds the plugins that apply to an item and keeps their prepared values.
 
 A plugin whose `prepare` returns None is skipped for the rest of the cycle. The code calls skipped plugins "silent" and
 the others "speaking". Any exception from a plugin becomes a PluginError that names the plugin.

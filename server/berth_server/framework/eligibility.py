@@ -1,4 +1,4 @@
-"""The reasons why an item (a Pod or Run) cannot be scheduled now. Every Kind implementation returns these types."""
+"""The reasons why an item cannot be scheduled now. Every Kind implementation returns these types."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""Chooses a candidate (a Node or Runtime Pod) for each item (a Pod or Run), and caches results between items.
+"""Chooses a candidate for each item, and caches results between items.
 
 Each candidate is a row of the item's pool. There are two paths. The full path runs every plugin on every row. The
 cached path re-evaluates only the rows that changed since the last item of the same class, that is, with the same

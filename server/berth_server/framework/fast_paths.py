@@ -1,8 +1,8 @@
 """Optional protocols that make a plugin faster. They never change a plugin's results.
 
-A row is one candidate (a Node or Runtime Pod). A key is a row's unnormalized score, as `Score.score` returns it. The
-class cache keeps results for items with equal scheduling inputs. A plugin is row-local if its result for a row depends
-only on the item's `Plugin.class_key` value and on that row's own data.
+A row is one candidate. A key is a row's unnormalized score, as `Score.score` returns it. The class cache keeps results
+for items with equal scheduling inputs. A plugin is row-local if its result for a row depends only on the item's
+`Plugin.class_key` value and on that row's own data.
 """
 
 from collections.abc import Hashable, Sequence

@@ -1,6 +1,5 @@
 """A Kind is the adapter between the scheduler and one kind of item, such as Runs or Pods.
 
-An item is placed on a candidate: a Pod on a Node, a Run on a Runtime Pod. An item's candidates form its pool.
 Reservations, the queue, the cycle, simulation and the API are written once against its parts. An implementation of a
 part derives from its protocol to get the defaults. A kind does no I/O, reads no clock and keeps no state.
 """

@@ -3,8 +3,7 @@
 Remedies come from the candidates that are rejected for exactly one reason, if there are any. They are worded to follow
 "It would fit with". They never name other items, which may belong to another tenant.
 
-A row is the index of a candidate (a Node or Runtime Pod) in the item's pool, and a code is the number of a rejection
-reason.
+A row is the index of a candidate in the item's pool, and a code is the number of a rejection reason.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""Sends all conditional status patches, bindings and deletions, one at a time for each item (a Pod or Run).
+"""Sends all conditional status patches, bindings and deletions, one at a time for each item.
 
 Because an item's writes are serialized, each write carries the resource version that the previous write returned, even
 if the watch has not shown that version yet.

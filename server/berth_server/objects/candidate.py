@@ -1,4 +1,4 @@
-"""The engine's model of a candidate: a Node, a Runtime Pod, or anything else that can run an item (a Pod or a Run).
+"""The engine's model of a candidate.
 
 The adapter for each kind of item translates its own Kubernetes objects into these values.
 """

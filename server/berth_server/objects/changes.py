@@ -1,9 +1,9 @@
-"""The types of cluster change that can wake a waiting item (a Pod or a Run).
+"""The types of cluster change that can wake a waiting item.
 
 The state emits changes as events, plugins list them in queueing hints, and the queue matches events to hints. The types
 are coarse on purpose: none refers to a single object, so the queue stores little for them.
 
-A candidate is a Node or a Runtime Pod. A target is a placed item, which the affinity terms of other items can match.
+A target is a placed item, which the affinity terms of other items can match.
 """
 
 from enum import StrEnum

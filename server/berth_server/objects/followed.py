@@ -1,7 +1,7 @@
 """Declares which resources Berth watches, which structs they decode into, and the options of each watch.
 
-The adapter for each kind of item (Pod or Run) declares the resources that it needs. `kube` lists and watches them, and
-`placement` applies the events.
+The adapter for each kind of item declares the resources that it needs. `kube` lists and watches them, and `placement`
+applies the events.
 """
 
 from collections.abc import Callable, Iterable

@@ -1,8 +1,7 @@
 """The engine's model of an item: a Run, a Pod, or anything else that Berth places.
 
-An item is placed on a candidate (a Node or a Runtime Pod). Data specific to Pods or Runs is in `spec` and `status`,
-which only the adapter for that kind reads. Whether an item is eligible for scheduling is not decided here, because that
-depends on the clock and on reservations.
+Data specific to Pods or Runs is in `spec` and `status`, which only the adapter for that kind reads. Whether an item is
+eligible for scheduling is not decided here, because that depends on the clock and on reservations.
 """
 
 from collections.abc import Hashable, Mapping

@@ -1,7 +1,7 @@
 """Related objects, such as workspaces, volumes and Namespaces, which affect placement indirectly.
 
-They are neither items (Pods and Runs) nor the candidates that items are placed on. The state stores them by name and
-emits an event when one changes. Only the plugins that depend on an object interpret it.
+They are neither items nor the candidates that items are placed on. The state stores them by name and emits an event
+when one changes. Only the plugins that depend on an object interpret it.
 """
 
 from dataclasses import dataclass, field
@@ -41,7 +41,7 @@ class Related:
     """A related object as last observed."""
 
     near: PoolKey
-    """The affected pool (set of candidates). An empty pool name means all pools of that kind in that namespace."""
+    """The affected pool. An empty pool name means all pools of that kind in that namespace."""
     kind: str
     namespace: str
     name: str

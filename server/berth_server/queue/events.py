@@ -1,7 +1,6 @@
 """Cluster events, and the queueing hints that match them to rejection reasons.
 
 Events are coarse on purpose, so that the queue stores little. Each names a type of change and a pool, never an object.
-A pool is the set of candidates (Nodes or Runtime Pods) for an item (a Pod or a Run).
 """
 
 from collections.abc import Mapping

@@ -1,7 +1,6 @@
 """Queue keys, and the values that the queue returns about them.
 
-A key identifies what is scheduled in one attempt: an item (a Pod or a Run) or a whole tree of groups. Its pool is the
-set of Nodes or Runtime Pods that it can be placed on.
+A key identifies what is scheduled in one attempt: an item or a whole tree of groups.
 """
 
 from dataclasses import dataclass, replace

@@ -1,6 +1,6 @@
 """The outcomes of a scheduling attempt, which determine where the queue moves the key.
 
-A key is a queue entry: an item (a Pod or a Run) or a tree of groups.
+A key is a queue entry: an item or a tree of groups.
 """
 
 from dataclasses import dataclass

@@ -1,7 +1,7 @@
 """The unschedulable keys, grouped into classes and indexed by the events that can wake them.
 
-A key is a queue entry: an item (a Pod or a Run) or a tree of groups. Its `pool` is the set of Nodes or Runtime Pods
-that it can be placed on, which is unrelated to the name `UnschedulablePool`.
+A key is a queue entry: an item or a tree of groups. Its `pool` of candidates is unrelated to the name
+`UnschedulablePool`.
 
 Keys of one class are equal in every field that filters read, so they all get the same result. An event therefore only
 marks a class as clear, without touching its members, and one member is tried for all. The event costs the same whether

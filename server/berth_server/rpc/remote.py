@@ -1,8 +1,8 @@
 """Implements the `Placing` interface over gRPC, so that the driver can run without access to the cluster.
 
-The driver is the loop that pops, plans and binds items (Pods and Runs). Results contain only the fields that the driver
-reads. While no server responds, `pop` waits and retries. If this process does not finish an item that it popped, the
-server requeues the item when its lease expires.
+The driver is the loop that pops, plans and binds items. Results contain only the fields that the driver reads. While no
+server responds, `pop` waits and retries. If this process does not finish an item that it popped, the server requeues
+the item when its lease expires.
 """
 
 import asyncio

@@ -1,7 +1,5 @@
 """The state of one cluster: items, candidates, groups, related objects, and which items occupy which candidates.
 
-An item is a Pod or a Run. A candidate is a Node or a Runtime Pod, and a pool is the set of candidates for an item.
-
 Only `placement` updates the state, with watch events and reservations. Every method is synchronous and leaves the state
 consistent. Objects are identified by UID, so a new UID under a known name is a deletion followed by an addition.
 """

@@ -1,7 +1,7 @@
 """The topology domains of a pool: each row's value of a label, encoded as a small integer.
 
-A pool is a set of N candidates (Nodes or Runtime Pods), and a row is one candidate's index in it. `View` computes the
-domains once for each label key, and caches them until a candidate's labels change.
+A row is the index of one of a pool's N candidates. `View` computes the domains once for each label key, and caches them
+until a candidate's labels change.
 """
 
 from collections.abc import Mapping, Sequence

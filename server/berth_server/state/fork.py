@@ -1,8 +1,7 @@
 """A private copy of a part of the state, which a simulation may change in any way without affecting the original.
 
-A `Trial` reads the live state and can only place and remove items (Pods and Runs). A fork can also change
-candidates (Nodes and Runtime Pods). Time stands still in a fork, so its heartbeats do not expire. It shares all
-immutable values with the original.
+A `Trial` reads the live state and can only place and remove items. A fork can also change candidates. Time stands still
+in a fork, so its heartbeats do not expire. It shares all immutable values with the original.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

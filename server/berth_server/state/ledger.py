@@ -1,7 +1,6 @@
 """The resource usage ("use") of each candidate, by UID, in exact integers. Only `ClusterState` changes it.
 
-A candidate is a Node or a Runtime Pod. Its usage is the sum of its charges, which are the requests of the items (Pods
-and Runs) on it.
+A candidate's usage is the sum of its charges, which are the requests of the items on it.
 
 Usage is kept for unknown UIDs too. A candidate that is observed after its items thus starts with the right usage, and a
 candidate that is recreated under the same name starts empty.

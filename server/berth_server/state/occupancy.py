@@ -1,8 +1,8 @@
 """Tracks which candidates each item occupies, and derives resource usage and affinity targets from that.
 
-An item (a Pod or a Run) occupies the candidate (a Node or a Runtime Pod) that it is assigned to and the one that it is
-reserved on. If they are the same candidate, the item counts once. A target is the labels and affinity terms of a placed
-item. Only `ClusterState` changes this data.
+An item occupies the candidate that it is assigned to and the one that it is reserved on. If they are the same
+candidate, the item counts once. A target is the labels and affinity terms of a placed item. Only `ClusterState` changes
+this data.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Mapping

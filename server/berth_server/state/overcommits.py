@@ -11,7 +11,7 @@ from berth_server.objects.candidate import Candidate
 
 
 class Overcommits:
-    """The UIDs of the overcommitted candidates (Nodes and Runtime Pods).
+    """The UIDs of the overcommitted candidates.
 
     During a relist, a candidate can look overcommitted because Berth has not yet seen that some of its work has
     finished. A new overcommit is therefore counted only if it still exists when `settle` is called.

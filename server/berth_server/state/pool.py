@@ -1,7 +1,7 @@
 """One pool as numpy arrays, which mirror the ledger of resource usage. Scheduling cycles compute on these arrays.
 
-A pool is the set of candidates (Nodes or Runtime Pods) for an item (a Pod or a Run). A row is one candidate, and a
-column is an array with a value for each row. The layout is the set and order of the rows and resources.
+A row is one candidate, and a column is an array with a value for each row. The layout is the set and order of the rows
+and resources.
 
 Rows are sorted by name, so picking the first of several equal values breaks ties by name. Adding or removing rows
 rebuilds the layout once, at the next read, and a changed row is updated in place. Nothing is rebuilt for each cycle,

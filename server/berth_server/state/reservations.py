@@ -8,8 +8,7 @@ PRE_BINDING the item's claims are written; those writes hold their own assumptio
 time. From BINDING on, it ends only when the write's outcome is known, because with a lagging watch a timeout would free
 the capacity too early. Nothing is persisted. Only `placement` calls this module, and `ended` reports every end.
 
-An item is a Pod or a Run, and a candidate is a Node or a Runtime Pod. A tree is a root group with all its descendant
-groups. The write is the request that binds an item.
+A tree is a root group with all its descendant groups. The write is the request that binds an item.
 """
 
 import secrets

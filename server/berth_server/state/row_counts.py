@@ -1,7 +1,6 @@
 """Counts the matching items on each row of a pool, for affinity and topology spread.
 
-A pool is a set of N candidates (Nodes or Runtime Pods), and a row is one candidate's index in it. `Targets` indexes the
-items (Pods and Runs) that are placed on them.
+A row is the index of one of a pool's N candidates. `Targets` indexes the items that are placed on them.
 
 Counting from scratch visits every match, and all Pods of a Deployment run the same query. So the latest counts are
 cached, and updated from the log of changes in `Targets`. The cache is bounded, and dropping it changes no result.

@@ -1,6 +1,6 @@
 """Indexes the placed items of one namespace by label, as the targets of affinity and anti-affinity.
 
-An item is a Pod or a Run, and a candidate is the Node or Runtime Pod that it is placed on. A term is an affinity term.
+A term is an affinity term.
 
 Items with equal labels on one candidate share an entry with a count, and a selector is evaluated once for each distinct
 label set. The cost of a query thus depends on the variety of labels, not on the number of items. Results may include

@@ -1,11 +1,11 @@
 """A trial: a what-if overlay that reads the live state, never changes it, and stores only its own changes.
 
-Some decisions cover several items (Pods or Runs): a batch of dry runs, a group, a preemption. They place and remove
-items in a trial, so that the next item sees the resulting resource usage, labels and affinity terms. Every change can
-be undone back to a checkpoint.
+Some decisions cover several items: a batch of dry runs, a group, a preemption. They place and remove items in a trial,
+so that the next item sees the resulting resource usage, labels and affinity terms. Every change can be undone back to a
+checkpoint.
 
-A `View` is the cluster as one item sees it, with one row for each candidate (a Node or a Runtime Pod) in the item's
-pool. A trial may be kept across an await, but its views may not.
+A `View` is the cluster as one item sees it, with one row for each candidate in the item's pool. A trial may be kept
+across an await, but its views may not.
 """
 
 from collections.abc import Hashable, Iterable, Mapping

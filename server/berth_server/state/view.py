@@ -1,8 +1,8 @@
 """A view: the cluster as one scheduling decision sees it, at one generation of the state.
 
-A view is made for one item (a Pod or a Run) and covers its pool: the candidates (Nodes or Runtime Pods) that it can be
-placed on. A row is one candidate's index in the pool. A target is a placed item that affinity terms can match, and a
-trial is a set of what-if placements and removals.
+A view is made for one item and covers its pool: the candidates that it can be placed on. A row is one candidate's index
+in the pool. A target is a placed item that affinity terms can match, and a trial is a set of what-if placements and
+removals.
 
 A view leaves out the item that is being placed: its resource usage, its reservation, and its role as a target. A view
 is read-only and valid only until the next await.

@@ -1,6 +1,6 @@
 """The interfaces through which the scheduler uses Kubernetes: `Store`, `Writer`, `Recorder` and their errors.
 
-An item is a Pod or Run, and a version is a resourceVersion.
+A version is a resourceVersion.
 """
 
 from collections.abc import AsyncIterator, Mapping, Sequence

@@ -1,7 +1,4 @@
-"""The read-only interface for inspecting the scheduler.
-
-An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the set of an item's candidates.
-"""
+"""The read-only interface for inspecting the scheduler."""
 
 from collections.abc import AsyncGenerator
 from typing import TYPE_CHECKING, Protocol

@@ -1,8 +1,7 @@
 """The interface of the scheduler for RPC handlers and drivers.
 
-An item is a Pod or Run, a candidate is a Node or Runtime Pod, and a pool is the set of an item's candidates. A key is a
-queue entry: an item or a tree of groups. An attempt is a driver's work on one key, from Pop to Done. A hold is the
-reservation of an item, or all reservations of a tree, before it is bound.
+A key is a queue entry: an item or a tree of groups. An attempt is a driver's work on one key, from Pop to Done. A hold
+is the reservation of an item, or all reservations of a tree, before it is bound.
 """
 
 from collections.abc import Sequence

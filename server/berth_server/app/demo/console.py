@@ -1,7 +1,6 @@
 """The output of `--show`: current placements, pending items with their reasons, and a sample grpcurl command.
 
-An item is a Pod or Run, and a candidate is a Node or Runtime Pod that can host it. The console only reads; it changes
-nothing.
+The console only reads; it changes nothing.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Places a group's members in many topology domains at once, with the same result as trying each domain separately.
 
-A row is one candidate (a Node or Runtime Pod), and a shape is a set of members that the plugins treat alike. A row's
-key is the value by which rows are sorted for the next member; the smallest key is best.
+A row is one candidate, and a shape is a set of members that the plugins treat alike. A row's key is the value by which
+rows are sorted for the next member; the smallest key is best.
 
 No row is in two domains, so one array holds the resource usage of all domains and one plugin call evaluates them all.
 The rows are arranged in a grid, with one line per domain and one cell per row. The caller checks minimums and explains

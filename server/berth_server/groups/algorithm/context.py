@@ -1,4 +1,4 @@
-"""The environment in which groups are placed: the candidates (Nodes or Runtime Pods), split into topology domains.
+"""The environment in which groups are placed: the candidates, split into topology domains.
 
 A Trial overlays tentative placements on the cluster state. A view presents one pool of candidates as rows, and a region
 is the set of candidates that have given topology label values.

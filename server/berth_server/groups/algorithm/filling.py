@@ -1,7 +1,7 @@
 """Places the members of one leaf (a PodGroup) in one region, one at a time, each on its own best candidate.
 
-A region is the set of candidates (Nodes or Runtime Pods) in the topology domain that is being tried. The members are
-placed in a trial, a tentative overlay on the cluster state.
+A region is the set of candidates in the topology domain that is being tried. The members are placed in a trial, a
+tentative overlay on the cluster state.
 
 As in kube-scheduler, the algorithm is greedy: it does not backtrack or try another order. It can therefore miss a valid
 placement if the members differ. It continues past the minimum and places as many members as fit.

@@ -1,8 +1,8 @@
 """Checks that the decision for a tree of groups is still valid, because the cluster may change during an evaluation.
 
-Only the decision's preconditions are checked: each member must still fit its chosen candidate (a Node or Runtime Pod),
-and the tree must have the same structure. A heartbeat or an unrelated placement must not invalidate the decision;
-otherwise a large group would never be placed.
+Only the decision's preconditions are checked: each member must still fit its chosen candidate, and the tree must have
+the same structure. A heartbeat or an unrelated placement must not invalidate the decision; otherwise a large group
+would never be placed.
 """
 
 from collections import Counter

@@ -1,7 +1,7 @@
 """Classifies the members of a PodGroup into shapes: sets of members that no plugin can distinguish.
 
-A row is one candidate (a Node or Runtime Pod) in the members' pool. Shapes can be used only if placing a member changes
-the filter results of no other row. One plugin call can then evaluate many rows in many topology domains.
+A row is one candidate in the members' pool. Shapes can be used only if placing a member changes the filter results of
+no other row. One plugin call can then evaluate many rows in many topology domains.
 
 The shapes of a group share a snapshot of the pool, so they stay valid while other tasks run. This module changes
 neither the cluster state nor the tentative placements.

@@ -1,7 +1,6 @@
 """The result of evaluating a tree of groups: where each group is placed, or why it is not.
 
-A leaf is a PodGroup and a composite is a CompositePodGroup. Members (Pods or Runs) are placed on candidates (Nodes or
-Runtime Pods).
+A leaf is a PodGroup and a composite is a CompositePodGroup. Members (Pods or Runs) are placed on candidates.
 """
 
 from dataclasses import dataclass, field

@@ -1,4 +1,4 @@
-"""Finds the cause for which an item (a Pod or Run) is pending, in a form that is equal for items with the same cause.
+"""Finds the cause for which an item is pending, in a form that is equal for items with the same cause.
 
 It evaluates the item itself and does not use the queue, so it works for the items of every scheduler.
 """

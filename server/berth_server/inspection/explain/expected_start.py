@@ -1,9 +1,9 @@
-"""Estimates when an item (a Pod or Run) that waits for capacity will start, using only declared maximum run times.
+"""Estimates when an item that waits for capacity will start, using only declared maximum run times.
 
 The estimate is a range. It begins when the running items, each ending at its maximum run time, have freed enough
-capacity on one candidate (a Node or Runtime Pod). From then on, the item waits only while rivals (other waiting items)
-fill every candidate with enough capacity. The rivals' total run time is finite, and the range ends when it is used up.
-This upper bound holds in whatever order the rivals start, so the queue need not be simulated.
+capacity on one candidate. From then on, the item waits only while rivals (other waiting items) fill every candidate
+with enough capacity. The rivals' total run time is finite, and the range ends when it is used up. This upper bound
+holds in whatever order the rivals start, so the queue need not be simulated.
 """
 
 from collections.abc import Iterator, Sequence

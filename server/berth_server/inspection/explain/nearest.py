@@ -1,7 +1,7 @@
 """Finds the candidate that comes nearest to fitting an item when all filters are counted.
 
-A diagnosis counts each candidate under its first rejection only, so its nearest misses may fail later filters too.
-A row is the index of a candidate (a Node or Runtime Pod), and a code is the number of a rejection reason.
+A diagnosis counts each candidate under its first rejection only, so its nearest misses may fail later filters too. A
+row is the index of a candidate, and a code is the number of a rejection reason.
 """
 
 import numpy as np

@@ -1,4 +1,4 @@
-"""Implements Explain and ExplainPending, and lists the pending items (Pods or Runs) that are not in the queue."""
+"""Implements Explain and ExplainPending, and lists the pending items that are not in the queue."""
 
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,6 @@
 """Applies a simulation's hypothetical changes to a fork, which is a private copy of the cluster state.
 
-Each `Kind` (the adapter for Pods or Runs) defines how to copy, cordon and resize its candidates (Nodes or Runtime
-Pods).
+Each `Kind` (the adapter for Pods or Runs) defines how to copy, cordon and resize its candidates.
 """
 
 from collections import Counter

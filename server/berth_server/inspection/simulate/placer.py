@@ -1,4 +1,4 @@
-"""Places single items (Pods or Runs) on the fork of a simulation, with the same engine as real scheduling.
+"""Places single items on the fork of a simulation, with the same engine as real scheduling.
 
 A fork is a private copy of the cluster state. A row is the index of a candidate in the item's pool.
 """

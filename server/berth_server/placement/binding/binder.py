@@ -4,8 +4,8 @@ The write runs in its own task, so its outcome is recorded even if the call is c
 waits for the same task. A reservation goes from HELD to BINDING only once, with no await between the check and the
 change. If the item's claims have to be written first, PreBind runs in between, and the check is repeated after it.
 
-A reservation sets aside capacity for an item (a Pod or Run) on a candidate (a Node or Runtime Pod). An attempt is a
-driver's work on one queue entry, from Pop to Done.
+A reservation sets aside capacity for an item on a candidate. An attempt is a driver's work on one queue entry, from Pop
+to Done.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""The result of a scheduling or binding cycle, for an item (a Pod or Run) or a tree of groups.
+"""The result of a scheduling or binding cycle, for an item or a tree of groups.
 
 A cycle returns a `CycleResult`, and `Attempts.record` stores it. When the attempt ends, `queueing.requeuer` uses the
 result to decide how to requeue the key, which is the queue entry of the item or tree.

@@ -4,8 +4,8 @@ The view of a kind is the set of its objects that has been applied so far, with 
 replaces all objects of a kind, and a watch event changes one object. An update that is older than the stored object is
 ignored. If an object cannot be decoded, its last good version is kept for as long as its UID exists.
 
-Subscribers receive each changed item (a Pod or Run) in its old and new form, together with the state's events. One task
-watches each kind, and applies events synchronously.
+Subscribers receive each changed item in its old and new form, together with the state's events. One task watches each
+kind, and applies events synchronously.
 """
 
 import asyncio

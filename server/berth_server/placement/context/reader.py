@@ -1,8 +1,7 @@
-"""Read access to the cluster: finds items (Pods or Runs), checks that the view is usable, and starts cycles.
+"""Read access to the cluster: finds items, checks that the view is usable, and starts cycles.
 
 The view is this server's copy of the cluster, which watches keep up to date. A cycle is one evaluation of an item
-against its pool (its candidate Nodes or Runtime Pods). The driver and all other callers start cycles with
-`Reader.new_cycle`, so they get the same results.
+against its pool. The driver and all other callers start cycles with `Reader.new_cycle`, so they get the same results.
 """
 
 from collections.abc import Callable, Hashable, Mapping

@@ -4,8 +4,8 @@ The message contains only reasons and counts. So its length does not depend on u
 other tenants. Names and amounts are in separate fields. The exception is a mistake in the item's own request, whose
 text is cut to a fixed length.
 
-A row is the index of a candidate (a Node or Runtime Pod) in the item's pool, and a code is the number of a rejection
-reason. A nearest miss says how close the best rejected candidate comes to fitting.
+A row is the index of a candidate in the item's pool, and a code is the number of a rejection reason. A nearest miss
+says how close the best rejected candidate comes to fitting.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Describes nearest misses: how close the best rejected candidate (a Node or Runtime Pod) comes to fitting.
+"""Describes nearest misses: how close the best rejected candidate comes to fitting.
 
 A row is a candidate's index in the pool, and a code is the number of a rejection reason.
 """

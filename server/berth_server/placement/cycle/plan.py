@@ -1,4 +1,4 @@
-"""The scheduling cycle of one item (a Pod or Run), which chooses a candidate (a Node or Runtime Pod) and reserves it.
+"""The scheduling cycle of one item, which chooses a candidate and reserves it.
 
 The cycle has no await, so the decision and its reservation are atomic. PostFilter runs after a cycle that has failed.
 """

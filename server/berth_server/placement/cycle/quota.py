@@ -1,8 +1,8 @@
 """Limits the capacity that one caller may reserve without binding it, so that the caller cannot starve others.
 
-A hold is a reservation that is not being bound yet, and a pool is the set of Nodes or Runtime Pods that an item can
-use. The quota applies to the caller's identity, across all its owner tokens. The in-process driver has no quota.
-Neither has an unauthenticated listener (a Unix socket or a port), because all its callers share one identity.
+A hold is a reservation that is not being bound yet. The quota applies to the caller's identity, across all its owner
+tokens. The in-process driver has no quota. Neither has an unauthenticated listener (a Unix socket or a port), because
+all its callers share one identity.
 """
 
 from collections import Counter

@@ -1,4 +1,4 @@
-"""Reserve and Release, for a candidate (a Node or Runtime Pod) that the caller names.
+"""Reserve and Release, for a candidate that the caller names.
 
 There is no await between the check and the reservation. A row is a candidate's index in the item's pool.
 """

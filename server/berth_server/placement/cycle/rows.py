@@ -1,7 +1,7 @@
 """Turns the arrays of a scheduling cycle into the candidates, scores and rejections of an API result.
 
-A row is the index of a candidate (a Node or Runtime Pod) in those arrays. A code is the number of a rejection reason,
-and code 0 means that the candidate is feasible.
+A row is the index of a candidate in those arrays. A code is the number of a rejection reason, and code 0 means that the
+candidate is feasible.
 """
 
 from berth_server.api import results

@@ -1,4 +1,4 @@
-"""Turns changes of items (Pods or Runs), groups and the cluster state into queue operations.
+"""Turns changes of items, groups and the cluster state into queue operations.
 
 A key is a queue entry: one item or one tree of groups. An attempt is a driver's work on a key, from Pop to Done. The
 queue itself decides whether a key waits, and in which sub-queue.

@@ -1,4 +1,4 @@
-"""Unassigns items whose candidate (the Node or Runtime Pod that they are assigned to) disappeared before they started.
+"""Unassigns items whose candidate disappeared before they started.
 
 An item starts when an executor on its candidate claims it. If the candidate is deleted first, no executor does, so
 without this module the item would stay assigned forever. The unassignment is conditional on the observed

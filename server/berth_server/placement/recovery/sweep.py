@@ -1,4 +1,4 @@
-"""Periodically checks whether any unschedulable item (a Pod or Run) would fit now.
+"""Periodically checks whether any unschedulable item would fit now.
 
 This is a safety net for queueing hints, the rules that name the cluster events after which an item is retried. If an
 item fits, a hint failed to wake it. That is a bug, so it is counted in a metric and logged. Normal scheduling does not

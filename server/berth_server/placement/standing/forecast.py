@@ -1,4 +1,4 @@
-"""Predicts what is freed as the placed items (Pods or Runs) end.
+"""Predicts what is freed as the placed items end.
 
 An item with a declared maximum run time ends at that time at the latest. For any other item the guess is that it runs
 about as long again as it has so far. A guess only chooses where to reserve; backfill relies on declared times alone.

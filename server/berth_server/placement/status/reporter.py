@@ -1,4 +1,4 @@
-"""Decides when to write the status message of a pending item (a Pod or Run).
+"""Decides when to write the status message of a pending item.
 
 Autoscalers and other components act on the condition's reason and generation, and on the nomination. So an item's first
 message and a change of those are *urgent*: they go before all other messages, and wait only a second after the item's

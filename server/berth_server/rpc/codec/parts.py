@@ -1,7 +1,6 @@
 """Decodes the parts that several requests share, such as items, candidates, read options and owners.
 
-An item is a Pod or a Run, and a candidate is a Node or a Runtime Pod. Each function records violations in `check`
-instead of raising, and returns a value of the right type.
+Each function records violations in `check` instead of raising, and returns a value of the right type.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Orders the calls of one stream: calls for the same item (a Pod or a Run) run one at a time, in stream order.
+"""Orders the calls of one stream: calls for the same item run one at a time, in stream order.
 
 A call's subjects are the identifiers of its item, and calls that share a subject are ordered. Both the UID and the name
 of an item are subjects. An attempt ID resolves to its item if the attempt was popped on this stream. A reservation ID

@@ -19,7 +19,7 @@ from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 _MAX_IMAGE: Final = 2**40
 """The cap on an image's size, in bytes. The ImageLocality score saturates far below it."""
 NODES: Final = PoolKey(POD, "", "")
-"""The key of the single pool (set of candidates) that holds all Nodes."""
+"""The key of the single pool that holds all Nodes."""
 
 
 class Unavailable(IntEnum):
