@@ -8,8 +8,8 @@ A key is a queue entry: an item or a tree of groups. An attempt is the work on o
 
 import asyncio
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from itertools import islice
 from typing import Final
 
@@ -17,7 +17,6 @@ from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.api.ports import STALL_SECONDS, Placing
 from berth_server.api.requests import BindGroupRequest, BindRequest, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.api.results import PoppedItem, ReservationState
-from berth_server.driver.order import PlanOrder
 from berth_server.objects.tasks import Tasks
 from berth_server.observability.logging import Log
 
@@ -50,6 +49,36 @@ _PROBLEMS: Final = {
     Reason.SHUTTING_DOWN: "the server is shutting down",
 }
 """What to log in place of the messages that tell a caller to try again. The queue does that by itself."""
+
+
+class PlanOrder:
+    """Keeps plans in queue order, while some of them overlap.
+
+    It is a fair readers-writer lock: turns start in the order in which they were requested.
+    """
+
+    def __init__(self) -> None:
+        self._line = asyncio.Lock()
+        self._overlapping = 0
+        self._idle = asyncio.Event()
+        self._idle.set()
+
+    @asynccontextmanager
+    async def turn(self, *, overlapping: bool) -> AsyncIterator[None]:
+        """Wait for a turn. Overlapping turns can run together, and any other turn is exclusive."""
+        async with self._line:
+            if not overlapping:
+                await self._idle.wait()
+                yield
+                return
+        self._overlapping += 1
+        self._idle.clear()
+        try:
+            yield
+        finally:
+            self._overlapping -= 1
+            if not self._overlapping:
+                self._idle.set()
 
 
 class Driver:

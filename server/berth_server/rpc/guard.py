@@ -12,6 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import AbstractContextManager, aclosing, nullcontext
 from inspect import isasyncgen
 from typing import Any, Final, TypeAlias
+from weakref import WeakValueDictionary
 
 import grpc
 import grpc.aio
@@ -20,6 +21,7 @@ from grpc import StatusCode
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.auth.access import Authenticator
+from berth_server.auth.callers import known_caller
 from berth_server.auth.rate_limiter import RateLimiter
 from berth_server.observability.metrics import Metrics, ObserveCall
 from berth_server.observability.tracing import OtelTracer
@@ -27,7 +29,6 @@ from berth_server.rpc import errors
 from berth_server.rpc.admission import CallLimiter, shutting_down
 from berth_server.rpc.callers import identity_of, token_of
 from berth_server.rpc.deadlines import CallDeadlines, time_remaining
-from berth_server.rpc.long_calls import LONG_CALLS, one_at_a_time
 from berth_server.rpc.method_rights import READS, RIGHTS
 from berth_server.rpc.read_throttle import ReadThrottle
 
@@ -40,6 +41,9 @@ Context = grpc.aio.ServicerContext[Any, Any]
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"  # generic in the stubs only
 Behaviour = Callable[[Any, Context], Any]
 _OPEN: Final[AbstractContextManager[Any]] = nullcontext()
+LONG_CALLS: Final = frozenset(
+    {"PlanBatch", "PlanGroup", "Explain", "ExplainPending", "Simulate", "PreviewPreemption", "GetServerInfo"}
+)
 
 
 class CallGuard:
@@ -284,3 +288,20 @@ def _status(error: Exception, method: str, context: Context) -> grpc.Status:
     if isinstance(error, _OutOfTimeError):
         return errors.plain_status(StatusCode.DEADLINE_EXCEEDED, str(error))
     return errors.status_of(errors.of_bug(error, method=method, peer=context.peer()))
+
+
+def one_at_a_time(behaviour: Callable[[Any, Any], Awaitable[Any]]) -> Callable[[Any, Any], Awaitable[Any]]:
+    """Wrap a handler so that each caller's calls run in turn. Callers without quotas bypass this.
+
+    A long call works for 10 ms in every iteration of the event loop. Without this limit, a hundred concurrent long
+    calls would stretch each iteration to a second.
+    """
+    locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    async def in_order(request: Any, context: Any) -> Any:
+        if not (caller := known_caller()):
+            return await behaviour(request, context)
+        async with locks.setdefault(caller, asyncio.Lock()):
+            return await behaviour(request, context)
+
+    return in_order

@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.app.neighbours import neighbours
+from berth_server.app.doctor import neighbours
 from berth_server.app.wiring import kinds_of
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config

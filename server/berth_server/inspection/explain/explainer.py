@@ -4,18 +4,22 @@ The placement in the answer is a dry run of Plan, so Explain and Plan always agr
 """
 
 import asyncio
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 
-from berth_server.api.explanation import ExplainRequest, ExplainResult, QueuePlace
+import numpy as np
+from numpy.typing import NDArray
+
+from berth_server.api.explanation import ExplainRequest, ExplainResult, Matrix, MatrixRow, QueuePlace
 from berth_server.api.requests import ExistingItem
-from berth_server.api.results import Fits, Unschedulable
+from berth_server.api.results import Fits, ScoredCandidate, Unschedulable
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
+from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import IneligibleReason, Member
 from berth_server.groups.model.assembly import refusal_of, root_of
 from berth_server.inspection.explain.expected_start import expected_start
-from berth_server.inspection.explain.matrix import matrix
 from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.inspection.explain.reason import reason_of, wait_of
 from berth_server.inspection.hints import hints
@@ -30,6 +34,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
 from berth_server.placement.cycle.evaluation import RESERVED, Evaluation
+from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.reservations import Reservations
@@ -145,3 +150,26 @@ class Explainer:
         waits = isinstance(self._reader.ineligibility(item), Member) and item.uid not in self._reader.state.holds
         root = root_of(self._reader.state, group) if group is not None and waits else None
         return root.uid if isinstance(root, Group) else item.uid
+
+
+def matrix(cycle: Cycle, limit: int) -> Matrix:
+    """Return at most `limit` candidates: the best first, then those that the fewest filters reject."""
+    verdicts = cycle.verdicts()
+    against = np.count_nonzero(verdicts, axis=0)
+    rows = [MatrixRow(scored) for scored in best_rows(cycle, cycle.score(np.flatnonzero(against == 0)), limit)]
+    rejected = np.flatnonzero(against)
+    order = rejected[np.argsort(against[rejected], kind="stable")]
+    rows += _rejected(cycle, verdicts, order[: limit - len(rows)].tolist())
+    profile = cycle.profile
+    return Matrix(
+        [plugin.NAME for plugin in profile.filters],
+        [plugin.NAME for plugin, _ in profile.scores],
+        rows,
+        len(cycle.view.columns) - len(rows),
+    )
+
+
+def _rejected(cycle: Cycle, verdicts: NDArray[np.uint8], rows: Sequence[int]) -> Iterator[MatrixRow]:
+    for row in rows:
+        rejections = [rejection_at(cycle, row, code) for code in verdicts[:, row].tolist() if code]
+        yield MatrixRow(ScoredCandidate(candidate_at(cycle, row)), rejections)

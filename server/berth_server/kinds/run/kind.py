@@ -11,13 +11,12 @@ from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.kinds.run.item import item_of
 from berth_server.kinds.run.messages import MESSAGES
-from berth_server.kinds.run.node import node_of
 from berth_server.kinds.run.objects import FOLLOWS, RUN, PersistentWorkspace, Run, RunStatus
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.kinds.run.spec import RUNS, TOPOLOGY_KEY
 from berth_server.kinds.run.workspace import workspace_of
 from berth_server.kinds.run.writes import RunWrites
-from berth_server.objects.candidate import Candidate
+from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import whole_units
 from berth_server.objects.related import Related, RelatedKey
@@ -85,3 +84,14 @@ class _RunSimulation(KindSimulation):
     @override
     def units(self, resource: str, quantity: str) -> int | None:
         return whole_units(quantity)
+
+
+def node_of(node: BaseNode) -> Related:
+    """Translate a Node. Its labels define the topology domains of the Runtime Pods on it.
+
+    Nodes affect only the placement of groups. The pool key `near` therefore has no namespace, so a change to a Node
+    does not requeue Runs that are outside a group.
+    """
+    metadata = node.metadata
+    near = PoolKey(RUN, "", "")
+    return Related(near, node.kind, "", metadata.name, metadata.uid, metadata.version, metadata.labels or {})

@@ -7,7 +7,7 @@ heartbeats of Runtime Pods do not expire. Specs are not validated here, and the 
 
 import sys
 import uuid
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import BinaryIO, Final
@@ -16,16 +16,18 @@ from msgspec import structs
 
 from berth_server.kube.memory.bundles import BundleReader, LoadReporter
 from berth_server.kube.memory.errors import ManifestError
-from berth_server.kube.memory.priorities import with_priorities
 from berth_server.kube.memory.unpack import JSON, ManifestObject
 from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.scheme import Scheme
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.objects.priority_classes import PriorityClasses
 from berth_server.objects.resources import Resource, is_version
 from berth_server.objects.timestamps import format_time, parse_time
 
 _UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
 """The UUIDv5 namespace of generated UIDs. Never change it: a file must always yield the same UIDs."""
 _USUAL_TIME: Final = 20
+_KINDS: Final = ("Pod", POD_GROUP, COMPOSITE_POD_GROUP)
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,3 +184,35 @@ def _check_uids(objects: Iterable[ManifestObject]) -> None:
     for one in objects:
         if (other := uids.setdefault(_uid(one), one)) is not one:
             raise one.fault(f"metadata.uid {_uid(one)} is also that of {other.title} in {other.place}")
+
+
+def with_priorities(found: list[ManifestObject], note: Callable[[str], None]) -> Iterator[ManifestObject]:
+    """Yield the objects. One without a priority gets the priority and the policy of its class or the default class."""
+    classes = PriorityClasses({one.name: _whole(one) for one in found if one.kind == "PriorityClass"})
+    missing: dict[str, str] = {}
+    for one in found:
+        raw = _whole(one) if _may_need_class(one, classes) else {}
+        spec = raw.get("spec")
+        name = classes.needed_by(spec) if isinstance(spec, dict) else None
+        if name is None:
+            yield one
+        elif fields := classes.fields(name):
+            if fields.get("preemptionPolicy") != "Never":
+                fields.pop("preemptionPolicy", None)  # keep the object's own policy
+            yield structs.replace(one, raw=raw | {"spec": raw["spec"] | fields})
+        else:
+            missing.setdefault(name, one.title)
+            yield one
+    for name, title in missing.items():
+        note(f"{title} gets priority 0: it has no spec.priority, and the files have no valid PriorityClass {name}")
+
+
+def _may_need_class(one: ManifestObject, classes: PriorityClasses) -> bool:
+    """Rule out most objects without decoding them. One with a resourceVersion has been admitted."""
+    if one.version or one.kind not in _KINDS:
+        return False
+    return bool(classes.default) or not isinstance(one.raw, Verbatim) or b"priorityClassName" in bytes(one.raw.source)
+
+
+def _whole(one: ManifestObject) -> JSON:
+    return one.raw.whole() if isinstance(one.raw, Verbatim) else one.raw

@@ -10,18 +10,27 @@ import uuid
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Any, Final, Self
 
 import msgspec
 from typing_extensions import override
 
-from berth_server.api.ports import ConflictError, EventType, Listing, NotFoundError, ObjectRef, RefusedError, Store
+from berth_server.api.ports import (
+    ConflictError,
+    EventType,
+    GoneError,
+    Listing,
+    NotFoundError,
+    ObjectRef,
+    RefusedError,
+    Store,
+    WatchEvent,
+)
 from berth_server.kube.memory.history import History, StoredChange
 from berth_server.kube.memory.mergepatch import merge_by_type, merge_patch
 from berth_server.kube.memory.verbatim import Verbatim
-from berth_server.kube.memory.watch import Watch
 from berth_server.kube.scheme import Scheme
-from berth_server.objects.decode import DecodeError
+from berth_server.objects.decode import DecodeError, Decoder
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.timestamps import format_time
 from berth_server.objects.writes import CreateObject, DeleteObject, ObjectWrite, PatchObject
@@ -34,6 +43,69 @@ DEFAULT_HISTORY: Final = 8192
 
 MINOR: Final = 38
 """The minor version of Kubernetes that this store reports."""
+_TURN: Final = 64
+"""After this many events, a watch yields to the other tasks of the event loop."""
+
+
+class Watch(AsyncIterator[WatchEvent]):
+    """Iterates over the events of one kind after a version, in order, until it is closed or cancelled.
+
+    It raises GoneError and ends if unread changes were dropped from the history. It supports one consumer, but any task
+    may call `aclose`.
+    """
+
+    def __init__(self, kind: str, history: History, since: int, *, newest: int, decoder: Decoder) -> None:
+        self._kind = kind
+        self._decoder = decoder
+        self._history = history
+        self._since = since
+        self._newest = newest
+        self._place: int | None = None
+        self._closed = False
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> WatchEvent:
+        if self._place is not None and self._place % _TURN == 0:
+            await asyncio.sleep(0)
+        while not self._closed:
+            change = self._take()
+            if change is not None:
+                return self._event(change)
+            await self._history.changed()
+        raise StopAsyncIteration
+
+    async def aclose(self) -> None:
+        """End the iteration, even if it is waiting for an event."""
+        self._closed = True
+        self._history.wake()
+
+    def _take(self) -> StoredChange | None:
+        """Return the next change, or None if there is none yet.
+
+        The caller must return the change without awaiting, so that a cancellation cannot lose it.
+        """
+        try:
+            place = self._start() if self._place is None else self._place
+            change = self._history.at(place)
+        except GoneError:
+            self._closed = True
+            raise
+        self._place = place + (change is not None)
+        return change
+
+    def _start(self) -> int:
+        if self._since > self._newest:
+            raise GoneError(f"version {self._since} is newer than the latest version of this store")
+        return self._history.place_after(self._since)
+
+    def _event(self, change: StoredChange) -> WatchEvent:
+        kind = self._kind
+        try:
+            return WatchEvent(change.type, kind, change.version, self._decoder.decode(kind, change.json))
+        except DecodeError as error:
+            return WatchEvent(change.type, kind, change.version, undecodable=error.undecodable)
 
 
 @dataclass(frozen=True, slots=True)

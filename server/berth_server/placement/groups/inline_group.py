@@ -8,10 +8,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, replace
+from itertools import chain, count, islice
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from berth_server.api.errors import invalid_field, not_watched
-from berth_server.api.requests import InlineGroup, InlineObject
+from berth_server.api.requests import JOB_NAME_LABEL, InlineGroup, InlineObject
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree, InvalidTree, root_of, seat_of
 from berth_server.groups.model.declared import declared_group, membership_of
@@ -20,10 +21,9 @@ from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.objects.admission import Admitted
 from berth_server.objects.declarations import FOREIGN_KINDS, Declaration, ForeignGroup, declaration_of_group
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, Stage
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.steps import ShortSteps
-from berth_server.placement.groups.existing_jobs import names_of_copies, pods_of_jobs
 from berth_server.state.cluster import ClusterState
 from berth_server.state.groups import Groups
 
@@ -262,3 +262,27 @@ def _root(state: ClusterState, namespace: str, fields: Mapping[_Name, str]) -> G
             raise invalid_field(field, f"belongs to {root.title}, but others to {roots[0].title}: send one tree")
         roots.append(root)
     return roots[0]
+
+
+async def pods_of_jobs(state: ClusterState, inline: InlineGroup, steps: ShortSteps) -> dict[str, list[Item]]:
+    """Return each Job's Pods that belong to a group and are neither terminal nor terminating, by Job name.
+
+    A Job's Pods and PodGroup have generated names, so they cannot be matched to a manifest by name.
+    """
+    by_job: dict[str, list[Item]] = {inline_object.job: [] for inline_object in inline.objects if inline_object.job}
+    async for item in steps.each(list(state.items.values()) if by_job else []):
+        if item.group and item.namespace == inline.namespace:
+            pods = by_job.get(item.labels.get(JOB_NAME_LABEL, ""))
+            if pods is not None and item.stage is not Stage.TERMINAL and not item.terminating:
+                pods.append(item)
+    return by_job
+
+
+def names_of_copies(template: Item, copies: int, existing: Sequence[Item]) -> list[str]:
+    """Return `copies` names for copies of a member.
+
+    The names of the `existing` members of the same group are used first, followed by numbered names.
+    """
+    taken = {item.name for item in existing if item.group == template.group}
+    numbered = (name for number in count() if (name := f"{template.name}-{number}") not in taken)
+    return list(islice(chain(sorted(taken), numbered), copies))

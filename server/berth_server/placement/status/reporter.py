@@ -18,6 +18,8 @@ from math import inf
 from typing import Final
 
 from berth_server.api.ports import KubeError, NotFoundError
+from berth_server.framework.contracts import PluginError
+from berth_server.framework.recheck import recheck
 from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.conditions import SCHEDULER_ERROR, without_counts
 from berth_server.objects.heap import LazyHeap
@@ -28,10 +30,11 @@ from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.slots import WriteSlots
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.status.nominations import awaits_termination, fits_after_termination
 from berth_server.queue.backoff import backoff
 from berth_server.queue.pending import PendingQueue
+from berth_server.state.cluster import ClusterState
 from berth_server.state.reservations import Reservations
+from berth_server.state.trial import Trial
 
 NOTE_PAUSE_SECONDS: Final = 60.0
 LOOKS: Final = 500
@@ -267,3 +270,30 @@ def _first_due(due: LazyHeap[str, float]) -> float:
 def same_reasons(written: str, message: str) -> bool:
     """Whether two messages are equal apart from their numbers."""
     return without_counts(written) == without_counts(message)
+
+
+def fits_after_termination(reader: Reader, item: Item) -> bool:
+    """Whether the item will fit on its nominated candidate once the terminating items there are gone."""
+    leaving = _terminating(reader.state, item)
+    if not leaving:
+        return False
+    candidate = reader.state.candidate_named(item.pool, item.nominated)
+    assert candidate is not None, "something is terminating there"
+    cycle = reader.new_cycle(item, "", Trial(reader.state, without=leaving))
+    try:
+        return recheck(reader.kind(item), cycle, candidate.uid) is None
+    except PluginError:
+        return False
+
+
+def awaits_termination(state: ClusterState, members: Iterable[Item]) -> bool:
+    """Whether an item is terminating on a candidate that one of the members is nominated to."""
+    return any(_terminating(state, item) for item in {member.nominated: member for member in members}.values())
+
+
+def _terminating(state: ClusterState, item: Item) -> list[str]:
+    candidate = state.candidate_named(item.pool, item.nominated)
+    if candidate is None or candidate.pool != item.pool:
+        return []
+    there = (state.items.get(uid) for uid in state.occupancy.ledger.items_on(candidate.uid))
+    return [item.uid for item in there if item is not None and item.terminating]

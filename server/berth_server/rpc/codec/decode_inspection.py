@@ -1,10 +1,13 @@
 """Decodes the requests of InspectionService. Raises PlacementError INVALID_FIELD with all violations."""
 
+import re
+from typing import Final
+
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.explanation import ExplainPendingRequest, ExplainRequest
 from berth_server.api.paging import DEFAULT_ROWS, ListQuery
+from berth_server.objects.selectors import EVERYTHING, Operator, Requirement, Selector
 from berth_server.rpc.codec import fields, parts
-from berth_server.rpc.codec.label_selector import label_selector
 from berth_server.rpc.codec.manifest import POD, RUN
 from berth_server.rpc.codec.violations import Violations
 
@@ -16,6 +19,15 @@ ListRequest = (
     | pb.ListReservationsRequest
     | pb.ListPendingRequest
 )
+_FIELD: Final = "label_selector"
+_MAX_LENGTH: Final = 1024
+_KEY, _VALUE = r"[\w./-]++", r"\s*+[\w.-]*+\s*+"
+_REQUIREMENT: Final = re.compile(
+    rf"!\s*(?P<absent>{_KEY})|(?P<key>{_KEY})"
+    rf"(?:\s*(?P<sign>==?|!=)(?P<value>{_VALUE})|\s+(?P<word>in|notin)\s*\((?P<values>{_VALUE}(?:,{_VALUE})*)\))?",
+    re.ASCII,
+)
+_COMMA_OUTSIDE_PARENTHESES: Final = re.compile(r",(?![^()]*+\))")
 
 
 def explain_question(request: pb.ExplainRequest, *, deadline: float | None) -> ExplainRequest:
@@ -67,3 +79,27 @@ def list_query(request: ListRequest, kind: str = "") -> ListQuery:
         include_unqueued=getattr(request, "include_unqueued", False),
     )
     return check.passed(query)
+
+
+def label_selector(text: str, check: Violations) -> Selector:
+    """Parse a selector as kubectl's -l takes it: `app=web,tier in (a,b),!canary`. An empty text selects everything."""
+    if not 0 < len(fields.bounded(text.strip(), _FIELD, check, most=_MAX_LENGTH)) <= _MAX_LENGTH:
+        return EVERYTHING
+    requirements = []
+    for part in _COMMA_OUTSIDE_PARENTHESES.split(text.strip()):
+        match = _REQUIREMENT.fullmatch(part.strip())
+        if match is None:
+            check.add(_FIELD, f"{part.strip()[:64]!r} is not one of k=v, k!=v, k in (a,b), k notin (a,b), k, !k")
+            return EVERYTHING
+        requirements.append(_requirement(match))
+    return Selector(tuple(requirements))
+
+
+def _requirement(match: re.Match[str]) -> Requirement:
+    if match["absent"]:
+        return Requirement(match["absent"], Operator.DOES_NOT_EXIST)
+    relation = match["sign"] or match["word"]
+    if not relation:
+        return Requirement(match["key"], Operator.EXISTS)
+    values = frozenset(value.strip() for value in (match["value"] or match["values"] or "").split(","))
+    return Requirement(match["key"], Operator.NOT_IN if relation in ("!=", "notin") else Operator.IN, values)

@@ -14,9 +14,8 @@ import yaml
 from aiohttp import web
 
 from berth_server.api.ports import FencedError
-from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.connection import Connection, Sockets
 from berth_server.kube.client.credentials import Source
-from berth_server.kube.client.sockets import Sockets
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import LeaseClient
 

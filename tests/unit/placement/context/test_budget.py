@@ -1,6 +1,6 @@
 """The write budget: how many status messages may be written."""
 
-from berth_server.placement.context.budget import MESSAGES_A_SECOND, WriteBudget
+from berth_server.placement.context.api_client import MESSAGES_A_SECOND, WriteBudget
 
 
 def written(budget: WriteBudget, now: float, most: int = 1000) -> int:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
-from berth_server.placement.context.budget import MESSAGES_A_SECOND
+from berth_server.placement.context.api_client import MESSAGES_A_SECOND
 from berth_server.placement.status.reporter import same_reasons
 from testkit.builders import pod, run
 from testkit.harness import Harness

@@ -4,7 +4,7 @@ An allocation names its devices, but not what they consume. If a driver removes 
 or publishes it with fewer counters, the partitions that overlap it would look free. The earlier consumption is then
 stored as a related object for the pool, until the device is deallocated or is published as before.
 
-This memory does not survive a restart. `counters` then refuses to guess what a device that is gone consumes.
+This memory does not survive a restart. `allocator` then refuses to guess what a device that is gone consumes.
 """
 
 from collections.abc import Container, Mapping

@@ -1,11 +1,10 @@
-"""Builds a Pod's Demand: its claims, and the devices that are held for others."""
+"""Builds a Pod's Demand (its claims, and the devices that are held for others), and chooses the devices of a hold."""
 
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.caveats import unevaluable
-from berth_server.kinds.pod.devices.demand import Demand
-from berth_server.kinds.pod.devices.holding import held_devices
+from berth_server.kinds.pod.devices.demand import Demand, DeviceSolution
 from berth_server.kinds.pod.devices.index import DeviceIndex
-from berth_server.kinds.pod.devices.pod_claims import pod_claims
+from berth_server.kinds.pod.devices.pod_claims import freed_by, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.resources import unlisted
 from berth_server.kinds.pod.holds import Assumed, with_held_claims
@@ -42,3 +41,31 @@ def _held(item: Item, view: View, own: set[ClaimKey]) -> Assumed:
         return tuple(assumption for assumption in chosen if assumption.claim not in own)
 
     return with_held_claims(item, view, DYNAMIC_RESOURCES, choose)
+
+
+def held_devices(demand: Demand, row: int) -> Assumptions:
+    """Return what the owner of a hold gets on its row now, or else what it would get as other Pods end.
+
+    Devices that are free come first, so that each one is kept as soon as it is freed. A chosen device that is in use
+    counts twice, which keeps its counters from others too.
+    """
+    if demand.refusal is not None:
+        return ()
+    variant = demand.variant(row)
+    if not variant.pending or variant.declined:
+        return ()
+    solution = demand.preferred(row)
+    if solution.code:
+        solution = _as_pods_end(demand, row)
+    return () if solution.code else demand.assumptions(row, solution.picks)
+
+
+def _as_pods_end(demand: Demand, row: int) -> DeviceSolution:
+    index, view = demand.index, demand.view
+    in_use = [device.id for device in index.layout(view).site(row).devices if device.id in index.usage.uses]
+    leaving = freed_by(index, {*view.leaving(row), *view.removed})
+    solution = demand.solve(row, last=in_use, released=leaving)
+    if solution.code:
+        # Until the victims terminate, and for a standing reservation, it is not known which Pods will end.
+        solution = demand.solve(row, last=in_use, released=leaving | index.usage.claims_on(in_use))
+    return solution

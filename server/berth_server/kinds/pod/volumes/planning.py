@@ -1,10 +1,10 @@
 """Plans a Pod's claims that wait for their first consumer, on every Node at once. A row is the index of a Node.
 
 As in kube-scheduler, the claims take existing volumes in the order of their sizes, without backtracking. A claim that
-finds none on a row is provisioned there.
+finds none on a row is provisioned there. A position is the index of a volume in `FreeVolumes`.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import count
 from typing import Any, Final
@@ -29,10 +29,9 @@ from berth_server.kinds.pod.volumes.facts import (
     claim_of,
     driver_named,
 )
-from berth_server.kinds.pod.volumes.index import FreeVolumes, StorageIndex
-from berth_server.kinds.pod.volumes.matching import NO_VOLUME, pre_bound, smallest
+from berth_server.kinds.pod.volumes.index import FreeVolumes, StorageIndex, serves
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
-from berth_server.kinds.pod.volumes.sites import reaching
+from berth_server.kinds.pod.volumes.sites import cached, pairs, reaching
 from berth_server.kinds.pod.volumes.templates import existing_claims, planned_claims
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.item import Item
@@ -42,6 +41,7 @@ from berth_server.state.view import Rows, View
 NO_MATCH: Final = 1
 NO_CAPACITY: Final = 2
 """The rejection codes."""
+NO_VOLUME: Final = np.iinfo(np.intp).max
 
 
 @dataclass(slots=True)
@@ -252,3 +252,35 @@ def _summed(classes: Sequence[Any], size: int, by_utilization: Int64s) -> tuple[
         total += by_utilization[np.where(capacity > 0, np.maximum(used, 0), MAX_NODE_SCORE)] * (counts > 0)
         terms += counts > 0
     return total, terms
+
+
+def pre_bound(index: StorageIndex, use: ClaimUse, uid: str, claim: ClaimFacts) -> tuple[str, VolumeFacts] | None:
+    """Return a usable volume whose `claimRef` names the claim, with its name. Such a volume excludes all others."""
+    for name, volume in sorted(index.named_by.get(use, {}).items()):
+        is_usable = volume.storage_class == claim.storage_class and serves(volume.offer, claim.request)
+        if is_usable and volume.claim_uid in ("", uid) and not volume.is_deleting:
+            return name, volume
+    return None
+
+
+def smallest(view: View, free: FreeVolumes, claim: ClaimFacts, assumed: Iterable[str], earlier: Sequence[Rows]) -> Rows:
+    """Return for each row the position of the smallest free volume that satisfies the claim, or NO_VOLUME.
+
+    `assumed` are the names of the volumes that other claims hold. `earlier` are the results for the Pod's earlier
+    claims of this class, whose volumes are taken on the same row only.
+    """
+    suitable = free.suitable(claim)
+    suitable[[position for position in map(free.position.get, assumed) if position is not None]] = False
+    left = np.flatnonzero(suitable)
+    sites, rows = cached(view, ("volumes", claim.storage_class), free, lambda: pairs(view, free.sites))
+    best = np.full(len(view.columns), NO_VOLUME, np.intp)
+    # Each site offers its smallest volume. The earlier claims may have taken that, so it also offers the next ones.
+    for _ in range(len(earlier) + 1):
+        first = np.full(len(free.sites), NO_VOLUME, np.intp)
+        np.minimum.at(first, free.site_of[left], left)
+        offers = first[sites]
+        for taken in earlier:
+            offers[offers == taken[rows]] = NO_VOLUME
+        np.minimum.at(best, rows, offers)
+        left = left[first[free.site_of[left]] != left]
+    return best
