@@ -287,3 +287,10 @@ class Harness:
 
     async def bind(self, reservation_id: str, *, owner: str = OWNER, **more: Any) -> results.BindResult:
         return await self.service.bind(BindRequest(reservation_id, owner, **more))
+
+
+def activations(harness: Harness) -> float:
+    """Return how many keys were woken, for any cause."""
+    metrics = harness.metrics
+    families = (*metrics.pending_run_wakeups.values(), *metrics.queue_activations.values())
+    return sum(float(counter._value.get()) for counter in families)

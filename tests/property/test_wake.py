@@ -14,7 +14,7 @@ from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.queue.key import KeyState
 from testkit.builders import ago, avoids, joins, pod, run, term, workspace
-from testkit.harness import Harness, new_metrics
+from testkit.harness import Harness, activations, new_metrics
 from testkit.invariants import Bounds, check_one, check_same, misses
 from testkit.oracle.worlds import random_world
 from testkit.property.engine_worlds import micros
@@ -321,13 +321,6 @@ async def test_target_is_assumed() -> None:
 
 
 # --- events that requeue nothing -----------------------------------------------------------------------------------
-
-
-def activations(harness: Harness) -> float:
-    """Return the sum of both wakeup metrics."""
-    metrics = harness.metrics
-    families = (*metrics.pending_run_wakeups.values(), *metrics.queue_activations.values())
-    return sum(float(counter._value.get()) for counter in families)
 
 
 async def test_an_hour_in_which_nothing_changes() -> None:

@@ -4,9 +4,10 @@ import asyncio
 
 import pytest
 
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import Reason
 from berth_server.api.results import BindOutcome
 from berth_server.placement.extender.binding import WAIT_SECONDS
+from testkit.errors import error_of
 from testkit.pods import claim_json, class_json, node_json, node_of, pod_json
 from tests.unit.extender.rig import rig_of, theirs
 from tests.unit.extender.test_guard import PORT
@@ -14,18 +15,12 @@ from tests.unit.extender.test_guard import PORT
 NODES = (node_json("n1"), node_json("n2"))
 
 
-async def refusal(task):
-    with pytest.raises(PlacementError) as caught:
-        await task
-    return caught.value
-
-
 async def test_pods_that_fit_beside_a_reservation_only_singly_are_not_both_bound():
     rig = await rig_of(*NODES, pod_json("held"), theirs("a"), theirs("b"), held=True)
     await rig.reserve()
     assert rig.filter("n1", name="a") == rig.filter("n1", name="b") == {}
     first, second = rig.bind(name="a"), rig.bind(name="b")
-    assert "cannot be bound to n1: node(s) had capacity reserved through Berth" in (await refusal(second)).message
+    assert "cannot be bound to n1: node(s) had capacity reserved through Berth" in (await error_of(second)).message
     await rig.harness.rest()
     await rig.harness.store.answer(rig.harness.store.writes[0])
     assert await first is BindOutcome.BOUND
@@ -34,21 +29,21 @@ async def test_pods_that_fit_beside_a_reservation_only_singly_are_not_both_bound
 async def test_reserve_counts_a_bind_that_the_watch_has_not_shown():
     rig = await rig_of(*NODES, pod_json("held"), theirs(cpu="2"))
     await rig.bind()
-    assert (await refusal(rig.reserve())).reason is Reason.RESERVATION_CONFLICT
+    assert (await error_of(rig.reserve())).reason is Reason.RESERVATION_CONFLICT
 
 
 async def test_repeated_binds_send_one_binding():
     """Calls come during the write, before the watch shows it, and afterwards."""
     rig = await rig_of(*NODES, theirs(), held=True)
     during = [rig.bind(), rig.bind()]
-    assert "is being bound to n1" in (await refusal(rig.bind("n2"))).message
+    assert "is being bound to n1" in (await error_of(rig.bind("n2"))).message
     await rig.harness.rest()
     await rig.harness.store.answer(rig.harness.store.writes[0])
     assert await asyncio.gather(*during) == [BindOutcome.BOUND] * 2
     assert await rig.bind() is BindOutcome.ALREADY_BOUND
     rig.harness.pump()
     assert await rig.bind() is BindOutcome.ALREADY_BOUND
-    assert "is already bound to n1" in (await refusal(rig.bind("n2"))).message
+    assert "is already bound to n1" in (await error_of(rig.bind("n2"))).message
     assert (rig.harness.store.written, rig.harness.reservations) == (1, [])
     assert rig.harness.metric("kruntimes_scheduler_sync_total", result="scheduled") == 0
 
@@ -58,8 +53,8 @@ async def test_an_unknown_outcome_keeps_the_capacity():
     binding = rig.bind()
     await rig.harness.rest()
     rig.harness.store.lose(write := rig.harness.store.writes[0])
-    assert (await refusal(binding)).reason is Reason.BIND_IN_PROGRESS
-    assert (await refusal(rig.reserve())).reason is Reason.RESERVATION_CONFLICT
+    assert (await error_of(binding)).reason is Reason.BIND_IN_PROGRESS
+    assert (await error_of(rig.reserve())).reason is Reason.RESERVATION_CONFLICT
     await rig.harness.store.land(write)
     rig.harness.pump()
     assert await rig.bind() is BindOutcome.ALREADY_BOUND
@@ -84,7 +79,7 @@ async def test_a_bind_waits_for_the_view(late, arrives):
         assert (await binding, node_of(rig.harness, "p")) == (BindOutcome.BOUND, "n1")
     else:
         want = {"Pod": Reason.UNKNOWN_ITEM, "Node": Reason.UNKNOWN_CANDIDATE, "version": Reason.STALE_ITEM}[late]
-        assert ((await refusal(binding)).reason, rig.harness.reservations) == (want, [])
+        assert ((await error_of(binding)).reason, rig.harness.reservations) == (want, [])
 
 
 @pytest.mark.parametrize(
@@ -98,7 +93,7 @@ async def test_a_bind_waits_for_the_view(late, arrives):
 )
 async def test_what_is_not_bound(things, want):
     rig = await rig_of(*NODES, *things)
-    assert want in (await refusal(rig.bind())).message
+    assert want in (await error_of(rig.bind())).message
     assert (rig.harness.store.written, rig.harness.reservations) == (0, [])
 
 
@@ -106,7 +101,7 @@ async def test_a_pod_of_the_same_name_is_not_bound():
     rig = await rig_of(*NODES, theirs())
     binding = asyncio.create_task(rig.extender.bind("ns", "p", "deleted", "n1"))
     await rig.harness.advance(WAIT_SECONDS + 0.1)
-    assert ((await refusal(binding)).reason, node_of(rig.harness, "p")) == (Reason.STALE_ITEM, "")
+    assert ((await error_of(binding)).reason, node_of(rig.harness, "p")) == (Reason.STALE_ITEM, "")
 
 
 async def test_claims_and_other_rules_are_left_to_kube_scheduler():

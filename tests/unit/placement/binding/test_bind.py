@@ -24,6 +24,7 @@ from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.item import Item
 from berth_server.state.reservations import State
 from testkit.builders import avoids, decoded, pod, run, term
+from testkit.errors import reason_of
 from testkit.harness import Harness
 from testkit.invariants import Bounds, check_nothing_left, check_one, check_same
 from testkit.pods import node_json, pod_json, stage
@@ -44,12 +45,6 @@ async def binding(harness: Harness, name: str = "a") -> asyncio.Task[object]:
     task: asyncio.Task[object] = asyncio.create_task(harness.bind(reservation.id))
     await harness.rest()
     return task
-
-
-async def reason_of(call: Awaitable[object]) -> Reason:
-    with pytest.raises(PlacementError) as caught:
-        await call
-    return caught.value.reason
 
 
 class TestRoomComesBack:

@@ -1,7 +1,5 @@
 """The quota on how much an authenticated caller may reserve without binding."""
 
-from collections.abc import Awaitable
-
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
@@ -9,6 +7,7 @@ from berth_server.auth.callers import LOCAL_IDENTITY, UNIX_IDENTITY
 from berth_server.driver.loop import OWNER
 from berth_server.placement.cycle.quota import MOST_HELD, TRUSTED
 from testkit.builders import pod, run
+from testkit.errors import error_of
 from testkit.harness import Harness
 
 GREEDY = "user:greedy"
@@ -18,12 +17,6 @@ async def world(runs: int, *, slots: int, pods: int = 1) -> Harness:
     """Start with `runs` Runs and `pods` Runtime Pods of `slots` slots each."""
     there = [pod(f"p{number}", capacity={"runs": slots}) for number in range(pods)]
     return await Harness(*(run(f"r{number}") for number in range(runs)), *there).start()
-
-
-async def error_of(call: Awaitable[object]) -> PlacementError:
-    with pytest.raises(PlacementError) as caught:
-        await call
-    return caught.value
 
 
 async def held(harness: Harness, owner: str, runs: range) -> int:

@@ -1,13 +1,12 @@
 """Reserve, renew and release: calls are idempotent by their natural keys, and a hold ends only by the defined rules."""
 
-from collections.abc import Awaitable
-
 import pytest
 
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import Reason
 from berth_server.api.requests import ReleaseRequest
 from berth_server.api.results import AlreadyReserved, Reserved, Unschedulable
 from testkit.builders import avoids, joins, pod, run, term
+from testkit.errors import error_of
 from testkit.harness import Harness
 from testkit.invariants import check_same
 
@@ -16,12 +15,6 @@ async def world(*more: dict[str, object]) -> Harness:
     """Start with Runs a and b, one slot on p1 and one on p2."""
     slots = pod("p1", capacity={"runs": 1}), pod("p2", capacity={"runs": 1})
     return await Harness(run("a"), run("b"), *slots, *more).start()
-
-
-async def error_of(call: Awaitable[object]) -> PlacementError:
-    with pytest.raises(PlacementError) as caught:
-        await call
-    return caught.value
 
 
 async def test_the_same_again_renews() -> None:

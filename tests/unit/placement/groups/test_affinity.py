@@ -7,11 +7,12 @@ import pytest
 from berth_server.api.errors import Reason
 from berth_server.api.results import BindOutcome
 from testkit.builders import Json, avoids, joins, term
+from testkit.errors import reason_of
 from testkit.group_objects import RACK, composite, member_run, pod_group, stage
 from testkit.harness import Harness
 from testkit.members import Members, Pods, Runs
 from testkit.pods import node_json
-from tests.unit.placement.groups.test_holds import bind, refusal, reserve
+from tests.unit.placement.groups.test_holds import bind, reserve
 from tests.unit.placement.groups.test_queue import room
 from tests.unit.placement.groups.test_waking import after
 
@@ -60,7 +61,7 @@ async def test_other_filters_still_count(kind: Members, constraint: Json, rooms:
     harness = await reserved(kind, constraint, rooms)
     harness.put(kind.member("squatter", "other", on="p"))
     harness.pump()
-    assert await refusal(bind(harness)) is Reason.RESERVATION_CONFLICT
+    assert await reason_of(bind(harness)) is Reason.RESERVATION_CONFLICT
 
 
 async def test_trees_that_differ_in_what_a_sibling_selects_are_not_alike() -> None:

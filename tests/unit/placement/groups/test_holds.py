@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import Reason
 from berth_server.api.group_results import GroupOutcome, ReserveGroupResult
 from berth_server.api.ports import RefusedError
 from berth_server.api.requests import (
@@ -23,6 +23,7 @@ from berth_server.api.results import BindOutcome, Failure
 from berth_server.placement.binding.group_binder import AT_ONCE
 from berth_server.placement.cycle.quota import MOST_HELD
 from testkit.builders import run
+from testkit.errors import reason_of
 from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
 from testkit.harness import Harness
 from testkit.members import KINDS, Members, Pods
@@ -47,12 +48,6 @@ async def bind(harness: Harness, owner: str = ME) -> list[BindOutcome | Reason]:
 
 async def release(harness: Harness, owner: str = ME, *, of_others: bool = False) -> int:
     return await harness.service.release_group(ReleaseGroupRequest(GROUP, owner, of_others))
-
-
-async def refusal(call: Awaitable[object]) -> Reason:
-    with pytest.raises(PlacementError) as caught:
-        await call
-    return caught.value.reason
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)
@@ -107,7 +102,7 @@ async def test_what_ends_one_reservation_ends_all(event: Step) -> None:
     await event(harness)
     harness.pump()
     assert not harness.reservations
-    assert await refusal(bind(harness)) is Reason.UNKNOWN_RESERVATION
+    assert await reason_of(bind(harness)) is Reason.UNKNOWN_RESERVATION
 
 
 @pytest.mark.parametrize("call", [bind, reserve])
@@ -130,7 +125,7 @@ async def test_an_outdated_hold_binds_nobody(event: Step, call: Step) -> None:
     harness.put(member_pod("spare"))  # enough members exist in every case; this one does not fit
     await event(harness)
     harness.pump()
-    assert await refusal(call(harness)) is Reason.RESERVATION_CONFLICT
+    assert await reason_of(call(harness)) is Reason.RESERVATION_CONFLICT
     assert not harness.reservations
     assert not {"a", "b"} & set(Pods().placed(harness))
 
@@ -140,9 +135,9 @@ async def test_a_member_is_never_bound_or_released_alone() -> None:
     harness = await stage(pod_group(), *gang(2), room(2))
     held = (await reserve(harness)).reservations[0]
     by_name = BindRequest((harness.run(held.name), held.candidate), ME)
-    assert await refusal(harness.bind(held.id, owner=ME)) is Reason.MEMBER_OF_GROUP
-    assert await refusal(harness.service.bind(by_name)) is Reason.MEMBER_OF_GROUP
-    assert await refusal(harness.service.release(ReleaseRequest(held.id, ME))) is Reason.MEMBER_OF_GROUP
+    assert await reason_of(harness.bind(held.id, owner=ME)) is Reason.MEMBER_OF_GROUP
+    assert await reason_of(harness.service.bind(by_name)) is Reason.MEMBER_OF_GROUP
+    assert await reason_of(harness.service.release(ReleaseRequest(held.id, ME))) is Reason.MEMBER_OF_GROUP
     assert await release(harness) == 2
 
 
@@ -159,7 +154,7 @@ async def test_a_hold_keeps_other_owners_out(ending: Step) -> None:
     harness = await stage(pod_group(), *gang(2), room(3))
     await reserve(harness)
     for call in (reserve, bind, release):
-        assert await refusal(call(harness, "user:other")) is Reason.RESERVED_BY_OTHER
+        assert await reason_of(call(harness, "user:other")) is Reason.RESERVED_BY_OTHER
     harness.put(member_run("late"))
     await harness.drive()
     assert not harness.placements()
@@ -185,7 +180,7 @@ async def test_two_calls_at_once_make_one_hold(second: str, monkeypatch: pytest.
         if second == ME:
             assert (await reserve(harness)).renewed
         else:
-            assert await refusal(reserve(harness, second)) is Reason.RESERVED_BY_OTHER
+            assert await reason_of(reserve(harness, second)) is Reason.RESERVED_BY_OTHER
         assert (await first).held == await release(harness) == 3
 
 
@@ -198,8 +193,8 @@ async def test_binding_outlasts_the_call_and_the_hold() -> None:
     await harness.rest()
     first.cancel()
     await harness.advance(2)
-    assert await refusal(release(harness)) is await refusal(reserve(harness)) is Reason.BIND_IN_PROGRESS
-    assert await refusal(bind(harness, "user:other")) is Reason.RESERVED_BY_OTHER
+    assert await reason_of(release(harness)) is await reason_of(reserve(harness)) is Reason.BIND_IN_PROGRESS
+    assert await reason_of(bind(harness, "user:other")) is Reason.RESERVED_BY_OTHER
     second = asyncio.create_task(bind(harness))
     await harness.rest()
     harness.store.held = False
@@ -215,7 +210,7 @@ async def test_a_failed_write_is_repaired_by_reserving_again() -> None:
     await reserve(harness)
     harness.store.failures = [RefusedError("no", code=422, reason="Invalid")]
     assert await bind(harness) == [Reason.BIND_REFUSED, BindOutcome.BOUND]
-    assert await refusal(bind(harness)) is Reason.UNKNOWN_RESERVATION
+    assert await reason_of(bind(harness)) is Reason.UNKNOWN_RESERVATION
     assert (await reserve(harness)).held == 1
     assert await bind(harness) == [BindOutcome.BOUND]
 
@@ -226,10 +221,10 @@ async def test_a_group_counts_once_against_the_quota_and_with_all_its_room() -> 
     things = [pod_group("g", size), *gang(size), pod_group("h", 2), *gang(2, "h"), run("single")]
     harness = await stage(*things, room(size + 3))
     assert (await reserve(harness)).held == size
-    assert await refusal(harness.plan("single", owner=ME)) is Reason.TOO_MANY_HELD
+    assert await reason_of(harness.plan("single", owner=ME)) is Reason.TOO_MANY_HELD
     await harness.set_capacity("p1", runs=4 * (size + 2) - 1)
     harness.pump()
-    assert await refusal(reserve(harness, f"{ME}/token", "h")) is Reason.TOO_MANY_HELD
+    assert await reason_of(reserve(harness, f"{ME}/token", "h")) is Reason.TOO_MANY_HELD
     await harness.set_capacity("p1", runs=4 * (size + 2))
     harness.pump()
     assert (await reserve(harness, ME, "h")).held == 2
@@ -240,7 +235,7 @@ async def test_an_attempt_lifts_the_quota_for_its_own_group_only() -> None:
     harness = await stage(pod_group("g", age=90), *gang(2), pod_group("h"), *gang(2, "h"), run("single"), room(5))
     await harness.plan("single", owner=ME)
     popped = next(each for each in await harness.service.pop(max_items=9, wait=0) if each.item.name == "g")
-    assert await refusal(reserve(harness, ME, "h", attempt_id=popped.attempt_id)) is Reason.ATTEMPT_OVER
+    assert await reason_of(reserve(harness, ME, "h", attempt_id=popped.attempt_id)) is Reason.ATTEMPT_OVER
     assert (await reserve(harness, attempt_id=popped.attempt_id)).held == 2
 
 
@@ -250,7 +245,7 @@ async def test_a_group_of_another_scheduler_is_planned_and_never_placed(first: s
     members = [member_pod("a", schedulerName=first), member_pod("b", schedulerName="default-scheduler")]
     harness = await stage(pod_group(), *members, node_json("n", cpu="2"))
     assert (await harness.service.plan_group(PlanGroupRequest(GROUP))).outcome is GroupOutcome.FITS
-    assert await refusal(reserve(harness)) is Reason.NOT_ELIGIBLE
+    assert await reason_of(reserve(harness)) is Reason.NOT_ELIGIBLE
     await harness.drive()
     await harness.advance(60)
     # With members of two schedulers, Berth writes the conditions of the group and of its own member.
@@ -262,4 +257,4 @@ async def test_a_follower_refuses(call: Step) -> None:
     """Only the leader has holds."""
     harness = await stage(pod_group(), *gang(2), room(2))
     harness.service.reader.replica.leader = False
-    assert await refusal(call(harness)) is Reason.NOT_LEADER
+    assert await reason_of(call(harness)) is Reason.NOT_LEADER

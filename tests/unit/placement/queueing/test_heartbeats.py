@@ -4,17 +4,10 @@ from berth_server.kinds.run.messages import Availability
 from berth_server.objects.candidate import PoolKey
 from berth_server.queue.key import KeyState
 from testkit.builders import ago, pod, run
-from testkit.harness import Harness
+from testkit.harness import Harness, activations
 
 PODS = 1_000
 PERIOD = 5
-
-
-def activations(harness: Harness) -> float:
-    """Return how many keys were woken, for any cause."""
-    metrics = harness.metrics
-    families = (*metrics.pending_run_wakeups.values(), *metrics.queue_activations.values())
-    return sum(float(counter._value.get()) for counter in families)
 
 
 def available(harness: Harness) -> int:
