@@ -51,14 +51,16 @@ def build() -> Path:
 
 @contextmanager
 def operating(cluster: Cluster) -> Iterator[None]:
-    """Install the CRDs, and run the operator with Berth as its gang scheduler. It listens on port 8080."""
+    """Install the CRDs, and run the operator with Berth as its gang scheduler. Port 8080 must be free for it."""
     binary = _folder() / "mpi-operator"
     if not binary.is_file():
         skip("the MPI operator is not built: run make test-mpi-operator")
     for crd in _folder().glob("*.yaml"):
         install(cluster, crd)
-    flags = [f"--kubeConfig={cluster.kubeconfig()}", "--gang-scheduling=berth", "--lock-namespace=default"]
-    process = Process([str(binary), *flags], cluster.folder / "mpi-operator.log")
+    # The operator prefers the variable to its flag --kubeConfig, and a developer's variable names a real cluster.
+    command = ["/usr/bin/env", f"KUBECONFIG={cluster.kubeconfig()}", str(binary)]
+    flags = ["--gang-scheduling=berth", "--lock-namespace=default"]
+    process = Process([*command, *flags], cluster.folder / "mpi-operator.log")
     process.start()
     try:
         yield
