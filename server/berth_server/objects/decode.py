@@ -6,16 +6,21 @@ still decodes, and the adapter for Pods or Runs reports the error later.
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
+from berth.manifests.metadata import no_texts
 from berth_server.objects.nesting import containers, is_too_deep, without
 from berth_server.objects.resources import Identity, Resource, is_version
 
 
 class _Identified(msgspec.Struct):
     metadata: Identity
+
+
+class _AnyMetadata(msgspec.Struct):
+    metadata: dict[str, Any]
 
 
 TOO_DEEP: Final = "it is nested too deeply to be read"
@@ -66,7 +71,7 @@ class Decoder:
             resource = decoder.decode(data)
             resource.detach()
         except msgspec.DecodeError as error:
-            raise DecodeError(_undecodable(kind, data, str(error))) from None
+            raise DecodeError(_undecodable(kind, data, _unquoted(data) or str(error))) from None
         text = resource.metadata.resource_version
         if text and not is_version(text):
             raise DecodeError(_undecodable(kind, data, f"metadata.resourceVersion {text!r} is not a number"))
@@ -89,6 +94,17 @@ class Decoder:
 def version_of(resource: Resource) -> int:
     """The resourceVersion of a decoded object as an integer; 0 if it has none."""
     return resource.metadata.version
+
+
+def _unquoted(data: bytes | msgspec.Raw) -> str:
+    """Describe the first label or annotation that is not a string, whose key msgspec's error omits, or return ""."""
+    try:
+        metadata = msgspec.json.decode(data, type=_AnyMetadata).metadata
+    except msgspec.DecodeError:
+        return ""
+    return next(
+        (f"metadata.{field} must be a string: write its value in quotes" for field, _ in no_texts(metadata)), ""
+    )
 
 
 def _undecodable(kind: str, data: bytes | msgspec.Raw, fault: str) -> Undecodable:

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from testkit.declared_gangs import COSCHEDULING, LABEL, SOURCES, TOPOLOGY_KEY, VOLCANO
+from testkit.declared_gangs import COSCHEDULING, LABEL, MIN_COUNT, SOURCES, TOPOLOGY_KEY, VOLCANO
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
 
@@ -47,6 +47,14 @@ def test_why_it_would_wait(tmp_path, manifests, stored, want_text):
     result = ask(tmp_path, "why", manifests, stored)
     assert result.exit_code == 3, result.output
     assert want_text in result.stdout
+
+
+@pytest.mark.parametrize("verb", ["why", "simulate", "plan --dry-run"])
+def test_a_minimum_without_quotes(tmp_path, verb):
+    manifest = job(LABEL, 9)
+    manifest["spec"]["template"]["metadata"]["annotations"][MIN_COUNT] = 9
+    result = ask(tmp_path, verb, [manifest])
+    assert f"metadata.annotations[{MIN_COUNT}] must be a string: write its value in quotes" in result.stderr
 
 
 def test_the_topology_of_an_operator_s_gang(tmp_path):

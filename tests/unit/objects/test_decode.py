@@ -69,7 +69,7 @@ def test_nulls_are_absent(kind: str) -> None:
         pytest.param(
             "Pod",
             b'{"metadata": {"name": "p", "namespace": "n", "labels": {"a": 1}}}',
-            "Pod n/p: Expected `str`, got `int` - at `$.metadata.labels[...]`",
+            "Pod n/p: metadata.labels[a] must be a string: write its value in quotes",
             id="label-not-a-string",
         ),
         pytest.param(

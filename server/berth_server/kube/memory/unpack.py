@@ -13,7 +13,7 @@ import msgspec
 from berth.manifests.documents import documents
 from berth.manifests.exact import InexactError, plain
 from berth.manifests.faults import Fault, shown
-from berth.manifests.metadata import no_texts, with_texts
+from berth.manifests.metadata import with_texts
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.scheme import Scheme
@@ -227,7 +227,7 @@ def _checked(where: str, kind: str, value: JSON, unpacker: Unpacker) -> Manifest
     except InexactError as error:
         raise ManifestError(f"{where}: {title}: {shown(str(error))}") from None
     version = str(metadata.get("resourceVersion") or "")
-    resource = _decoded(where, title, kind, raw, scheme)
+    resource = _decoded(where, kind, raw, scheme)
     heartbeat = "" if resource is None else scheme.followed[kind].heartbeat(resource) or ""
     return ManifestObject(where, kind, namespace, name, uid, created, version, raw, heartbeat)
 
@@ -248,11 +248,9 @@ def _namespace(where: str, api: Api, name: str, metadata: JSON) -> str:
     return ""
 
 
-def _decoded(where: str, title: str, kind: str, raw: JSON, scheme: Scheme) -> Resource | None:
+def _decoded(where: str, kind: str, raw: JSON, scheme: Scheme) -> Resource | None:
     if kind not in scheme.decoder:
         return None
-    for field, value in no_texts(raw["metadata"]):
-        raise ManifestError(f"{where}: {title}: metadata.{shown(field)} must be a string, not {_type(value)}")
     try:
         return scheme.decoder.decode(kind, msgspec.json.encode(raw))
     except DecodeError as error:

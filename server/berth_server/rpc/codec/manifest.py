@@ -97,7 +97,7 @@ def _metadata(metadata: Any, field: str, check: Violations) -> dict[str, Any]:
         elif len(value) > most:
             check.add(f"{field}.{key}", f"must have at most {most} characters, not {len(value)}")
     for name, _ in no_texts(metadata):
-        check.add(f"{field}.{name}", "must be a string")
+        check.add(f"{field}.{name}", "must be a string: write its value in quotes")
     return with_texts(metadata)
 
 

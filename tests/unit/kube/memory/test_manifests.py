@@ -278,7 +278,7 @@ def test_a_missing_creation_is_the_moment_it_shows(load: Load) -> None:
         ),
         pytest.param(
             "kind: Run\nmetadata: {name: a, labels: {version: 1}}\n",
-            "c.yaml: document 1: Run default/a: metadata.labels[version] must be a string, not a number",
+            "c.yaml: document 1: Run default/a: metadata.labels[version] must be a string: write its value in quotes",
             id="undecodable",
         ),
         pytest.param(
@@ -339,7 +339,7 @@ def test_a_missing_creation_is_the_moment_it_shows(load: Load) -> None:
         ),
         pytest.param(
             'kind: Run\nmetadata: {name: a, annotations: {"b\\n": [c]}}\n',
-            "c.yaml: document 1: Run default/a: metadata.annotations[b\\n] must be a string, not a list",
+            "c.yaml: document 1: Run default/a: metadata.annotations[b\\n] must be a string: write its value in quotes",
             id="annotation-list",
         ),
     ],

@@ -75,7 +75,7 @@ async def test_a_listing_names_what_cannot_be_decoded(store: EmbeddedStore) -> N
     await store.create(run("a"))
     await store.create(run("b", metadata={"name": "b", "namespace": "n", "labels": {"x": 1}}))
     listing = await listed(store, "Run")
-    want = "Run n/b: Expected `str`, got `int` - at `$.metadata.labels[...]`"
+    want = "Run n/b: metadata.labels[x] must be a string: write its value in quotes"
     assert [one.metadata.name for one in listing.resources] == ["a"]
     assert [found.fault for found in listing.undecodable] == [want]
     async with following(store, "Run", 0) as follower:
