@@ -151,7 +151,10 @@ def declaration_of_pod(metadata: ObjectMeta) -> Declaration | None:
         refusal = f"PodGroups of {OLD_COSCHEDULING} are not supported: use those of {COSCHEDULING}"
         return _annotated(Declaration(COSCHEDULING, link.name, refusal=refusal), annotations)
     declaration = _annotated(Declaration(link.source, link.name), annotations)
-    if link.source != LABEL or MIN_COUNT not in annotations:
+    for key in _TERMS:
+        if key in labels and key not in annotations:
+            return replace(declaration, refusal=f"{key} must be an annotation, not a label")
+    if MIN_COUNT not in annotations:
         return declaration
     if not _COUNT.fullmatch(annotations[MIN_COUNT]):
         return replace(declaration, refusal=f"the annotation {MIN_COUNT} must be a whole number of at least 1")

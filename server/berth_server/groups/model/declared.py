@@ -67,10 +67,10 @@ def declared_group(
     sources = _sources(members) or [given.source if given and not members else LABEL]
     own = given if given and given.source == sources[0] else _pod_group(related, sources[0], namespace, name)
     terms = _newest_terms(members)
-    minimum = own.minimum or terms.minimum
-    refusal = own.refusal or _refusal(members, sources) or ("" if minimum else _lacking(sources[0]))
+    minimum = max(own.minimum, terms.minimum)
     # A PodGroup that does not exist yet is no reason to split: some operators create it after the first Pod.
-    is_awaited = not minimum and not own.refusal and sources[0] != LABEL
+    is_awaited = not own.minimum and not own.refusal and sources[0] != LABEL
+    refusal = own.refusal or _refusal(members, sources) or (_lacking(sources[0]) if is_awaited or not minimum else "")
     waiting = [member for member in members if member.waits]
     if not waiting or (not is_awaited and all(member.declaration.accepts_split for member in waiting)):
         refusal = ""

@@ -130,6 +130,17 @@ async def test_the_annotations_may_be_on_the_pod_group():
     assert (derived.minimum, derived.key, derived.all_together) == (4, RACK, True)
 
 
+@pytest.mark.parametrize("source", [COSCHEDULING, VOLCANO], ids=lambda source: source.name)
+@pytest.mark.parametrize(("of_group", "of_pods"), [(1, 4), (4, 1)])
+async def test_the_larger_minimum_counts(source, of_group, of_pods):
+    harness = await start(node_json("a", cpu="3"))
+    pods = with_metadata(members(source), annotations={MIN_COUNT: str(of_pods)})
+    await add(harness, *pods, *source.groups("g", of_group))
+    assert placed(harness) == {}
+    await add(harness, node_json("b", cpu="1"))
+    assert len(placed(harness)) == 4
+
+
 async def test_a_pod_group_of_the_workload_api_takes_over():
     harness = await Preempting(node_json("a", cpu="3"), *members(LABEL), kinds=KINDS).start()
     await add(harness, pod_group("g", 3))
@@ -172,6 +183,7 @@ REFUSED = [
     pytest.param(with_metadata(members(LABEL), annotations={MIN_COUNT: "0"}), "at least 1", id="zero"),
     pytest.param(with_metadata(members(LABEL), annotations={MIN_COUNT: "four"}), "whole number", id="word"),
     pytest.param(members(LABEL, key="zone, rack"), "one Node label", id="two-keys"),
+    pytest.param(with_metadata(members(LABEL), labels={TOPOLOGY_KEY: "rack"}), "not a label", id="key-as-label"),
     pytest.param(members(LABEL, mode="All"), "single or all", id="mode"),
     pytest.param([*members(LABEL, 2), LABEL.join(pod_json("odd"), "g", 3)], "differ", id="two-minimums"),
     pytest.param([*members(LABEL, 2), VOLCANO.join(pod_json("odd"), "g", 2)], "its own name", id="two-sources"),
