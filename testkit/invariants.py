@@ -180,9 +180,9 @@ def misses(harness: Harness) -> list[str]:
 
 
 def _eligible(harness: Harness, item: Item) -> bool:
-    service = harness.service
-    return service.reader.ineligibility(item) is None and not service.reader.kind(item).eligibility.caveats(
-        item, service.state.view(item)
+    reader = harness.service.reader
+    return reader.ineligibility(item) is None and not reader.kind(item).eligibility.caveats(
+        item, reader.state.view(item), reader.profile_of(item)
     )
 
 

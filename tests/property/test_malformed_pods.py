@@ -185,7 +185,7 @@ def test_any_value_anywhere_in_a_pod(path: Path, state: ClusterState) -> None:
         fault = KIND.eligibility.fault(item)
         assert fault is None or (fault.reason and fault.message), f"{path} = {odd!r}"
         KIND.eligibility.ineligibility(item, wall=0, monotonic=0.0)
-        KIND.eligibility.caveats(item, state.view(item))
+        KIND.eligibility.caveats(item, state.view(item), POD_PROFILE)
         _decide(state, item)
         state.put_item(replace(item, assigned_name="n1", stage=Stage.ACTIVE))
         assert _decide(state, OTHER) >= 0, f"{path} = {odd!r} keeps another Pod off every Node"

@@ -147,6 +147,11 @@ class Configurable(Protocol):
         del resource
         return False
 
+    def with_defaults(self, item: Item, view: View) -> Item:
+        """Return the item as if its own spec had the constraints that the arguments impose on it."""
+        del view
+        return item
+
 
 @runtime_checkable
 class Score(Plugin, Protocol):

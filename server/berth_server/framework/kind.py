@@ -12,7 +12,7 @@ from berth_server.framework.advice import KindAdvice
 from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
 from berth_server.framework.metadata import KeptMetadata
-from berth_server.framework.profile import Factory
+from berth_server.framework.profile import Factory, Profile
 from berth_server.framework.simulation import KindSimulation
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
@@ -197,15 +197,15 @@ class KindEligibility(Protocol):
         """Return the item's usage of each resource that counts in a topology domain's score. All weigh the same."""
         return [Share(resource, resource, amount) for resource, amount in item.requests]
 
-    def caveats(self, item: Item, view: View) -> Sequence[str]:
+    def caveats(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
         """Describe each constraint that Berth cannot evaluate, with a phrase from a fixed list."""
-        return self.blockers(item, view)
+        return self.blockers(item, view, profile)
 
     def failure_caveats(self, item: Item, view: View, reasons: Sequence[str]) -> Sequence[str]:
         """Return the additional caveats of an item for which every candidate was rejected, with these reasons."""
         return ()
 
-    def blockers(self, item: Item, view: View) -> Sequence[str]:
+    def blockers(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
         """Return the caveats that keep Berth from placing the item."""
         return ()
 

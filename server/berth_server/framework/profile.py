@@ -37,6 +37,7 @@ from berth_server.framework.fast_paths import (
 )
 from berth_server.objects.item import Item, Requests
 from berth_server.queue.events import QueueingHint, QueueingHints
+from berth_server.state.view import View
 
 _MAX_REASONS: Final = 254
 """A code is one byte."""
@@ -101,6 +102,12 @@ class Profile:
             for resource, amount in item.requests
             if not any(plugin.ignores(resource) for plugin in self._configurable)
         )
+
+    def with_defaults(self, item: Item, view: View) -> Item:
+        """Return the item with the profile's default constraints, for code that reads constraints from the spec."""
+        for plugin in self._configurable:
+            item = plugin.with_defaults(item, view)
+        return item
 
     @cached_property
     def _configurable(self) -> list[Configurable]:

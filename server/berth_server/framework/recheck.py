@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import Ineligible, IneligibleReason
 from berth_server.framework.kind import Kind
+from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
@@ -29,9 +30,9 @@ class Rejected:
 Misfit = Ineligible | CandidateGone | Rejected
 
 
-def unjudged(kind: Kind, item: Item, view: View) -> Ineligible | None:
+def unjudged(kind: Kind, item: Item, view: View, profile: Profile) -> Ineligible | None:
     """Return NOT_JUDGED if the item has a constraint that Berth cannot evaluate, so that it must not be placed."""
-    blockers = kind.eligibility.blockers(item, view)
+    blockers = kind.eligibility.blockers(item, view, profile)
     return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not evaluated: {', '.join(blockers)}") if blockers else None
 
 
@@ -40,7 +41,7 @@ def recheck(kind: Kind, cycle: Cycle, candidate_uid: str, waived: Container[int]
 
     Rejections with a code in `waived` are ignored.
     """
-    return unjudged(kind, cycle.item, cycle.view) or refilter(cycle, candidate_uid, waived)
+    return unjudged(kind, cycle.item, cycle.view, cycle.profile) or refilter(cycle, candidate_uid, waived)
 
 
 def refilter(cycle: Cycle, candidate_uid: str, waived: Container[int] = ()) -> CandidateGone | Rejected | None:

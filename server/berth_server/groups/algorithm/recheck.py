@@ -91,7 +91,7 @@ def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]
     if not others and shapes.extend(member.item for member in placed) and len(shapes.distinct) == 1:
         # The members are alike and independent of each other, so one pass over their rows checks them all.
         kind, view = context.kinds.of(placed[0].item), context.trial.view(placed[0].item)
-        if any(unjudged(kind, member.item, view) for member in placed):
+        if any(unjudged(kind, member.item, view, context.profile_of(member.item)) for member in placed):
             return False
         counts = Counter(shapes.view.columns.row_of_uid.get(member.candidate, -1) for member in placed)
         if not counts.keys() <= set(context.rows(shapes.view, region).tolist()):

@@ -158,7 +158,7 @@ class CauseFinder:
             summary = f"fits, but {why.scheduler} {report}" if why.scheduler else f"fits, but {why.detail}"
             return WaitCause((reason.value,), summary, verdict=unjudged or FITS).worded(f"it {summary}")
         if unjudged is not None:
-            blockers = evaluation.kind.eligibility.blockers(item, evaluation.cycle.view)
+            blockers = kind.eligibility.blockers(item, evaluation.cycle.view, evaluation.cycle.profile)
             return WaitCause((unjudged.reason,), f"Berth cannot evaluate {', '.join(blockers)}", verdict=unjudged)
         return WaitCause((WaitReason.PENDING_EVALUATION.value,), "fits, and is waiting in the queue")
 

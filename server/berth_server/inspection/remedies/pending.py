@@ -197,7 +197,7 @@ class RemedyFinder:
         outcome = await evaluate(context, tree, search=bool(item.group), skip=True)
         if not outcome.fits or len(outcome.placed) < sum(len(leaf.pending) for leaf in leaves(tree)):
             return None
-        if await if_unjudged(reader, outcome.placed, self._pause):
+        if await if_unjudged(reader, outcome.placed, self._read.profile, self._pause):
             return None
         candidates = [reader.state.candidates.get(placed.candidate) for placed in outcome.placed]
         return None if None in candidates else [candidate.name for candidate in candidates if candidate]

@@ -72,7 +72,7 @@ class Placer:
     async def begun(self, result: StepResult, item: Item) -> StepResult:
         """Prepare for placing copies of an item, and add its caveats to the result."""
         await self._reader.warm_up(item)
-        caveats = tuple(self._reader.kind(item).eligibility.caveats(item, self._fork.view(item)))
+        caveats = self._evaluation(item).caveats()
         of_admission = () if item.admitted is None else item.admitted.caveats
         return replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats), caveats=of_admission)
 
@@ -179,9 +179,7 @@ class Placer:
         kind, cycle = evaluation.kind, evaluation.cycle
         diagnosis = evaluation.diagnosis()
         if self._preemptor is not None:
-            diagnosis = replace(
-                diagnosis, caveats=tuple(kind.eligibility.caveats(item, cycle.view))
-            )  # preemption was evaluated
+            diagnosis = replace(diagnosis, caveats=evaluation.caveats())  # preemption was evaluated
         would_fit_if = hints(self._fork, kind, cycle)
         return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis, would_fit_if=would_fit_if)
 
@@ -212,10 +210,8 @@ class Placer:
         return self._rejected_on(result, self._evaluation(item), failed)
 
     def _rejected_on(self, result: StepResult, evaluation: Evaluation, rows: Sequence[int]) -> StepResult:
-        kind = evaluation.kind
-        caveats = tuple(kind.eligibility.caveats(evaluation.item, evaluation.cycle.view))
-        diagnosis = replace(_diagnose_rows(evaluation, rows), caveats=caveats)
-        return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis)
+        diagnosis = replace(_diagnose_rows(evaluation, rows), caveats=evaluation.caveats())
+        return replace(result, last=unschedulable(evaluation.kind, diagnosis), diagnosis=diagnosis)
 
     def next_copy(self, step: Step, item: Item) -> Item:
         """Return the copy that follows `item`."""

@@ -103,7 +103,7 @@ class TreePlacer:
                 if outcome is None and inline is not None:
                     await check_size(context, ready.tree, step.field)
                 outcome = await self._decide(context, result, ready)
-                verdict = await self._planner.verdict(ready, outcome, budget.pause)
+                verdict = await self._planner.verdict(ready, outcome, self._read.profile, budget.pause)
                 placed += not verdict.is_negative
                 if not outcome.placed:
                     break
@@ -124,8 +124,8 @@ class TreePlacer:
         in_full = self._described < MAX_MEMBERS and self._domains < MAX_DOMAINS
         self._domains += _domains_in(outcome)
         self._described += sum(draft.state.groups.size(group) for group in ready.objects.values())
-        planner = self._planner
-        plan = planner.evaluated(ready, outcome, draft.state) if in_full else planner.briefly(ready, outcome)
+        planner, profile = self._planner, self._read.profile
+        plan = planner.evaluated(ready, outcome, profile, draft.state) if in_full else planner.briefly(ready, outcome)
         return replace(plan, snapshot=self._snapshot)
 
     async def _decide(self, context: PlacementContext, result: StepResult, ready: ReadyTree) -> Outcome:

@@ -21,6 +21,7 @@ from berth_server.framework.eligibility import (
     Violation,
 )
 from berth_server.framework.kind import KindEligibility, Share
+from berth_server.framework.profile import Profile
 from berth_server.kinds.pod.caveats import blockers, caveats
 from berth_server.kinds.pod.devices.conflicts import conflicts
 from berth_server.kinds.pod.devices.warm_up import warm_up
@@ -184,7 +185,8 @@ class PodEligibility(KindEligibility):
         return Share(CPU, ASSUMED_CPU, cpu), Share(MEMORY, ASSUMED_MEMORY, memory)
 
     @override
-    def caveats(self, item: Item, view: View) -> Sequence[str]:
+    def caveats(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
+        item = profile.with_defaults(item, view)
         scheduler = self.scheduler(item)
         of_profile = [*self._ownership.unsupported.get(scheduler, ())]
         if scheduler in self._ownership.extended:
@@ -199,8 +201,8 @@ class PodEligibility(KindEligibility):
         return preemption_caveats(item, view, reasons)
 
     @override
-    def blockers(self, item: Item, view: View) -> Sequence[str]:
-        return blockers(item, view)
+    def blockers(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
+        return blockers(profile.with_defaults(item, view), view)
 
     @override
     def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:

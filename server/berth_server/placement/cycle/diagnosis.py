@@ -30,7 +30,7 @@ def diagnose(cycle: Cycle, codes: Codes, summary: Diagnosis, kind: Kind, now: in
     If `now` (wall microseconds) is given, a nearest miss also says how many candidates come equally close, or how old a
     stale heartbeat is.
     """
-    caveats = tuple(kind.eligibility.caveats(cycle.item, cycle.view))
+    caveats = tuple(kind.eligibility.caveats(cycle.item, cycle.view, cycle.profile))
     if not summary.feasible and cycle.profile.preempts:
         reasons = [counted.reason for counted in summary.reasons]
         caveats += tuple(kind.eligibility.failure_caveats(cycle.item, cycle.view, reasons))

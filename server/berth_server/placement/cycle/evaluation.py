@@ -107,8 +107,12 @@ class Evaluation:
 
     def if_unjudged(self) -> Verdict | None:
         """Return NOT_JUDGED if the item has a constraint that keeps Berth from placing it."""
-        why = unjudged(self.kind, self.item, self.cycle.view)
+        why = unjudged(self.kind, self.item, self.cycle.view, self.cycle.profile)
         return None if why is None else verdict_of_settled(self.kind, self.item, why)
+
+    def caveats(self) -> tuple[str, ...]:
+        """Describe the item's constraints that Berth cannot evaluate."""
+        return tuple(self.kind.eligibility.caveats(self.item, self.cycle.view, self.cycle.profile))
 
     @property
     def codes(self) -> Codes:

@@ -141,7 +141,7 @@ class Planner:
             return self._ineligible(cycle, why)
         if held := self._reservations.of_item(item.uid):
             return self._already_reserved(cycle, held, request)
-        if why := unjudged(self._reader.kind(item), item, cycle.view):
+        if why := unjudged(self._reader.kind(item), item, cycle.view, cycle.profile):
             return self._ineligible(cycle, why)
 
         # 3. PreFilter, Filter and Score.

@@ -70,7 +70,7 @@ class Reserver:
         """Create or renew a reservation, using a fresh cycle. On PlacementError, nothing new is reserved."""
         item = cycle.item
         self._attempts.of(request.attempt_id, item.uid)
-        why = self._reader.ineligibility(item) or unjudged(self._reader.kind(item), item, cycle.view)
+        why = self._reader.ineligibility(item) or unjudged(self._reader.kind(item), item, cycle.view, cycle.profile)
         if why is not None:
             raise not_eligible(item, why)
         held = self._reservations.of_item(item.uid)

@@ -55,12 +55,13 @@ def outcome_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
 class GroupDescriber:
     """Builds one response. Use it directly after the evaluation, with no await in between."""
 
-    def __init__(self, reader: Reader, ready: ReadyTree, state: ClusterState) -> None:
+    def __init__(self, reader: Reader, ready: ReadyTree, profile: str, state: ClusterState) -> None:
         """`state` is the state from which the tree was assembled."""
         self._state = state
         self._misses = NearestMisses(reader.kinds)
         self._reader = reader
         self._ready = ready
+        self._profile = profile
         self._listed = 0
 
     def describe(self, outcome: Outcome) -> GroupResult:
@@ -130,7 +131,8 @@ class GroupDescriber:
             if item.uid in placed:
                 if item.pool not in views:
                     views[item.pool] = self._reader.state.view(item)
-                caveats = self._reader.kind(item).eligibility.caveats(item, views[item.pool])
+                profile = self._reader.profile_of(item, self._profile)
+                caveats = self._reader.kind(item).eligibility.caveats(item, views[item.pool], profile)
                 member = _member(item, candidate=self._candidate(placed[item.uid]))
                 yield replace(member, caveats=caveats) if caveats else member
             elif item.uid in refused:

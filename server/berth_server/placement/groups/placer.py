@@ -93,7 +93,7 @@ class GroupPlacer:
         if not isinstance(ready, ReadyTree) or self._foreign_member(ready):
             return False
         outcome = await evaluate(self._trees.context("", pause), ready.tree, skip=True)
-        return outcome.fits and not await if_unjudged(self._reader, outcome.placed, pause)
+        return outcome.fits and not await if_unjudged(self._reader, outcome.placed, "", pause)
 
     async def _cycle(self, top: Group | IncompleteTree, request: ReserveGroupRequest) -> _Result:
         reader, pause = self._reader, self._attempts.steps(request.attempt_id)
@@ -118,16 +118,17 @@ class GroupPlacer:
         if attempt and members and (postponed := self._warm_ups.postponed(attempt.uid, members[0].namespace, members)):
             return postponed
         rejections = Rejections(reader.kinds, self._planner.explain if request.explained else None)
-        context = self._trees.context(request.read.profile, pause)
+        profile, planner = request.read.profile, self._planner
+        context = self._trees.context(profile, pause)
         outcome = await evaluate(context, ready.tree, rejections, skip=not request.explained)
-        if unjudged := await if_unjudged(reader, outcome.placed, pause):
+        if unjudged := await if_unjudged(reader, outcome.placed, profile, pause):
             return self._not_judged(ready, unjudged.message)
         is_rejected = attempt is not None and outcome.verdict is OutcomeCode.UNSCHEDULABLE
-        if is_rejected and (unjudged := await if_any_unjudged(reader, members, pause)):
+        if is_rejected and (unjudged := await if_any_unjudged(reader, members, profile, pause)):
             # More capacity would only get the tree as far as the check above, so no autoscaler must add a Node for it.
             return self._not_judged(ready, unjudged.message, rejections.reasons(ready, outcome))
         self._attempts.of(request.attempt_id)
-        plan = self._planner.evaluated(ready, outcome) if request.explained else self._planner.briefly(ready, outcome)
+        plan = planner.evaluated(ready, outcome, profile) if request.explained else planner.briefly(ready, outcome)
         decision = GroupDecision(request, ready, outcome, generation, began)
 
         # 4. Without a placement, the tree waits. PostFilter may preempt for it.

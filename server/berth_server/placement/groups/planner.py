@@ -48,14 +48,14 @@ class GroupPlanner:
         if isinstance(what, InlineGroup):
             await check_size(context, ready.tree, "inline_group")
         outcome = await evaluate(context, ready.tree, self.explain)
-        plan = self.evaluated(ready, outcome, draft.state)
-        plan = replace(plan, verdict=refusal or await self.verdict(ready, outcome, pause))
+        plan = self.evaluated(ready, outcome, read.profile, draft.state)
+        plan = replace(plan, verdict=refusal or await self.verdict(ready, outcome, read.profile, pause))
         member = _named_member(what, draft)
         return plan if member is None else replace(plan, left_out=left_out(plan).get(member))
 
-    async def verdict(self, ready: ReadyTree, outcome: Outcome, pause: Pause) -> Verdict:
+    async def verdict(self, ready: ReadyTree, outcome: Outcome, profile: str, pause: Pause) -> Verdict:
         """Return the verdict on an evaluated tree that the API server would admit."""
-        return await if_unjudged(self._reader, outcome.placed, pause) or self.briefly(ready, outcome).verdict
+        return await if_unjudged(self._reader, outcome.placed, profile, pause) or self.briefly(ready, outcome).verdict
 
     def not_evaluated(self, why: IncompleteTree | InvalidTree) -> PlanGroupResult:
         """Return the result for an incomplete or invalid tree."""
@@ -63,12 +63,14 @@ class GroupPlanner:
             return self._result(None, GroupOutcome.POD_GROUP_ERROR, GroupOutcome.POD_GROUP_ERROR.value, why.message)
         return self._result(None, GroupOutcome.HELD, why.why.value, why.message)
 
-    def evaluated(self, ready: ReadyTree, outcome: Outcome, state: ClusterState | None = None) -> PlanGroupResult:
+    def evaluated(
+        self, ready: ReadyTree, outcome: Outcome, profile: str, state: ClusterState | None = None
+    ) -> PlanGroupResult:
         """Return the full result of an evaluation that used `explain`. Do not await between the two.
 
         For an inline group, pass the state of its `Draft`.
         """
-        root = GroupDescriber(self._reader, ready, state or self._reader.state).describe(outcome)
+        root = GroupDescriber(self._reader, ready, profile, state or self._reader.state).describe(outcome)
         pools = sorted({item.pool for leaf in leaves(ready.tree) for item in leaf.pending})
         return replace(self.briefly(ready, outcome), root=root, pools=pools)
 

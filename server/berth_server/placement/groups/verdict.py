@@ -41,12 +41,12 @@ def verdict_of_tree(
     return Verdict(code, reason, message if reason else "", invalid)
 
 
-async def if_unjudged(reader: Reader, members: Sequence[Placed], pause: Pause) -> Verdict | None:
+async def if_unjudged(reader: Reader, members: Sequence[Placed], profile: str, pause: Pause) -> Verdict | None:
     """Return NOT_JUDGED if a placed member has a constraint that Berth cannot evaluate. It holds up the whole tree."""
-    return await if_any_unjudged(reader, [placed.item for placed in members], pause)
+    return await if_any_unjudged(reader, [placed.item for placed in members], profile, pause)
 
 
-async def if_any_unjudged(reader: Reader, members: Sequence[Item], pause: Pause) -> Verdict | None:
+async def if_any_unjudged(reader: Reader, members: Sequence[Item], profile: str, pause: Pause) -> Verdict | None:
     """Return NOT_JUDGED if one of the items has a constraint that Berth cannot evaluate."""
     for some in chunks(members):
         await pause()
@@ -54,7 +54,8 @@ async def if_any_unjudged(reader: Reader, members: Sequence[Item], pause: Pause)
         for item in some:
             if item.pool not in views:
                 views[item.pool] = reader.state.view(item)
-            if blockers := reader.kind(item).eligibility.blockers(item, views[item.pool]):
+            eligibility = reader.kind(item).eligibility
+            if blockers := eligibility.blockers(item, views[item.pool], reader.profile_of(item, profile)):
                 message = f"{item.title} has constraints that Berth does not evaluate: {', '.join(blockers)}"
                 return Verdict(VerdictCode.NOT_JUDGED, IneligibleReason.NOT_JUDGED.value, message)
     return None

@@ -88,7 +88,7 @@ class Previewer:
             return _unevaluated(self._result(title, 0), groups.not_evaluated(ready).verdict)
         result = self._result(title, ready.objects[ready.tree.uid].priority)
         outcome = await evaluate(self._trees.context(self._read.profile, self._steps), ready.tree, skip=True)
-        verdict = await groups.verdict(ready, outcome, self._steps)
+        verdict = await groups.verdict(ready, outcome, self._read.profile, self._steps)
         if verdict.code is VerdictCode.PLACED:
             return _unevaluated(result, Verdict(VerdictCode.PLACED, ASSIGNED, f"{title} is already scheduled."))
         if verdict.is_negative and verdict.code is not VerdictCode.UNSCHEDULABLE:
@@ -97,7 +97,7 @@ class Previewer:
         if len(outcome.placed) < len(members):
             plan = await self._planner.for_tree(ready, profile=self._read.profile, pause=self._steps, after=outcome)
         if verdict.is_negative and isinstance(plan, Preemption):
-            verdict = await if_unjudged(self._reader, plan.placed, self._steps) or FITS
+            verdict = await if_unjudged(self._reader, plan.placed, self._read.profile, self._steps) or FITS
         return await self._described(replace(result, verdict=verdict), members, outcome.placed, plan)
 
     def _result(self, title: str, priority: int) -> PreviewResult:
@@ -128,7 +128,8 @@ class Previewer:
         caveats: dict[str, None] = {}
         for item in {member.template: member for member in members}.values():
             await self._steps()
-            caveats |= dict.fromkeys(reader.kind(item).eligibility.caveats(item, reader.state.view(item)))
+            profile = reader.profile_of(item, self._read.profile)
+            caveats |= dict.fromkeys(reader.kind(item).eligibility.caveats(item, reader.state.view(item), profile))
             if result.evictions.victims and not self._planner.knows_budgets(item.kind):
                 caveats[NO_BUDGETS] = None
         return replace(result, caveats=list(caveats), notes=self._notes(members) if result.evictions.victims else ())

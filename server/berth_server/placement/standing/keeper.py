@@ -197,10 +197,10 @@ class StandingKeeper:
         members = [item for leaf in leaves(tree) for item in leaf.pending]
         if any(self._retries.failures(item.uid).is_persistent for item in members):
             return None
-        alike = {(item.pool, item.requests): item for item in members}.values()
-        if not members or any(reader.kind(item).eligibility.blockers(item, self._state.view(item)) for item in alike):
-            return None
-        return _Owner(key, subject, tree, members)
+        for item in {(item.pool, item.requests): item for item in members}.values():
+            if reader.kind(item).eligibility.blockers(item, self._state.view(item), reader.profile_of(item)):
+                return None
+        return _Owner(key, subject, tree, members) if members else None
 
     async def _soonest(self, owner: _Owner, forecast: Forecast) -> _Plan | None:
         """Return the placement that the forecast allows first, or None if the owner never fits."""
@@ -240,7 +240,8 @@ class StandingKeeper:
         return _Plan(plan.placed, blocks) if fits else None
 
     def _blocks(self, owner: _Owner) -> Blocks:
-        examples = [alike[0] for alike in classify(owner.members, by_labels=False)]
+        firsts = (alike[0] for alike in classify(owner.members, by_labels=False))
+        examples = [self._reader.profile_of(item).with_defaults(item, self._state.view(item)) for item in firsts]
         kinds = self._reader.kinds
         return lambda placed: any(
             placed.kind == member.kind and kinds.of(member).preemption.may_block(placed, member) for member in examples

@@ -5,9 +5,13 @@ import json
 
 import pytest
 
+from berth_server.api.ports import Listing
 from berth_server.api.preemption import PreviewRequest
 from berth_server.api.verdict import VerdictCode
+from berth_server.config.queue import QueueConfig
 from berth_server.kinds.pod.eligibility import Ownership
+from berth_server.objects.followed import Absence
+from testkit.builders import metadata
 from testkit.group_objects import member_pod, pod_group, stage
 from testkit.pods import condition_of, named, node_json, node_of, pod_json
 from testkit.property.scheduler_configs import config_of, scheduler_config
@@ -98,17 +102,111 @@ async def test_a_new_label_wakes_a_pod_that_the_added_affinity_rejects():
     assert node_of(harness, "a") == "n1"
 
 
-@pytest.mark.parametrize("in_gang", [False, True], ids=["Pods", "gang"])
-async def test_a_default_constraint_can_reject(in_gang):
+WEB = {"app": "web"}
+SERVICE = {
+    "apiVersion": "v1",
+    "kind": "Service",
+    "metadata": metadata("web", "ns", "web", 1),
+    "spec": {"selector": WEB},
+}
+pods_or_gang = pytest.mark.parametrize("build", [pod_json, member_pod], ids=["Pods", "gang"])
+
+
+def spreading(max_skew, when="DoNotSchedule", plugins=None):
+    constraint = {"topologyKey": "zone", "maxSkew": max_skew, "whenUnsatisfiable": when}
+    return profile(plugins=plugins, PodTopologySpread={"defaultingType": "List", "defaultConstraints": [constraint]})
+
+
+@pods_or_gang
+async def test_a_default_constraint_can_reject(build):
     """Only two Pods of the Service fit, because the second zone has no room."""
-    constraint = {"topologyKey": "zone", "maxSkew": 2, "whenUnsatisfiable": "DoNotSchedule"}
-    spread = {"defaultingType": "List", "defaultConstraints": [constraint]}
-    metadata = {"name": "web", "namespace": "ns", "uid": "web"}
-    service = {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"selector": {"app": "web"}}}
     nodes = node_json("n1", cpu="9", labels={"zone": "a"}), node_json("n2", cpu="0", labels={"zone": "b"})
-    pods = [(member_pod if in_gang else pod_json)(name, labels={"app": "web"}) for name in "abc"]
-    harness = await driven([profile(PodTopologySpread=spread)], service, *nodes, pod_group("g", 2), *pods)
+    pods = [build(name, labels=WEB) for name in "abc"]
+    harness = await driven([spreading(2)], SERVICE, *nodes, pod_group("g", 2), *pods)
     assert sorted(node_of(harness, name) for name in "abc") == ["", "n1", "n1"]
+
+
+@pods_or_gang
+@pytest.mark.parametrize("kind", ["Service", "ReplicaSet"])
+@pytest.mark.parametrize(
+    ("spread", "is_blocked"),
+    [
+        pytest.param(spreading(1), True, id="required"),
+        pytest.param(spreading(1, "ScheduleAnyway"), False, id="preferred"),
+        pytest.param(spreading(1, plugins=off("filter", "PodTopologySpread")), False, id="filter-off"),
+    ],
+)
+async def test_a_default_constraint_whose_selector_cannot_be_listed(build, kind, spread, is_blocked):
+    harness = await driven([spread], node_json(labels={"zone": "a"}), pod_group("g", 1))
+    harness.service.ingest.replace(Listing(kind, 0, (), absent=Absence.FORBIDDEN))
+    pod = build("a", labels=WEB)
+    pod["metadata"]["ownerReferences"] = [
+        {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "controller": True}
+    ]
+    harness.put(pod)
+    await harness.drive()
+    assert node_of(harness, "a") == ("" if is_blocked else "n1")
+    if is_blocked:
+        await harness.advance(60)
+        assert condition_of(harness, "a")["reason"] == "NotJudged"
+        assert f"PodTopologySpread (cannot list {kind.lower()}s)" in condition_of(harness, "a")["message"]
+        await harness.relist(kind)
+        await harness.advance(20)
+        await harness.drive()
+        assert node_of(harness, "a") == "n1"
+
+
+async def victims_of(profiles, subject, *things):
+    preview = await (await driven(profiles, *things)).inspector.preview_preemption(PreviewRequest(named(subject)))
+    assert preview.verdict.code is VerdictCode.FITS
+    return sorted(victim.name for victim in preview.evictions.victims)
+
+
+@pods_or_gang
+async def test_a_default_constraint_finds_its_victim_on_another_node(build):
+    """The Pod of the Service on the cordoned Node keeps the preemptor out of the only zone with room."""
+    nodes = [node_json(name, cpu=cpu, labels={"zone": name[0]}) for name, cpu in (("a1", "1"), ("a2", "1"), ("b", "0"))]
+    nodes[0]["spec"] = {"unschedulable": True}
+    pods = pod_json("low", on="a1", labels=WEB), build("high", labels=WEB, priority=9)
+    assert await victims_of([spreading(1)], "high", SERVICE, *nodes, pod_group("g", 1, priority=9), *pods) == ["low"]
+
+
+async def test_a_standing_reservation_awaits_the_pod_that_a_default_constraint_counts():
+    nodes = node_json("n1", cpu="2", labels={"zone": "a"}), node_json("n2", cpu="0", labels={"zone": "b"})
+    pods = pod_json("running", on="n1", labels=WEB), pod_json("a", cpu="2", labels=WEB)
+    harness = await driven([spreading(1)], SERVICE, *nodes, *pods)
+    await harness.advance(QueueConfig().reserve_after + 1)
+    await harness.service.standing.check(QueueConfig())
+    assert [standing.uid for standing in harness.service.state.standings] == ["ns/a"]
+
+
+@pytest.mark.parametrize("wanted", [1, 2], ids=["in-use", "too-few"])
+async def test_an_ignored_resource_needs_no_victims(wanted):
+    high = pod_json("high", priority=9, **gpus(wanted))
+    high["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "64"
+    pods = pod_json("of-cpu", on="n1", cpu="64"), pod_json("of-gpu", on="n1", **gpus(1)), high
+    ignoring = profile(NodeResourcesFit={"ignoredResources": [GPU]})
+    assert await victims_of([ignoring], "high", gpu_node("n1", 1), *pods) == ["of-cpu"]
+
+
+async def test_a_profile_that_checks_no_capacity_preempts_for_a_port():
+    ports = {"containers": [{"name": "main", "image": "main:1", "ports": [{"containerPort": 80, "hostPort": 80}]}]}
+    pods = pod_json("low", on="n1", **ports), pod_json("high", priority=9, **ports)
+    assert await victims_of([profile(plugins=off("filter", "NodeResourcesFit"))], "high", node_json(), *pods) == ["low"]
+
+
+@pytest.mark.parametrize("schedulers", [("any", "pooled"), ("pooled", "any")])
+async def test_members_with_different_profiles_preempt_where_each_may_run(schedulers):
+    def only(*names):
+        term = {"matchExpressions": [{"key": "pool", "operator": "In", "values": names}]}
+        return {"addedAffinity": {REQUIRED: {"nodeSelectorTerms": [term]}}}
+
+    profiles = [profile("any", NodeAffinity=only("n1", "n2", "n3")), profile("pooled", NodeAffinity=only("n3"))]
+    nodes = [node_json(name, cpu="1", labels={"pool": name}) for name in ("n1", "n2", "n3")]
+    running = [pod_json(f"low{at}", on=f"n{at}") for at in (1, 2, 3)]
+    members = [member_pod(f"m{at}", scheduler=name, priority=9) for at, name in enumerate(schedulers)]
+    victims = await victims_of(profiles, "m0", *nodes, *running, pod_group("g", 2, priority=9), *members)
+    assert victims in (["low1", "low3"], ["low2", "low3"])
 
 
 @pytest.mark.parametrize(

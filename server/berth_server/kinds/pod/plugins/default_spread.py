@@ -1,6 +1,7 @@
 """Default topology spreading, which applies to a Pod that has no spread constraints of its own."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import reduce
 from operator import and_
 from typing import Final
@@ -9,7 +10,7 @@ from berth_server.kinds.pod.model.affinity import HOSTNAME, Spread
 from berth_server.kinds.pod.model.pod_selectors import ServiceResource
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.item import Item
-from berth_server.objects.selectors import EVERYTHING, Selector
+from berth_server.objects.selectors import EVERYTHING, NOTHING, Selector
 from berth_server.state.view import View
 
 SYSTEM_DEFAULTS: Final = (Spread(HOSTNAME, 3, EVERYTHING), Spread("topology.kubernetes.io/zone", 5, EVERYTHING))
@@ -27,14 +28,29 @@ def default_selector(item: Item, view: View) -> Selector | None:
     return reduce(and_, selecting) if selecting else None
 
 
-def spread_caveats(item: Item, view: View) -> Iterator[str]:
-    """Yield a caveat for each resource that `default_selector` needs and Berth may not list."""
+def with_required_defaults(item: Item, view: View, required: Sequence[Spread]) -> Item:
+    """Give a Pod without constraints the default DoNotSchedule ones. If their selector is unknown, it is not bound."""
     needs = needs_of(item)
     if needs.spreads or needs.preferred_spreads:
-        return
+        return item
+    selector = default_selector(item, view)
+    spreads = tuple(replace(spread, selector=NOTHING if selector is None else selector) for spread in required)
+    blockers = (f"PodTopologySpread (cannot list {resource})" for resource in _forbidden(item, view))
+    return replace(item, spec=replace(needs, spreads=spreads, caveats=(*needs.caveats, *blockers)))
+
+
+def spread_caveats(item: Item, view: View) -> Iterator[str]:
+    """Yield the caveats of a Pod that has only default ScheduleAnyway constraints."""
+    needs = needs_of(item)
+    if not (needs.spreads or needs.preferred_spreads):
+        for resource in _forbidden(item, view):
+            yield f"PodTopologySpread (cannot list {resource}; affects scores only)"
+
+
+def _forbidden(item: Item, view: View) -> list[str]:
+    """Return the resources that `default_selector` needs and Berth may not list."""
+    needs = needs_of(item)
     kinds = [ServiceResource.kind] if item.labels else []
     if needs.controller is not None and needs.controller.selector is None:
         kinds.append(needs.controller.kind)
-    for kind in kinds:
-        if view.is_forbidden(kind):
-            yield f"PodTopologySpread (cannot list {kind.lower()}s; affects scores only)"
+    return [f"{kind.lower()}s" for kind in kinds if view.is_forbidden(kind)]

@@ -19,7 +19,7 @@ from berth_server.framework.fast_paths import Skippable
 from berth_server.kinds.pod.model.affinity import HOSTNAME, Spread, TermOwner, parse_spreads
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
 from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING
-from berth_server.kinds.pod.plugins.default_spread import SYSTEM_DEFAULTS, default_selector
+from berth_server.kinds.pod.plugins.default_spread import SYSTEM_DEFAULTS, default_selector, with_required_defaults
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import SELECTORS, TARGETS
 from berth_server.kinds.pod.plugins.nodes import Mask, selected, tolerated
@@ -88,6 +88,10 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
             ((), SYSTEM_DEFAULTS) if defaultConstraints is None else _configured(defaultConstraints)
         )
         self.couples_items = bool(self._hard)
+
+    @override
+    def with_defaults(self, item: Item, view: View) -> Item:
+        return with_required_defaults(item, view, self._hard) if self._hard else item
 
     @override
     def prepare(self, item: Item, view: View) -> _Spreading | None:

@@ -153,7 +153,7 @@ async def _indexes(context: PlacementContext, units: Units, members: Sequence[It
     indexes = []
     for item in {member.pool: member for member in members}.values():
         view = units.state.view(item)
-        indexes.append(await occupants(units, view.pool, resources_of(members, view), context.pause))
+        indexes.append(await occupants(units, view.pool, resources_of(context, members, view), context.pause))
     return indexes
 
 

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Tree
 from berth_server.objects.item import Item
@@ -63,7 +64,8 @@ class Problem:
         self.shapes = shapes
         self.members = [step for step in steps if isinstance(step, MemberStep)]
         self.simple = all(shape.simple for shape in shapes.values())
-        self.capacity = FreeCapacity(view, occupants, resources_of([member.item for member in self.members], view))
+        resources = resources_of(scenario.context, [member.item for member in self.members], view)
+        self.capacity = FreeCapacity(view, occupants, resources)
         self.levels = [
             NO_PRIORITY,
             *sorted(priority for priority in occupants.priorities if priority < scenario.units.priority),
@@ -229,6 +231,8 @@ class Problem:
         return self._rows[region]
 
 
-def resources_of(members: Sequence[Item], view: View) -> list[str]:
-    """Return the resources that the members request and the pool has."""
-    return sorted({name for item in members for name, _ in item.requests} & view.columns.resources.keys())
+def resources_of(context: PlacementContext, members: Sequence[Item], view: View) -> list[str]:
+    """Return the resources that the pool has, and that must fit for the members."""
+    templates = {item.template: item for item in members}.values()
+    checked = {name for item in templates for name, _ in context.profile_of(item).checked_requests(item)}
+    return sorted(checked & view.columns.resources.keys())

@@ -110,6 +110,7 @@ class Scenario:
         state, blocking_keys = self.units.state, self.units.rules.blocking_keys
         if key not in self._blocking:
             by_domain = self._blocking[key] = {}
+            item = self.context.profile_of(item).with_defaults(item, state.view(item))
             for count, other in enumerate(list(state.items.values()), 1):
                 keys = blocking_keys(other, item) if other.kind == item.kind and other.holds_capacity else ()
                 if keys and (unit := self.units.of(other)) is not None:

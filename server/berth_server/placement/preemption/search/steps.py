@@ -98,6 +98,7 @@ async def shapes_of(context: PlacementContext, members: Sequence[Item], columns:
                 raise LayoutChangedError
             filters = (plugin for plugin, _, _ in cycle.cycle_state.filters)
             key = (
+                cycle.profile.name,
                 item.requests,
                 item.terms,
                 *((active.NAME, guarded(active.NAME, active.class_key, item)) for active in filters),
