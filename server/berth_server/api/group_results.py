@@ -52,7 +52,7 @@ class MemberResult:
     Nearest misses are included only for the first rejected member.
     """
     caveats: Sequence[str] = ()
-    """See `Diagnosis.caveats`."""
+    """The scheduling constraints that Berth did not evaluate."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,7 +27,7 @@ class Cause:
     public: str | None = None
     """`message` for a caller who may not list candidates, who then gets no facts. None if nothing needs hiding."""
     missing_kind: str = ""
-    """See `Nearest.missing_kind`."""
+    """The kind of object that does not exist, if the reason does not say it."""
 
 
 class RemedyKind(Enum):

@@ -66,7 +66,7 @@ class Tried:
     first: Refused | None = None
     """The first member that did not fit."""
     blocker: str = ""
-    """See `Outcome.blocker`."""
+    """For a composite that does not fit, the name of the first leaf that failed."""
     score: int | None = None
     """The domain's score, if several domains are feasible. The highest wins."""
     children: "tuple[Outcome, ...]" = field(default=(), compare=False, repr=False)

@@ -26,7 +26,7 @@ Sleep = Callable[[float], Awaitable[None]]
 
 
 class Lease(Protocol):
-    """See lease.LeaseClient."""
+    """Reads and writes the Lease of an election. `lease.LeaseClient` implements it."""
 
     async def read(self, seconds: float) -> LeaseRecord | None:
         """Return the current Lease, or None if it does not exist."""

@@ -27,7 +27,7 @@ class EvictionLimits:
         self._repeats: dict[str, tuple[int, float]] = {}
         """By the preemptor's UID: its preemptions since it was last scheduled, and the time of the latest."""
         self.waited_in_vain: set[str] = set()
-        """See InFlight."""
+        """The UIDs of the preemptors for which the devices or volumes of ended items were not released in time."""
 
     def rate_allows_at(self) -> float:
         """Return when the rate limit allows the next preemption."""

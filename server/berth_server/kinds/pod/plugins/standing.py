@@ -6,7 +6,7 @@ from berth_server.framework.standing import StandingReservations
 
 
 class NodeStandingReservations(StandingReservations):
-    """See StandingReservations."""
+    """Filter: the Pod must fit beside the capacity that is kept on the Node."""
 
     NAME: ClassVar[str] = "NodeStandingReservations"
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) were reserved for pods that have waited longer",)

@@ -31,7 +31,7 @@ class VolumeRefusal(NamedTuple):
     note: str = ""
     """Names the claim, if the message does not."""
     missing_kind: str = ""
-    """See `Nearest.missing_kind`."""
+    """The kind of object that does not exist, if the reason does not say it."""
 
 
 def refusal(item: Item, view: View) -> VolumeRefusal | None:

@@ -6,6 +6,6 @@ from berth_server.framework.standing import StandingReservations
 
 
 class RuntimePodStandingReservations(StandingReservations):
-    """See StandingReservations."""
+    """Filter: the Run must fit beside the capacity that is kept on the Runtime Pod."""
 
     NAME: ClassVar[str] = "RuntimePodStandingReservations"
