@@ -114,11 +114,11 @@ def _with_session(command: F, *, is_read: bool) -> F:
         multiple=True,
         hidden=not is_read,
         metavar="kubernetes|FILE|DIR|-",
-        help="Read your cluster, manifests or a dump without a server. `berth --help` has more options.",
+        help="Answer without a server; see `berth --help`.",
     )
-    @click.option("--kubeconfig", default="", hidden=True)
-    @click.option("--config", default="", hidden=True)
-    @click.option("--scheduler-config", default="", hidden=True)
+    @click.option("--kubeconfig", default="", metavar="FILE", hidden=True)
+    @click.option("--config", default="", metavar="FILE", hidden=True)
+    @click.option("--scheduler-config", default="", metavar="FILE", hidden=True)
     @click.option("--as", "as_user", default="", hidden=True)
     @click.option("--as-group", "as_groups", multiple=True, hidden=True)
     @click.option(

@@ -67,5 +67,5 @@ def test_it_is_off_by_default() -> None:
 def test_it_says_what_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     """If the `otel` extra is missing, the error says how to install it."""
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk.trace.export", None)
-    with pytest.raises(StartError, match=r"needs the extra otel: pip install 'berth-scheduler\[otel\]'"):
+    with pytest.raises(StartError, match=r"needs the extra \[otel\]: .* '\.\[all\]'"):
         build_parts(Settings(traces="otlp"), Config(), NullLog())

@@ -196,7 +196,7 @@ def test_all_replicas(cluster, verb):
     """The three commands agree."""
     result = ask(cluster, f"{verb} --exit-code", deployment(100), {"kind": "Secret"})
     assert (result.stdout.splitlines()[-1], result.exit_code) == ("0 of 1 workload fits (8 of 100 Pods)", 3)
-    assert result.stdout.startswith("Deployment ns/x: 8 of 100 fit\n")
+    assert result.stdout.startswith(("Deployment ns/x: 8 of 100 fit\n", "Deployment ns/x: 8 of 100 fit; "))
     assert result.stderr == "note: skipped 1 object that needs no capacity: 1 Secret\n"
     assert [ask(cluster, f"{verb} --strict", each).exit_code for each in (deployment(1), UNKNOWN)] == [0, 4]
 

@@ -171,7 +171,7 @@ def _plugin(text: str) -> str:
         ),
         pytest.param(
             "profiles: [{name: a, weights: {}}]",
-            "profiles[0].weights: is not known; known are name, plugins, schedulerNames, preemption",
+            "profiles[0].weights: is not known; known are name, plugins, schedulerNames, preemption, resizePreemption",
             id="unknown-key-of-a-profile",
         ),
         pytest.param("profiles: {}", "profiles: must be a list", id="profiles-object"),

@@ -176,11 +176,17 @@ async def test_a_hold_has_no_gap_while_its_owner_waits_for_the_victim_of_an_equa
     (own_victim,) = harness.evicted
     harness.put(pod_json("second", priority=5))
     await harness.run_for(1)
-    held_while_planning = []
-    harness.store.admit = lambda *_: held_while_planning.append("ns/first" in harness.service.state.nominations)
+    held = []
+
+    def look(*_):
+        held.append("ns/first" in harness.service.state.nominations)
+
+    harness.store.admit = look  # a new plan would send a dry run, while other Pods are scheduled
     await harness.terminate(own_victim)
-    await harness.run_for(1)
-    assert set(held_while_planning) == {True}
+    for _ in range(10):
+        await harness.run_for(0.1)
+        look()
+    assert set(held) == {True}
 
     await harness.terminate(*({"v0", "v1"} - {own_victim}))
     await harness.run_for(1)

@@ -167,9 +167,10 @@ STRUCTS = {
     "ResourceClaimConsumerReference": devices.Consumer,
     "AllocatedDeviceStatus": devices.DeviceStatus,
 }
-# These fields are copied into an allocation, or exist only in an earlier release.
+# These fields are copied into an allocation, are shown in an explanation, or exist only in an earlier release.
 ALSO_DECODED = {
-    objects.PodSpec: {"terminationGracePeriodSeconds"},
+    objects.PodSpec: {"terminationGracePeriodSeconds", "workloadRef"},
+    objects.NodeStatus: {"conditions"},
     devices.DeviceClaim: {"config"},
     devices.DeviceToleration: {"tolerationSeconds"},
     devices.AllocatedDevice: {"tolerations"},

@@ -301,7 +301,8 @@ MADE: Final = {"resourceClaimStatuses": [{"name": "t", "resourceClaimName": "c"}
 UNMATCHABLE: Final = merge_patch(
     device_claim("c", 15), {"spec": {"devices": {"constraints": [{"distinctAttribute": "x/id"}]}}}
 )
-PAIRS: Final = [{"name": f"d{n}", "attributes": {"x/id": {"int": n // 2}}} for n in range(28)]
+RING: Final = [{"name": f"d{n}", "attributes": {"x/id": {"ints": [n, (n + 1) % 29]}}} for n in range(29)]
+"""Neighbours share a value, so at most 14 devices are distinct. Counting cannot tell."""
 CASES += [
     device_case("ResourceClaimNotFound", None, FREE),
     device_case("ResourceClaimDeleting", with_metadata(FREE, deletionTimestamp=ago(1)), FREE),
@@ -321,7 +322,7 @@ CASES += [
     device_case("DeviceSelectorLimit", device_class(selectors=selectors("1 in lists.range(999999)")), device_class()),
     device_case("DeviceSearchLimit", UNMATCHABLE, FREE),
 ]
-CASES[-1][1][2] = merge_patch(device_slice("n1"), {"spec": {"devices": PAIRS}})
+CASES[-1][1][2] = merge_patch(device_slice("n1"), {"spec": {"devices": RING}})
 
 
 @pytest.mark.parametrize(("reason", "there", "spec", "cure"), CASES, ids=[case[0] for case in CASES])

@@ -134,7 +134,7 @@ CULPRITS = {
     "topology": ([class_json() | ELSEWHERE], "outside the allowedTopologies for claim x (2Gi of class standard)"),
     "capacity": (
         [*DYNAMIC, capacity_report("r", "1Gi", "n2")],
-        "claim x (2Gi of class standard) exceeds the free storage of 1Gi (n2)",
+        "claim x (2Gi of class standard) exceeds the free storage of 1Gi. n2 comes nearest",
     ),
     "immediate": (
         [class_json(mode="Immediate")],
@@ -198,7 +198,7 @@ def test_an_added_node_has_storage_capacity_of_its_own_and_no_local_volume(tmp_p
 def test_the_nearest_node_is_one_that_fits_the_most_claims(tmp_path):
     claims = [waiting_claim("x", "1Gi"), waiting_claim("y", "2Gi"), pod_json(volumes=mounts("x", "y"))]
     said = ask(tmp_path, [*DYNAMIC, capacity_report("r", "2Gi", "n2"), *claims], "why", "pod/a")
-    assert "claim y (2Gi of class standard) exceeds the free storage of 1Gi (n2)" in said
+    assert "claim y (2Gi of class standard) exceeds the free storage of 1Gi.\n  n2 comes nearest" in said
 
 
 def test_why_evaluates_the_template_of_a_manifest(tmp_path):

@@ -12,6 +12,7 @@ from berth_server.api.ports import Listing
 from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.app.dump_records import RECORDS
 from berth_server.inspection.replay.encoding import Encoder, decode
+from berth_server.inspection.replay.old_values import migrate
 from berth_server.kinds.pod.caveats import blockers, caveats
 from berth_server.kinds.pod.model.objects import Node
 from berth_server.kube.memory.mergepatch import merge_patch
@@ -198,8 +199,13 @@ async def test_the_records_of_a_dump_give_the_same_answer(volumes, things, want,
 async def test_the_values_of_format_1_keep_their_meaning(stored, want):
     harness = await stage(node_json(), pod_json(volumes=DATA), *BOUND, csi_node())
     state, item = harness.service.state, subject(harness)
-    state.put_related(replace(state.related["Pod", "PersistentVolumeClaim", "ns", "data"], value=stored))
-    state.put_related(replace(state.related["Pod", "CSINode", "", "n1"], value={"disk": 0}))
+    old = {("Pod", "PersistentVolumeClaim", "ns", "data"): stored, ("Pod", "CSINode", "", "n1"): {"disk": 0}}
+    records = [
+        Encoder(RECORDS, redact=False).encode(replace(state.related[key], value=value)) for key, value in old.items()
+    ]
+    migrate({"related": records})
+    for record in records:
+        state.put_related(decode(record, RECORDS))
     assert (reasons(state, item)["n1"], *caveats(item, state.view(item))) == want
 
 

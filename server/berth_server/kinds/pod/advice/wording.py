@@ -249,6 +249,8 @@ def _facts(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str
         yield f"{node.name} is the largest, with {_amount(last.resource, (node.capacity or {})[last.resource])}."
     elif reason == INSUFFICIENT:
         yield f"{node.name} comes nearest, with {' and '.join(_free(rejections, row))}."
+    elif reason == "InsufficientStorage":
+        yield f"{node.name} comes nearest."
     elif reason == "NodeAffinity":
         nearest = culprit(rejections.needs, view, np.array([row]), reason)
         if nearest is not None and nearest.row >= 0:

@@ -58,7 +58,7 @@ class ResourceSlice(_Versioned, frozen=True):
     """Some of the devices or counters of a driver's pool."""
 
     kind: ClassVar[str] = "ResourceSlice"
-    spec: v1beta1.SliceSpec = v1beta1.SliceSpec()
+    spec: v1beta1.BetaSliceSpec = v1beta1.BetaSliceSpec()
 
 
 class DeviceClass(Resource, frozen=True):

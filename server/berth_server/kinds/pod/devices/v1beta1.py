@@ -12,16 +12,16 @@ from berth_server.kinds.pod.devices import objects
 from berth_server.kinds.pod.devices.objects import DeviceRequest, DeviceSpec, ExactRequest, Fields
 
 
-class Device(DeviceSpec, frozen=True):
+class BetaDevice(DeviceSpec, frozen=True):
     """A device in either layout."""
 
     basic: DeviceSpec | None = None
 
 
-class SliceSpec(objects.SliceSpec, frozen=True):
+class BetaSliceSpec(objects.SliceSpec, frozen=True):
     """`spec` of a ResourceSlice in either layout."""
 
-    devices: list[Device] | None = None  # type: ignore[assignment]
+    devices: list[BetaDevice] | None = None  # type: ignore[assignment]
 
     def current(self, *, translate: bool) -> objects.SliceSpec:
         """Return the spec to store. Its readers skip a `basic` that is not translated."""
@@ -45,7 +45,7 @@ class Request(ExactRequest, frozen=True):
         return DeviceRequest(self.name, self.exactly, self.first_available)
 
 
-class DeviceClaim(Fields, frozen=True):
+class BetaDeviceClaim(Fields, frozen=True):
     """`spec.devices` of a ResourceClaim in either layout."""
 
     requests: list[Request] | None = None
@@ -61,4 +61,4 @@ class DeviceClaim(Fields, frozen=True):
 class ClaimSpec(Fields, frozen=True):
     """`spec` of a ResourceClaim in either layout."""
 
-    devices: DeviceClaim = DeviceClaim()
+    devices: BetaDeviceClaim = BetaDeviceClaim()
