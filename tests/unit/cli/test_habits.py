@@ -98,7 +98,7 @@ def test_a_server_that_does_not_watch_pods_says_so(cluster, monkeypatch, line):
 
 
 @pytest.mark.parametrize(
-    ("typed", "want"), [("wyh", "'why'"), ("simualte", "'simulate'"), ("GET", "'get'")]
+    ("typed", "want"), [("wyh", "'why'"), ("simulte", "'simulate'"), ("GET", "'get'")]
 )  # codespell:ignore
 def test_a_mistyped_verb_gets_a_suggestion(typed, want):
     result = berth(typed)
