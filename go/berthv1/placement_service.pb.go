@@ -1439,8 +1439,9 @@ type ReserveRequest struct {
 	// `run.uid` or `pod.uid` is required.
 	Item *Item `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	// The name and uid that Filter or Score returned.
-	Candidate *CandidateRef        `protobuf:"bytes,2,opt,name=candidate,proto3" json:"candidate,omitempty"`
-	Hold      *durationpb.Duration `protobuf:"bytes,3,opt,name=hold,proto3" json:"hold,omitempty"`
+	Candidate *CandidateRef `protobuf:"bytes,2,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	// How long the reservation is held. Defaults to 30 s; at most 120 s.
+	Hold *durationpb.Duration `protobuf:"bytes,3,opt,name=hold,proto3" json:"hold,omitempty"`
 	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
 	OwnerToken    string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
 	Profile       string `protobuf:"bytes,5,opt,name=profile,proto3" json:"profile,omitempty"`

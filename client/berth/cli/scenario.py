@@ -141,6 +141,7 @@ class Scenario:
             counting=self.count == "max",
             copies=bool(self.copies),
             preempts=self.preempt,
+            updates=self.update,
             adds=not (self.update or self.count),
         )
 

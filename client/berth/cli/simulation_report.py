@@ -26,6 +26,7 @@ class SimulationReport:
     `counting` is true for `--count max`. `copies` is true if the whole input was repeated. `conclusion` is the result
     of a search for the number of Nodes to add. `preempts` is true if the placements rely on evictions. `adds` is
     true if a workload that exists is placed beside its running Pods, although nobody asked for more copies.
+    `updates` is true if it replaces them.
     """
 
     application: Application
@@ -35,6 +36,7 @@ class SimulationReport:
     conclusion: str = ""
     preempts: bool = False
     adds: bool = False
+    updates: bool = False
     without_gang: Mapping[str, "SimulationReport"] = field(default_factory=dict)
     """By the title of a gang that does not fit, the report on its Pod sets alone."""
 
@@ -62,14 +64,23 @@ class SimulationReport:
 
     def details(self, *, wide: bool = False, remedies: bool = False) -> Iterator[list[str]]:
         """Yield the lines of each of `results`."""
-        for result, failing in self._with_failing_sets():
+        new = self._new_workloads(self.results())
+        for position, (result, failing) in enumerate(self._with_failing_sets()):
             # Each Pod set has its own explanation. That of a gang also says how many members it lacks.
             for name in _EXPLANATION if failing and result.title not in self.without_gang else ():
                 result.ClearField(name)
             lines = list(simulation_text.lines(result, wide=wide, remedies=remedies))
             for pod_set in failing:
                 lines += indented(simulation_text.lines(pod_set, wide=wide, remedies=remedies))
+            if position in new:
+                lines += indented(["No running Pods of it were found, so it counts as new"])
             yield lines
+
+    def _new_workloads(self, results: Sequence[pb.SimulationResult]) -> set[int]:
+        """Return the positions of the workloads for which an update found no Pods. Their names may be wrong."""
+        end = len(results) - len(self.answer.evicted)
+        positions = range(end - len(self.application.workloads), end) if self.updates else ()
+        return {position for position in positions if not (results[position].existing or is_runs(results[position]))}
 
     def data(self) -> dict[str, Any]:
         """Return the response as JSON, with the totals of each workload and the last line of the text.
@@ -142,6 +153,9 @@ class SimulationReport:
         if self.adds and (existing := sum(result.existing for result in results)):
             running = f"{group_text.counted(existing, 'Pod')} that already run{'s' * (existing == 1)}"
             line += f"; counted in addition to {running}, see simulate --update"
+        if new := len(self._new_workloads(results)):
+            counts = "counts" if new == 1 else "count"
+            line += f"; no running Pods were found for {group_text.counted(new, 'workload')}, which {counts} as new"
         return f"{line}; {self.conclusion}" if self.conclusion else line
 
 

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from berth.client.transport import Transport, read_options, set_duration
 from berth.durations import DurationLike
+from berth.errors import BerthError, DeadlineExceededError, NotFoundError, UnavailableError
 from berth.items import ItemLike, to_item
 from berth.outcomes import AlreadyReserved, Reserved, outcome
 from berth.v1 import placement_service_pb2 as placement_pb
@@ -120,7 +121,9 @@ class PlacementCalls(Transport):
 
     async def release(self, reservation_id: ReservationLike, *, owner_token: str = "") -> bool:
         """Release a held reservation. Return False if it did not exist."""
-        request = placement_pb.ReleaseRequest(reservation_id=_id_of(reservation_id), owner_token=owner_token)
+        request = placement_pb.ReleaseRequest(
+            reservation_id=_reservation_of(reservation_id).id, owner_token=owner_token
+        )
         return (await self._call(lambda to: to.placement.Release, request)).released
 
     async def bind(
@@ -133,19 +136,46 @@ class PlacementCalls(Transport):
         """Assign an item. `what` is a reservation or its ID, or an (item, candidate) pair to reserve and then bind.
 
         Returns when the outcome is known. The server continues the write after the deadline, and a repeated call waits
-        for the same write.
+        for the same write. A reservation ends once it is bound, so a repeated call with only its ID may raise
+        UNKNOWN_RESERVATION. With the reservation itself, it returns ALREADY_BOUND, possibly without a resource version.
         """
         request = placement_pb.BindRequest(attempt_id=attempt_id, owner_token=owner_token)
         if isinstance(what, tuple | list):
             item, candidate = what
             target = placement_pb.BindTarget(item=to_item(item), candidate=await self._candidate(item, candidate))
             request.target.CopyFrom(target)
-        else:
-            request.reservation_id = _id_of(what)
-        return await self._call(lambda to: to.placement.Bind, request)
+            return await self._call(lambda to: to.placement.Bind, request)
+        reservation = _reservation_of(what)
+        request.reservation_id = reservation.id
+        try:
+            return await self._call(lambda to: to.placement.Bind, request)
+        except NotFoundError as error:
+            if error.reason != "UNKNOWN_RESERVATION" or not await self._is_bound(reservation):
+                raise
+        return placement_pb.BindResponse(
+            outcome=placement_pb.BIND_OUTCOME_ALREADY_BOUND, candidate=reservation.candidate
+        )
+
+    async def _is_bound(self, reservation: pb.Reservation) -> bool:
+        """Whether the item of a reservation that has ended is known to be on its candidate. Reserves nothing."""
+        if reservation.kind not in ("Pod", "Run"):
+            return False
+        item = pb.Item(pod=reservation.item) if reservation.kind == "Pod" else pb.Item(run=reservation.item)
+        try:
+            answer = await self.plan(item, dry_run=True)
+        except (UnavailableError, DeadlineExceededError):
+            raise  # a repeated call can still tell
+        except BerthError:
+            return False  # the item is gone, or the caller may not read it
+        assigned, reserved = answer.already_assigned.candidate, reservation.candidate
+        return assigned.name == reserved.name and assigned.uid in ("", reserved.uid)  # a Pod has only its Node's name
 
     async def _candidate(self, item: ItemLike, candidate: CandidateLike) -> pb.CandidateRef:
-        """Return a candidate with its uid. Raises ValueError if no candidate of the item has that name."""
+        """Return a candidate with its uid. Raises ValueError if it is empty, or if the item has none of that name."""
+        if candidate in ("", pb.CandidateRef()):
+            raise ValueError(
+                "no Node or Runtime Pod was chosen: `chosen` is empty if nothing fits, and `explain` says why"
+            )
         if isinstance(candidate, pb.ScoredCandidate | placement_pb.FilterRow):
             return candidate.candidate
         if not isinstance(candidate, str):
@@ -155,18 +185,18 @@ class PlacementCalls(Transport):
         raise ValueError(f"there is no Node or Runtime Pod named {candidate!r} for this item")
 
 
-def _id_of(reservation: ReservationLike) -> str:
+def _reservation_of(reservation: ReservationLike) -> pb.Reservation:
     """Raises ValueError for a plan that reserved nothing, and TypeError for anything that is no reservation."""
     match reservation:
         case str():
-            return reservation
+            return pb.Reservation(id=reservation)
         case pb.Reservation():
-            return reservation.id
+            return reservation
         case placement_pb.ReserveResponse() | Reserved() | AlreadyReserved():
-            return reservation.reservation.id
+            return reservation.reservation
         case placement_pb.PlanResponse():
             if isinstance(result := outcome(reservation), Reserved | AlreadyReserved):
-                return result.reservation.id
+                return result.reservation
             raise ValueError(f"this plan reserved nothing: its outcome is {type(result).__name__}")
     raise TypeError(
         f"expected a reservation, its ID, or the result of plan or reserve, not {type(reservation).__name__}"

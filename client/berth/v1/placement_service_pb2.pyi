@@ -721,7 +721,9 @@ class ReserveRequest(_message.Message):
         """The name and uid that Filter or Score returned."""
 
     @_builtins.property
-    def hold(self) -> _duration_pb2.Duration: ...
+    def hold(self) -> _duration_pb2.Duration:
+        """How long the reservation is held. Defaults to 30 s; at most 120 s."""
+
     def __init__(
         self,
         *,

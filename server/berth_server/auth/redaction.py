@@ -12,7 +12,9 @@ from berth_server.api.explanation import ExplainResult, PendingCause
 from berth_server.api.group_results import GroupResult, MemberResult, PlanGroupResult
 from berth_server.api.preemption import PreviewResult
 from berth_server.api.simulation import StepResult
+from berth_server.api.verdict import Verdict
 from berth_server.objects.advice import Cause, Remedy
+from berth_server.objects.conditions import SCHEDULER_ERROR
 
 
 def counts(diagnosis: results.Diagnosis) -> results.Diagnosis:
@@ -56,10 +58,16 @@ def simulated(result: StepResult) -> StepResult:
     The placements would reveal the candidates and their capacity.
     """
     diagnosis = None if result.diagnosis is None else counts(result.diagnosis)
-    group = None if result.group is None else decided(result.group)
-    return replace(
-        result, placements={}, would_fit_if=(), diagnosis=diagnosis, group=group, cause=_public(result.cause)
-    )
+    has_failed = result.last.reason == SCHEDULER_ERROR  # the messages of a group then repeat the error
+    group = None if result.group is None or has_failed else decided(result.group)
+    rollout = None if result.rollout is None else replace(result.rollout, verdict=_verdict(result.rollout.verdict))
+    bare = replace(result, placements={}, would_fit_if=(), diagnosis=diagnosis, group=group)
+    return replace(bare, cause=_public(result.cause), last=_verdict(result.last), rollout=rollout)
+
+
+def _verdict(verdict: Verdict) -> Verdict:
+    """The error of a custom plugin names the candidate on which it failed."""
+    return Verdict(verdict.code, verdict.reason, "a plugin fails") if verdict.reason == SCHEDULER_ERROR else verdict
 
 
 def namespaces_of(answer: PreviewResult) -> set[str]:

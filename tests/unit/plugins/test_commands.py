@@ -90,6 +90,25 @@ def test_a_remedy_never_names_a_node_that_the_plugin_rejects(ask):
     assert "close" not in remedies
 
 
+class NoRack(Filter):
+    reasons, reads = ("BannedRack",), Reads(candidate_labels=["rack"])
+
+    def filter(self, item, candidate):
+        return "BannedRack" if candidate.labels["rack"] in ("a", "b") else None
+
+
+@pytest.mark.parametrize(
+    ("rack", "cpu", "want"),
+    [
+        pytest.param("b", "1", 'NoRack rejects the 2 Nodes (BannedRack): on n1, label rack is "a".', id="the cause"),
+        pytest.param("c", "4", "1 other Node is rejected by plugin NoRack (BannedRack).", id="beside the cause"),
+    ],
+)
+def test_why_names_the_plugin_and_the_node(ask, rack, cpu, want):
+    nodes = [node_json("n1", cpu="4", labels={"rack": "a"}), node_json("n2", cpu="4", labels={"rack": rack})]
+    assert want in ask([NoRack], [*nodes, pod_json("b", on="n2"), pod_json(cpu=cpu)], "why", "pod/a").stdout
+
+
 def test_an_error_on_a_node_that_is_too_small_does_not_fail_the_explanation(ask):
     class Share(Filter):
         reasons, reads = ("TooBig",), Reads(candidate_capacity=["cpu"])

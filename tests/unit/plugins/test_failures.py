@@ -5,14 +5,17 @@ import json
 import numpy as np
 import pytest
 
-from berth import whatif
+from berth import inline_group, whatif
 from berth.plugins import ArrayFilter, ArrayScore, Filter, Reads, Score
+from berth.v1.simulation_pb2 import SimulateRequest
 from berth_server.api.errors import Reason
 from berth_server.api.explanation import ExplainPendingRequest
 from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.api.results import Fits
 from berth_server.auth.redaction import cause as redacted
+from berth_server.auth.redaction import simulated
 from berth_server.framework.contracts import CustomPluginError
+from berth_server.rpc.codec.simulation import simulate_question
 from testkit.group_objects import member_pod, pod_group
 from testkit.pods import node_json, pod_json
 from testkit.simulating import simulate
@@ -75,6 +78,21 @@ async def test_simulate_fails_one_step(harness):
     failed, placed = await simulate(harness, whatif.step(bad), whatif.step(good))
     assert (failed.placed, failed.reason, failed.message) == (0, "SchedulerError", WANT)
     assert placed.placed == 1
+
+
+@pytest.mark.parametrize("is_gang", [False, True], ids=["Pod", "gang"])
+async def test_a_redacted_simulation_does_not_name_the_node(is_gang):
+    harness = await stage([failing(Filter)], *NODES)
+    bad = manifest(member_pod("x"))
+    bad["metadata"]["labels"] = BAD
+    if not is_gang:
+        del bad["spec"]["schedulingGroup"]
+    step = whatif.step(inline_group(pod_group(), (bad, 2)) if is_gang else bad)
+    question = simulate_question(SimulateRequest(steps=[step]), deadline=None)
+    (result,) = (await harness.inspector.simulate(question)).results
+    assert WANT in result.verdict.message
+    assert result.pools
+    assert "n2" not in repr(simulated(result))
 
 
 async def test_a_failure_on_several_nodes_together_names_none():

@@ -1,5 +1,6 @@
 """The client's writing calls against a whole server in process: plan, reserve, renew, release, bind, and the lists."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from datetime import timedelta
 from pathlib import Path
@@ -7,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import berth
+from berth.errors import NotFoundError
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 from berth_server.app.wiring import build_parts
@@ -16,6 +18,7 @@ from berth_server.config.settings import Settings
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import build_server
 from testkit.fakes.log import NullLog
+from testkit.pods import pod_json
 
 QUICKSTART = Path(__file__).parents[3] / "examples" / "quickstart.yaml"
 WAITING = "data/etl-orders"
@@ -57,6 +60,57 @@ async def test_plan_then_bind_assigns_where_the_plan_said(client: berth.Client) 
     again = await client.bind((item, planned.reserved.candidate), owner_token=OWNER)
     assert again.outcome == placement_pb.BIND_OUTCOME_ALREADY_BOUND
     assert again.candidate == planned.reserved.candidate
+
+
+async def reserved(client, kind):
+    """Return an item of that kind, and its reservation."""
+    if kind == "Run":
+        item = await item_of(client, WAITING)
+    else:
+        item = next(pod for pod in (await client.list_pods(namespace="shop")).pods if pod.key.name == "web-1")
+    return item, await client.reserve(item, (await client.score(item)).chosen)
+
+
+async def until_ended(client):
+    async with asyncio.timeout(5):
+        while (await client.list_reservations()).reservations:  # noqa: ASYNC110 - the server has no event for it
+            await asyncio.sleep(0.01)
+
+
+@pytest.mark.parametrize("kind", ["Pod", "Run"])
+async def test_a_repeated_bind_succeeds_after_the_reservation_has_ended(client, kind):
+    _, response = await reserved(client, kind)
+    first = await client.bind(response)
+    await until_ended(client)
+    for given in (response, response.reservation):
+        again = await client.bind(given)
+        assert (again.outcome, again.candidate) == (placement_pb.BIND_OUTCOME_ALREADY_BOUND, first.candidate)
+    with pytest.raises(NotFoundError, match="it was bound or released"):
+        await client.bind(response.reservation.id)
+
+
+@pytest.mark.parametrize("then", ["waits", "bound elsewhere", "gone"])
+async def test_a_bind_of_a_lost_reservation_fails_and_reserves_nothing(client, then):
+    item, response = await reserved(client, "Pod")
+    lost = response.reservation
+    await client.release(lost)
+    if then == "bound elsewhere":
+        other = next(row for row in (await client.score(item)).rows if row.candidate != lost.candidate)
+        await client.bind((item, other))
+        await until_ended(client)
+    elif then == "gone":
+        lost.item.name = "deleted"
+    with pytest.raises(NotFoundError) as caught:
+        await client.bind(lost)
+    assert caught.value.reason == "UNKNOWN_RESERVATION"
+    assert not (await client.list_reservations()).reservations
+
+
+async def test_an_empty_choice_is_named(client):
+    item, chosen = await item_of(client, WAITING), (await client.score(pod_json(cpu="999"))).chosen
+    for call in (client.reserve(item, chosen), client.reserve(item, chosen.name), client.bind((item, chosen))):
+        with pytest.raises(ValueError, match="no Node or Runtime Pod was chosen"):
+            await call
 
 
 async def test_reserve_renews_and_release_gives_back(client: berth.Client) -> None:

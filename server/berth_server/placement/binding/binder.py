@@ -118,7 +118,8 @@ class Binder:
             if reservation is None:
                 raise PlacementError(
                     Reason.UNKNOWN_RESERVATION,
-                    f"there is no reservation {request.what}: it was released, has expired or ended. Plan again.",
+                    f"there is no reservation {request.what}: it was bound or released, or has expired. "
+                    "Plan again, which also says if the item is assigned.",
                     metadata={"reservation_id": request.what},
                 )
             return reservation

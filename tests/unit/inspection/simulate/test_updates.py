@@ -168,12 +168,27 @@ RAY = release() | {
         (release(), ["--update"], ("(2 of 2 Pods), but 1 rollout would get stuck", 3)),
         (release(), ["--update", "--add", "nodes=auto"], ("(2 of 2 Pods); add 1 like n1", 0)),
         (RAY, ["--update"], ("(1 of 1 Pod), 1 with caveats", 0)),
+        (
+            release(cpu="1", name="misspelled"),
+            ["--update", "--strict"],
+            ("(2 of 2 Pods); no running Pods were found for 1 workload, which counts as new", 0),
+        ),
+        (release(cpu="1", name="another"), [], ("(2 of 2 Pods)", 0)),
     ],
 )
 def test_the_verdict(tmp_path, manifest, flags, want):
     cluster = Cluster(tmp_path, node_json("n1", cpu="4"), node_json("n2", cpu="4"), *running(manifest["kind"]))
     result = cluster.ask("simulate", "-f", "-", "--exit-code", *flags, text=json.dumps(manifest))
     assert (result.stdout.splitlines()[-1].partition(" fits ")[2], result.exit_code) == want
+
+
+def test_an_update_says_which_workload_is_new(tmp_path):
+    cluster = Cluster(tmp_path, node_json("n1", cpu="9"), node_json("n2", cpu="9"), *running(), pod_json("waits"))
+    text = json.dumps(release(cpu="1")) + json.dumps(release(cpu="1", name="new"))
+    shown = cluster.ask("simulate", "pod/waits", "-f", "-", "--update", text=text).stdout
+    before, _, after = shown.partition("Deployment ns/new:")
+    assert "counts as new" not in before
+    assert "  No running Pods of it were found, so it counts as new\n" in after
 
 
 @pytest.mark.parametrize(

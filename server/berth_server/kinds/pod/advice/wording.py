@@ -161,23 +161,29 @@ def cause(rejections: NodeRejections, last: RuledOut, row: int, earlier: Sequenc
     clause, summary = words.clause.format_map(values), words.summary.format_map(values)
     if resource == "pods" and reason == INSUFFICIENT:
         clause = f"{values['nodes']} {values['have']} no room for more Pods"
-    for plugin, its_reason in rejections.cycle.profile.reasons:
-        if its_reason == reason and plugin in rejections.cycle.profile.custom:
-            summary = f"{reason} (plugin {plugin})"
-            clause = f"plugin {plugin} rejects {values['nodes']} ({reason}): {what}"
-    facts = list(_facts(rejections, last, row))
     nearest = _miss_at(rejections, row, reason)
+    if plugin := _custom_plugin(rejections, reason):
+        summary = f"{reason} (plugin {plugin})"
+        clause = f"plugin {plugin} rejects {values['nodes']} ({reason})"
+        if nearest is not None:  # it has the labels of one Node, and the others may differ
+            clause += f": on {rejections.view.columns.names[row]}, {nearest.note}"
+    facts, others = list(_facts(rejections, last, row)), [_other(rejections, some) for some in earlier]
     missing_kind = "" if nearest is None else nearest.missing_kind
-    return Cause(reason, clause, facts, _others(earlier), summary, f"no Node can take it ({reason})", missing_kind)
+    return Cause(reason, clause, facts, others, summary, f"no Node can take it ({reason})", missing_kind)
 
 
-def _others(earlier: Sequence[RuledOut]) -> list[str]:
-    """Return a sentence for each kind of Node that was ruled out before the cause."""
-    return [
-        f"{some.nodes} other Node{'s' * (some.nodes > 1)} "
-        f"{_WORDS.get(some.reason, _DEFAULT).ruled_out.format_map(_values(some))}."
-        for some in earlier
-    ]
+def _other(rejections: NodeRejections, some: RuledOut) -> str:
+    """Return a sentence about Nodes that were ruled out before the cause."""
+    nodes, values = f"{some.nodes} other Node{'s' * (some.nodes > 1)}", _values(some)
+    if plugin := _custom_plugin(rejections, some.reason):
+        return f"{nodes} {values['are']} rejected by plugin {plugin} ({some.reason})."
+    return f"{nodes} {_WORDS.get(some.reason, _DEFAULT).ruled_out.format_map(values)}."
+
+
+def _custom_plugin(rejections: NodeRejections, reason: str) -> str:
+    """Return the name of the custom plugin that gives the reason, or an empty string."""
+    profile = rejections.cycle.profile
+    return next((plugin for plugin, given in profile.reasons if given == reason and plugin in profile.custom), "")
 
 
 def conditions_of(node: Candidate) -> list[str]:
