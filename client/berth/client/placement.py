@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+import grpc
+
 from berth.client.transport import Transport, read_options, set_duration
 from berth.durations import DurationLike
 from berth.errors import BerthError, DeadlineExceededError, NotFoundError, UnavailableError
@@ -171,11 +173,11 @@ class PlacementCalls(Transport):
         return assigned.name == reserved.name and assigned.uid in ("", reserved.uid)  # a Pod has only its Node's name
 
     async def _candidate(self, item: ItemLike, candidate: CandidateLike) -> pb.CandidateRef:
-        """Return a candidate with its uid. Raises ValueError if it is empty, or if the item has none of that name."""
+        """Return a candidate with its uid. Raises ValueError if the item has none of that name."""
         if candidate in ("", pb.CandidateRef()):
-            raise ValueError(
-                "no Node or Runtime Pod was chosen: `chosen` is empty if nothing fits, and `explain` says why"
-            )
+            # The server would raise the same class, but it cannot know where the empty value came from.
+            message = "no Node or Runtime Pod was chosen: `chosen` is empty if nothing fits, and `explain` says why."
+            raise BerthError(grpc.StatusCode.INVALID_ARGUMENT, message, reason="INVALID_FIELD")
         if isinstance(candidate, pb.ScoredCandidate | placement_pb.FilterRow):
             return candidate.candidate
         if not isinstance(candidate, str):

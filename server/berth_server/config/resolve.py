@@ -21,8 +21,7 @@ def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Setti
     given = {FILE_SETTINGS[key]: Given(f"{path}: {key}", raw) for key, raw in config.settings.items()}
     given |= given_values(Settings, {**flags, "config": str(path) if path else None}, environ)
     values = parse_values(Settings, given, faults)
-    if "cluster" in values or "cluster" not in given:  # an invalid value must not count as the default
-        faults.extend(_contradictions(values))
+    faults.extend(_contradictions(values))
     if not faults:
         settings = Settings(**values)
         faults += [*_extender_faults(settings, config), *_unsupported(settings, config)]

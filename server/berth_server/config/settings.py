@@ -34,14 +34,6 @@ def _switch(raw: Any) -> bool:
     return raw == "on" if raw in ("on", _OFF) else _truth(raw)
 
 
-def _cluster(raw: Any) -> str:
-    # The flag is declared as repeatable only because click would otherwise keep the last value, silently.
-    first, *others = raw if isinstance(raw, tuple) else (raw,)
-    if others:
-        raise ValueError("can be given only once; to serve several files, put them in one folder and give that")
-    return parse_text(first)
-
-
 def _listen(raw: Any) -> tuple[ListenAddress, ...]:
     texts = raw.split(",") if isinstance(raw, str) else list(raw) if isinstance(raw, (list, tuple)) else []
     if not texts:
@@ -112,11 +104,7 @@ class Settings:
     """How the server runs. The fields are in the order of `--help`."""
 
     cluster: str = option(
-        KUBERNETES,
-        _cluster,
-        "kubernetes|FILE|DIR|-",
-        "A live cluster (default), or manifests to load; - is stdin.",
-        multiple=True,
+        KUBERNETES, parse_text, "kubernetes|FILE|DIR|-", "A live cluster (default), or one file or folder; - is stdin."
     )
     listen: tuple[ListenAddress, ...] = option(
         (TcpAddress("127.0.0.1", 50051),),

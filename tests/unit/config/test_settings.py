@@ -5,12 +5,9 @@ import sys
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 import pytest
-from click.testing import CliRunner
 
-from berth_server.__main__ import main
 from berth_server.config.addresses import TcpAddress, UnixAddress
 from berth_server.config.faults import ConfigError
 from berth_server.config.resolve import resolve
@@ -296,16 +293,3 @@ def test_declaring_the_flags_imports_nothing_slow() -> None:
     program = "import sys, berth_server.__main__; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()  # noqa: S603 -- a fixed program
     assert not {"grpc", "numpy", "structlog", "yaml"} & set(loaded)
-
-
-@pytest.mark.parametrize(
-    ("sources", "want"),
-    [(["a.yaml", "b.yaml"], "--cluster: can be given only once"), (["a.yaml"], "--kubeconfig: applies only to a real")],
-)
-def test_the_server_takes_one_cluster(sources, want):
-    flags = [f"--cluster={source}" for source in sources]
-    with patch("berth_server.__main__._end_at_once_on_signals"):
-        result = CliRunner().invoke(main, ["serve", *flags, "--play=1s", "--kubeconfig", "absent.yaml"])
-    assert result.exit_code != 0
-    (line,) = result.stderr.splitlines()
-    assert want in line

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import berth
-from berth.errors import NotFoundError
+from berth.errors import InvalidArgumentError, NotFoundError
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 from berth_server.app.wiring import build_parts
@@ -109,7 +109,7 @@ async def test_a_bind_of_a_lost_reservation_fails_and_reserves_nothing(client, t
 async def test_an_empty_choice_is_named(client):
     item, chosen = await item_of(client, WAITING), (await client.score(pod_json(cpu="999"))).chosen
     for call in (client.reserve(item, chosen), client.reserve(item, chosen.name), client.bind((item, chosen))):
-        with pytest.raises(ValueError, match="no Node or Runtime Pod was chosen"):
+        with pytest.raises(InvalidArgumentError, match="no Node or Runtime Pod was chosen"):
             await call
 
 
