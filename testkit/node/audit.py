@@ -25,6 +25,7 @@ class Request:
     code: int
     at: float
     body: dict[str, Any]
+    is_dry_run: bool = False
 
     @property
     def refused(self) -> bool:
@@ -35,7 +36,7 @@ class Request:
     def binds(self) -> bool:
         """Whether it assigned a Run or bound a Pod."""
         tries = self.right[1] == "pods/binding" or bool(self.body.get("status", {}).get("assignedPod"))
-        return tries and self.code in _WRITTEN
+        return tries and self.code in _WRITTEN and not self.is_dry_run
 
     @property
     def holder(self) -> str | None:
@@ -95,4 +96,5 @@ def _request(event: dict[str, Any]) -> Request:
         code=event.get("responseStatus", {}).get("code", 0),
         at=datetime.fromisoformat(event["requestReceivedTimestamp"]).timestamp(),
         body=event.get("requestObject") or {},
+        is_dry_run="dryRun=All" in event.get("requestURI", ""),
     )

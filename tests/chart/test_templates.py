@@ -21,6 +21,7 @@ ALL: Final[Json] = {
     "grafanaDashboard": {"enabled": True},
     "networkPolicy": {"enabled": True},
     "extender": {"enabled": True},
+    "preemption": {"enabled": True, "taintNodes": True},
     "kinds": {"pod": {"mode": "schedule"}},
     "groups": {"podGroup": "v1beta1", "compositePodGroup": "v1beta1"},
     "extraObjects": [{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "{{ .Release.Name }}-more"}}],

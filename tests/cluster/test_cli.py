@@ -124,7 +124,7 @@ def test_the_wheel_explains_a_pod_and_writes_nothing(bare_cluster_of, release, i
             f"bin/{line}".split(), cwd=installed, env=variables, capture_output=True, text=True, check=False
         )
         assert (done.returncode, done.stderr) == (0, "")
-        assert "default-scheduler" in done.stdout
+        assert done.stdout.startswith("pod/web is Pending: it needs 2 cpu")
         assert NO_FIT in done.stdout
     events = [each for each in audited(tmp_path) if each["stage"] == "RequestReceived"]
     assert {each["verb"] for each in events} == {"get", "list"}

@@ -56,6 +56,9 @@ async def test_a_gang_evicts_a_unit_spares_a_budget_and_is_bound_after_a_restart
         for number in range(2):
             await api.create(pod(namespace, f"unit-{number}", "unit", nodeName="n"))
             await api.create(pod(namespace, f"kept-{number}", nodeName="n"))
+            # A budget protects only healthy Pods, as in the Eviction API.
+            healthy = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+            await api.patch("Pod", namespace, f"kept-{number}", {"status": healthy})
             await api.create(pod(namespace, f"urgent-{number}", "urgent", **HIGH))
         await api.patch("Pod", namespace, "unit-0", {"status": {"conditions": [{"type": "Ready", "status": "True"}]}})
 

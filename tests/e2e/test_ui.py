@@ -15,7 +15,7 @@ PAGES = {
     "/?kind=Pod": "rack-a1",
     "/?kind=Run": "StaleHeartbeat",
     "/waiting": "insufficient cpu",
-    "/pods/shop/forecast": "another Node with cpu=32",
+    "/pods/shop/forecast": "requests of at most 4 cpu",
     "/groups": "solver",
     "/podgroups/lab/solver": "needs 4 members in one rack",
     "/what-if": "Would it fit?",
