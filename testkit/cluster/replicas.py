@@ -4,6 +4,7 @@ The proxy sees every request, so tests can check on the wire that an old leader 
 """
 
 import asyncio
+import queue
 import signal
 import sys
 import time
@@ -82,8 +83,12 @@ class Replica:
         return late
 
     def last_words(self) -> str:
-        """Return the tail of its stdout and stderr."""
-        return "\n".join([*self.process.said[-5:], self.process.stderr()[-2000:]])
+        """Return its exit code, and the tail of its stdout and stderr."""
+        with suppress(queue.Empty):
+            while self.process.line(0.1) is not None:
+                pass
+        code = f"exit code: {self.process.popen.poll()}"
+        return "\n".join([code, *self.process.said[-5:], self.process.stderr()[-2000:]])
 
     async def close(self) -> None:
         """Kill the process, even if it is stopped, and close its proxy."""

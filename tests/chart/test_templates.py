@@ -47,7 +47,7 @@ USUAL: Final = {
     ("values", "want_more", "want_less"),
     [
         pytest.param({}, set(), set(), id="defaults"),
-        pytest.param(ALL, {"ServiceMonitor", "PrometheusRule", "NetworkPolicy"}, set(), id="everything"),
+        pytest.param(ALL, {"ServiceMonitor", "PrometheusRule", "NetworkPolicy", "Job"}, set(), id="everything"),
         pytest.param({"role": "reader"}, set(), {"Lease", "FlowSchema"}, id="readers write no Lease"),
         pytest.param({"leaderElection": {"flowSchema": False}}, set(), {"FlowSchema"}, id="no FlowSchema"),
         pytest.param({"leaderElection": {"leaseName": "theirs"}}, set(), {"Lease"}, id="a shared Lease stays"),

@@ -88,8 +88,8 @@ async def test_a_gang_evicts_a_unit_spares_a_budget_and_is_bound_after_a_restart
             await api.create(pod(namespace, "late"))
             await eventually(api, f"{pods}/late", lambda found: "PodScheduled" in conditions(found))
             await api.delete(ObjectRef("Pod", namespace, "unit-1"))
-            found = await eventually(api, pods, lambda found: len(bound(found)) == 4)
-            assert sorted(bound(found)) == ["kept-0", "kept-1", "urgent-0", "urgent-1"]
+            found = await eventually(api, pods, lambda found: len(bound(found)) == 2)
+            assert (sorted(bound(found)), terminating(found)) == (["urgent-0", "urgent-1"], {})
 
             # A Pod that was recreated under a victim's name is not deleted.
             other = Outgoing(ObjectRef("Pod", namespace, "kept-0", victims["unit-0"]["metadata"]["uid"]), 1, b"")

@@ -88,8 +88,8 @@ def copy(tmp_path):
             ),
             pytest.param(
                 "server/**/*.py",
-                '"runtimePods"',
-                '"runtimes"',
+                r"\bruntime_pods\b",
+                "runtimes",
                 "config: file kinds pod runtimePods was removed",
                 id="config-key",
             ),

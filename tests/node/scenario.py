@@ -20,6 +20,7 @@ from testkit.chart.rendering import Rendered
 from testkit.cluster.api import JSON
 from testkit.cluster.kruntimes import run_manifest
 from testkit.cluster.processes import CRDS
+from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.e2e.usage import usage_of
 from testkit.node.audit import Handover
 from testkit.node.commands import PATIENCE, eventually, sh, until_prints
@@ -277,6 +278,24 @@ async def test_a_pod_asks_its_own_reader() -> None:
     """The sidecar example gets its answer over the unix socket."""
     await sh(f"helm install planner charts/berth --values examples/helm/reader-sidecar.yaml {WAIT}")
     await until_prints("kubectl logs deploy/planner-berth -c controller", "python-0")
+
+
+@pytest.mark.parametrize("has_status", [True, False])
+async def test_the_gangs_of_other_projects_are_followed(release: Release, *, has_status: bool) -> None:
+    """The CRDs come after Berth. Volcano's has a status subresource only in some releases."""
+    crds = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+    for source in (COSCHEDULING, VOLCANO):
+        crd = crd_of(source, has_status=has_status)
+        name, app = crd["metadata"]["name"], f"{source.name}-{has_status}".lower()
+        await sh(f"kubectl delete crd {name} --ignore-not-found")
+        await release.api.send("POST", crds, crd)
+        await sh(f"kubectl wait --for=condition=Established crd/{name} --timeout {PATIENCE}s")
+        (group,) = source.groups(app, 1)
+        groups = f"/apis/{source.api_version}/namespaces/default/podgroups"
+        await release.api.send("POST", groups, group | {"metadata": {"name": app}})
+        await release.api.create(source.join(idle_pod("default", app, schedulerName="berth"), app, 1))
+        await until_prints(f"kubectl get pod {app} -o jsonpath={{.status.phase}}", "Running")
+    await until_prints(f"kubectl get {name} {app} -o jsonpath={{.status.phase}}", "Inqueue")
 
 
 async def test_a_repeated_failure_is_one_event(release: Release) -> None:

@@ -21,7 +21,9 @@ from berth_server.placement.service import PlacementService
 from berth_server.state.reservations import State
 
 PATIENCE_SECONDS: Final = 1.0
-"""How long a new leader waits for a watch to catch up before it lists the resource again."""
+"""The longest that a new leader waits for a watch to catch up before it lists the resource again."""
+_LISTED_PER_SECOND: Final = 5000
+_LEAST_PATIENCE_SECONDS: Final = 0.2
 AGAIN_SECONDS: Final = 0.5
 FRESH_SECONDS: Final = 60.0
 """A leader whose cached cluster state is older than this is unhealthy. An idle watch renews about every 30 s."""
@@ -98,7 +100,9 @@ class Candidacy:
         await lead()
 
     async def _catch_up(self, service: PlacementService, kind: str) -> None:
-        await service.ingest.catch_up(kind, await self._version_of(kind), PATIENCE_SECONDS)
+        # A quiet watch never shows that it is up to date, so wait no longer than a new list would take.
+        list_seconds = _LEAST_PATIENCE_SECONDS + len(service.ingest.views[kind].held) / _LISTED_PER_SECOND
+        await service.ingest.catch_up(kind, await self._version_of(kind), min(PATIENCE_SECONDS, list_seconds))
 
     async def _version_of(self, kind: str) -> int:
         while True:

@@ -1,8 +1,8 @@
 """`berth-server serve`: starts the server, runs it, and shuts it down gracefully.
 
 At shutdown the health service reports NOT_SERVING, the driver (the scheduling loop) stops taking work from the queue,
-binds in flight finish, the listeners close, and the Lease is released. The process exits immediately on a second
-signal, or on a signal that arrives before the server has started.
+binds in flight finish, the listeners close, the Lease is released, and the last Events are sent. The process exits
+immediately on a second signal, or on a signal that arrives before the server has started.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from berth_server.app.demo.welcome import welcome
 from berth_server.app.extender import ExtenderParts, build_extension
 from berth_server.app.leadership import Candidacy, Lead, drive, keep_health
 from berth_server.app.stopping import Stopping, listen_for_signals
-from berth_server.app.wiring import Parts, StartError, build_parts
+from berth_server.app.wiring import EVENTS, Parts, StartError, build_parts
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
@@ -132,7 +132,9 @@ async def _run_until(
         return _supervised(name, work, stopping, log)
 
     service, candidacy = parts.service, parts.candidacy
-    background = [supervised(name, begin()) for name, begin in parts.background.items()]
+    started = {name: supervised(name, begin()) for name, begin in parts.background.items()}
+    ended_last = [started.pop(EVENTS)] if EVENTS in started else []
+    background = list(started.values())
     background.append(supervised("collector", Collector(service.clock.monotonic, log).run()))
     driver = Driver(parts.service, log) if settings.driver == "in-process" else None
     ended_first = [supervised("health", keep_health(service, lambda writer: server.set_writer(writer=writer)))]
@@ -170,6 +172,9 @@ async def _run_until(
     await service.stop()
     if candidacy is not None:
         await candidacy.release(service)
+    # Events only report what has happened, so the next leader need not wait for them.
+    await service.telemetry.recorder.drain()
+    await _cancel(ended_last)
 
 
 async def _elect(candidacy: Candidacy, service: PlacementService, address: str, lead: Lead, stopping: Stopping) -> None:

@@ -71,6 +71,8 @@ class StartError(Exception):
 
 Background = Callable[[], Coroutine[Any, Any, None]]
 """Returns a coroutine that runs until it is cancelled."""
+EVENTS: Final = "events"
+"""The name of the background task that sends Events."""
 DEFAULT_NAMESPACE: Final = "default"
 USER_AGENT: Final = f"berth-server/{version_of('berth-scheduler')}"
 
@@ -334,7 +336,7 @@ def _kubernetes(
         connection=connection,
         candidacy=candidacy,
         recorder=recorder,
-        background={"events": recorder.run},
+        background={EVENTS: recorder.run},
     )
 
 

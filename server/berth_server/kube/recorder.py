@@ -39,8 +39,8 @@ YIELD_SECONDS: Final = 30.0
 """How long an Event waits for a pause in the binds."""
 RETRY_SECONDS: Final = 5.0
 GIVE_UP_SECONDS: Final = 300.0
-DRAIN_SECONDS: Final = 2.0
-"""Short, because the next leader waits for this one to stop."""
+DRAIN_SECONDS: Final = 4.0
+"""With the grace period of running calls, this fits into the 30 s that Kubernetes gives a Pod to stop."""
 _MAX_IN_FLIGHT: Final = 16
 _POLL_SECONDS: Final = 0.05
 _NOTE_BYTES: Final = 1024

@@ -240,7 +240,6 @@ class PlacementService(Service):
         await self.group_reporter.drain()
         await self.partial_groups.drain()
         await self.volcano_phases.drain()
-        await self.telemetry.recorder.drain()
 
     async def follow(self) -> None:
         """Wait for the watch tasks. If one crashes, raise its exception."""

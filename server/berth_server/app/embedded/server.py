@@ -71,6 +71,7 @@ async def serving(
             driving.cancel()
             await placing.settle()
         await parts.service.drain()
+        await parts.service.telemetry.recorder.drain()
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
