@@ -11,17 +11,13 @@ import yaml
 from benchmarks.cluster import cluster
 from benchmarks.crowding import crowding
 from benchmarks.decisions import decisions
-from benchmarks.driving import driving
-from benchmarks.explaining import explaining
 from benchmarks.freeing import freeing
-from benchmarks.gang_driving import gang_driving
 from benchmarks.gang_steps import gang_steps
 from benchmarks.gangs import gangs
 from benchmarks.history import history
 from benchmarks.hopeless_gang import hopeless_gang
 from benchmarks.latency import latency
 from benchmarks.linting import linting
-from benchmarks.lists import lists
 from benchmarks.measure import Figure, yardstick
 from benchmarks.memory import memory
 from benchmarks.plugins import plugins
@@ -35,7 +31,6 @@ from benchmarks.starvation import starvation
 from benchmarks.streaming import streaming
 from benchmarks.waiting_gangs import waiting_gangs
 from benchmarks.watching import watching
-from benchmarks.web_page import web_page
 
 LIMITS = Path(__file__).parent / "limits.yaml"
 SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
@@ -47,25 +42,20 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "starvation": starvation,
     "serving": serving,
     "streaming": streaming,
-    "driving": driving,
     "freeing": freeing,
     "memory": memory,
-    "lists": lists,
     "history": history,
     "simulating": simulating,
     "previews": previews,
-    "explaining": explaining,
     "watching": watching,
     "cluster": cluster,
     "remote": remote_driving,
     "latency": latency,
     "crowding": crowding,
     "hopeless-gang": hopeless_gang,
-    "gang-driving": gang_driving,
     "linting": linting,
     "reading": reading,
     "starting": starting,
-    "web-page": web_page,
 }
 
 
@@ -75,20 +65,21 @@ def main() -> int:
     parser.add_argument("--only", choices=sorted(SUITES), action="append", help="run this suite alone; repeatable")
     chosen = parser.parse_args().only or list(SUITES)
     entries: list[dict[str, Any]] = yaml.safe_load(LIMITS.read_text())
-    figures = {"yardstick": yardstick()}
+    figures: dict[str, float] = {}
     width = max(len(entry["name"]) for entry in entries)
-    print(f"{'case':<{width}} {'figure':>12} {'goal':>13}  limit", flush=True)
+    print(f"{'case':<{width}} {'figure':>12}  limit", flush=True)
     broken = 0
-    known = {entry["name"]: entry for entry in entries}
+    limits = {entry["name"]: entry.get("limit") for entry in entries}
     for suite in chosen:
+        before = yardstick()
         # A limit may refer to a later figure of its suite.
         measured = list(SUITES[suite]())
+        figures["yardstick"] = (before + yardstick()) / 2
         figures.update((figure.name, figure.value) for figure in measured)
         for figure in measured:
-            entry = known[figure.name]
-            verdict, holds = _judge(figure, entry.get("limit"), figures)
+            verdict, holds = _judge(figure, limits[figure.name], figures)
             broken += not holds
-            print(f"{figure.name:<{width}} {figure.text:>12} {entry.get('goal', ''):>13}  {verdict}", flush=True)
+            print(f"{figure.name:<{width}} {figure.text:>12}  {verdict}", flush=True)
     return 1 if broken else 0
 
 

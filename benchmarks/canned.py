@@ -9,18 +9,35 @@ import json
 import ssl
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final
 
 import uvloop
 from aiohttp import web
 
-from benchmarks.watching import PERIOD_SECONDS, PODS, as_served
-from benchmarks.worlds import pods
+from benchmarks.worlds import MANAGED_FIELDS, Json, pods
 from berth_server.objects.timestamps import format_time
 
+PODS: Final = 10_000
+PERIOD_SECONDS: Final = 5.0
 _EVENTS_A_TURN: Final = 4
 _STAMP, _VERSION = "STAMP", "VERSION"
+
+
+def _as_served(pod: Json, stamp: str, version: str) -> Json:
+    """Return a Pod of about 4 KiB, with the fields that a real one has and Berth ignores."""
+    metadata = {**pod["metadata"], "resourceVersion": version, "managedFields": MANAGED_FIELDS}
+    container = {
+        "name": "runtimed",
+        "image": "registry.example.com/kruntimes/runtimed:1.0.0",
+        "env": [{"name": f"SETTING_{number}", "value": "x" * 40} for number in range(12)],
+        "volumeMounts": [{"name": "work", "mountPath": "/work"}, {"name": "token", "mountPath": "/token"}],
+    }
+    spec = {**pod["spec"], "containers": [container], "tolerations": [{"operator": "Exists"}]}
+    ready, runtimed = pod["status"]["conditions"]
+    conditions = [ready, {**runtimed, "lastProbeTime": stamp}]
+    return {**pod, "metadata": metadata, "spec": spec, "status": {**pod["status"], "conditions": conditions}}
 
 
 class Canned:
@@ -28,7 +45,7 @@ class Canned:
 
     def __init__(self) -> None:
         self._pieces = [
-            json.dumps(as_served(pod, _STAMP, _VERSION)).encode().replace(_STAMP.encode(), _VERSION.encode())
+            json.dumps(_as_served(pod, _STAMP, _VERSION)).encode().replace(_STAMP.encode(), _VERSION.encode())
             for pod in pods(PODS)
         ]
         self._split = [piece.split(_VERSION.encode()) for piece in self._pieces]
@@ -50,7 +67,7 @@ class Canned:
 
     def _filled(self, number: int, version: int) -> bytes:
         before, between, after = self._split[number]
-        stamp = format_time(datetime.now(UTC)).encode()
+        stamp = format_time(datetime.now(UTC).replace(microsecond=0)).encode()  # an API server keeps whole seconds
         return before + str(version).encode() + between + stamp + after
 
 
@@ -63,9 +80,8 @@ async def answer(request: web.Request) -> web.StreamResponse:
         return web.Response(body=body, content_type="application/json")
     response = web.StreamResponse(headers={"Content-Type": "application/json"})
     await response.prepare(request)
-    if are_pods:
-        await _beat(canned, response)
-    await asyncio.Event().wait()
+    with suppress(ConnectionError):
+        await (_beat(canned, response) if are_pods else asyncio.Event().wait())
     return response
 
 

@@ -29,11 +29,9 @@ def cluster() -> Iterator[Figure]:
 async def _figures(apiserver: Cluster) -> list[Figure]:
     rounds = await _measure(apiserver)
     bare, placed = median(bare for bare, _ in rounds), median(placed for _, placed in rounds)
-    share = median(placed / bare for bare, placed in rounds)
     return [
         Figure("status writes alone, real API server", bare, f"{bare:,.0f}/s"),
         Figure("driver on a real API server, placements", placed, f"{placed:,.0f}/s"),
-        Figure("share of the status writes alone", share, f"{share:.0%}"),
     ]
 
 

@@ -36,8 +36,8 @@ from testkit.cluster.rate import RUNS, TENANTS, create_pods, create_runs, placin
 CALLERS: Final = 32
 ROUNDS: Final = 3
 TICK: Final = 0.001
-Round = tuple[float, float, float, float, float]
-"""The driver's rate and loop lag in seconds without clients, the same with clients, and the clients' call rate."""
+Round = tuple[float, float, float, float]
+"""The driver's rate and loop lag in seconds without clients, and the same with clients."""
 
 
 def crowding() -> Iterator[Figure]:
@@ -48,12 +48,9 @@ def crowding() -> Iterator[Figure]:
         return
     with tempfile.TemporaryDirectory() as folder, running(binaries, Path(folder), CRDS) as apiserver:
         rounds = uvloop.run(_measure(apiserver))
-    alone, usual, beside, lag, asked = (median(each) for each in zip(*rounds, strict=True))
-    share = median(each[2] / each[0] for each in rounds)
+    alone, usual, beside, lag = (median(each) for each in zip(*rounds, strict=True))
     yield Figure("driver behind a server that nobody calls, placements", alone, f"{alone:,.0f}/s")
     yield Figure("driver beside 32 callers of Score, placements", beside, f"{beside:,.0f}/s")
-    yield Figure("driver beside 32 callers of Score, share of its rate", share, f"{share:.0%}")
-    yield Figure("32 callers of Score beside the driver", asked, f"{asked:,.0f}/s")
     yield Figure("loop lag of the driver alone, p99", 1 / usual, f"{usual * 1e3:.0f} ms")
     yield Figure("loop lag beside 32 callers of Score, p99", 1 / lag, f"{lag * 1e3:.0f} ms")
 
@@ -62,13 +59,13 @@ async def _measure(apiserver: Cluster) -> list[Round]:
     rounds = []
     async with admin(apiserver) as api:
         for _ in range(ROUNDS):
-            alone, lag, _ = await _placements(apiserver, api, callers=0)
+            alone, lag = await _placements(apiserver, api, callers=0)
             rounds.append((alone, lag, *await _placements(apiserver, api, callers=CALLERS)))
     return rounds
 
 
-async def _placements(apiserver: Cluster, api: Api, *, callers: int) -> tuple[float, float, float]:
-    """Return placements per second, the p99 of event loop lag, and Score responses per second."""
+async def _placements(apiserver: Cluster, api: Api, *, callers: int) -> tuple[float, float]:
+    """Return placements per second, and the p99 of event loop lag."""
     namespaces = [await api.new_namespace() for _ in range(TENANTS)]
     async with beating(api, await create_pods(api, namespaces)):
         await create_runs(api, namespaces, RUNS)
@@ -79,13 +76,11 @@ async def _placements(apiserver: Cluster, api: Api, *, callers: int) -> tuple[fl
         ):
             late: list[float] = []
             watching = asyncio.create_task(_watch(late))
-            started, before = time.perf_counter(), _answered(berth)
             rate = await placing_rate(berth)
-            asked = (_answered(berth) - before) / (time.perf_counter() - started)
             watching.cancel()
     for namespace in namespaces:
         await api.clear(namespace)
-    return rate, sorted(late)[int(len(late) * 0.99)], asked
+    return rate, sorted(late)[int(len(late) * 0.99)]
 
 
 @asynccontextmanager
@@ -101,16 +96,6 @@ async def _listening(berth: Berth) -> AsyncIterator[str]:
     await server.set_synced(synced=True)
     yield str(server.addresses[0])
     await server.stop(0)
-
-
-def _answered(berth: Berth) -> float:
-    return (
-        berth.parts.registry.get_sample_value(
-            "grpc_server_handled_total",
-            {"grpc_service": "berth.v1.PlacementService", "grpc_method": "Score", "grpc_code": "OK"},
-        )
-        or 0.0
-    )
 
 
 async def _watch(late: list[float]) -> None:

@@ -6,8 +6,8 @@ import time
 from collections import deque
 from collections.abc import Iterator
 
-from benchmarks.driving import Silent, service_of
 from benchmarks.measure import Figure
+from benchmarks.services import Silent, service_of
 from benchmarks.worlds import SCHEME, pods, runs
 from berth_server.api.ports import ObjectRef
 from berth_server.driver.loop import Driver

@@ -11,8 +11,8 @@ from typing import Final
 
 import uvloop
 
-from benchmarks.driving import Silent, service_of
 from benchmarks.measure import Figure, timed
+from benchmarks.services import Silent, service_of
 from benchmarks.worlds import Json
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds

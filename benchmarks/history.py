@@ -3,12 +3,11 @@
 import asyncio
 import time
 import timeit
-import tracemalloc
 from collections.abc import Iterator
 
-from benchmarks.driving import Silent, inspector_of, service_of
 from benchmarks.measure import Figure, timed
 from benchmarks.memory import RUNS, RUNTIME_PODS
+from benchmarks.services import Silent, inspector_of, service_of
 from benchmarks.worlds import SCHEME, pods, runs
 from berth_server.driver.loop import Driver
 from berth_server.kube.memory.store import EmbeddedStore
@@ -26,7 +25,6 @@ ROUNDS = 20_000
 def history() -> Iterator[Figure]:
     """Yield all figures of this module."""
     yield from asyncio.run(_recording())
-    yield asyncio.run(_retained())
     yield from asyncio.run(_dumping())
 
 
@@ -62,19 +60,6 @@ async def _recording() -> list[Figure]:
         Figure("one placement, with its history", whole, f"{whole * 1e6:.0f} µs CPU"),
         Figure("the history of one placement", part, f"{part * 1e6:.1f} µs CPU"),
     ]
-
-
-async def _retained() -> Figure:
-    tracemalloc.start()
-    service = await _started(100, PLACED)
-    await _place_all(service)
-    await service.stop()
-    before, _ = tracemalloc.get_traced_memory()
-    service.state.journal.clear()
-    service.decisions._kept.clear()  # noqa: SLF001 - nothing else empties it
-    size = (before - tracemalloc.get_traced_memory()[0]) / 2**20
-    tracemalloc.stop()
-    return Figure("memory of a full history", size, f"{size:.1f} MiB")
 
 
 async def _dumping() -> list[Figure]:

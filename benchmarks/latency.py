@@ -1,7 +1,7 @@
 """Latency of single Runs on an idle cluster, from the create call until a watch shows the assignment.
 
-Berth and a bare watch-and-patch loop run as separate processes and alternate on one real API server. Machine speed
-drifts, so Berth's overhead is the median of the per-round differences.
+Berth and a bare watch-and-patch loop run as separate processes and alternate on one real API server, because
+machine speed drifts.
 """
 
 import asyncio
@@ -10,7 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from statistics import median, quantiles
+from statistics import median
 from typing import Final
 
 from benchmarks.bare_scheduler import run_events
@@ -35,17 +35,12 @@ def latency() -> Iterator[Figure]:
 
 
 async def _measure(cluster: Cluster) -> list[Figure]:
-    bare, ours = [], []
+    bare, ours = list[float](), list[float]()
     async with admin(cluster) as api:
         for _ in range(ROUNDS):
-            bare.append(await _round(api, lambda namespace: _bare_loop(cluster, namespace)))
-            ours.append(await _round(api, lambda _: berth_server(cluster)))
-    added = median(median(berth) - median(loop) for berth, loop in zip(ours, bare, strict=True))
-    return [
-        *_percentiles("bare loop", bare),
-        *_percentiles("Berth", ours),
-        _figure("one Run until assigned, added by Berth, p50", added),
-    ]
+            bare += await _round(api, lambda namespace: _bare_loop(cluster, namespace))
+            ours += await _round(api, lambda _: berth_server(cluster))
+    return [_figure("bare loop", bare), _figure("Berth", ours)]
 
 
 async def _round(api: Api, scheduler: Scheduler) -> list[float]:
@@ -75,11 +70,6 @@ def _bare_loop(cluster: Cluster, namespace: str) -> Iterator[None]:
             loop.kill()
 
 
-def _percentiles(scheduler: str, rounds: list[list[float]]) -> Iterator[Figure]:
-    cuts = quantiles([seconds for each in rounds for seconds in each], n=100)
-    for percent in (50, 99):
-        yield _figure(f"one Run until assigned, {scheduler}, p{percent}", cuts[percent - 1])
-
-
-def _figure(name: str, seconds: float) -> Figure:
-    return Figure(name, seconds, f"{seconds * 1e3:.1f} ms")
+def _figure(scheduler: str, samples: list[float]) -> Figure:
+    seconds = median(samples)
+    return Figure(f"one Run until assigned, {scheduler}, p50", seconds, f"{seconds * 1e3:.1f} ms")

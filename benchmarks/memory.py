@@ -23,8 +23,8 @@ import structlog
 import uvloop
 
 from benchmarks import node_worlds, worlds
-from benchmarks.driving import service_of
 from benchmarks.measure import Figure, timed
+from benchmarks.services import service_of
 from benchmarks.worlds import Json, runs
 from berth_server.api.ports import Listing, WatchEvent
 from berth_server.framework.kinds import Kinds
@@ -50,10 +50,10 @@ def _figures(world: str, what: str) -> Iterator[Figure]:
     command = [sys.executable, "-m", "benchmarks.memory", world]
     result = subprocess.run(command, check=True, capture_output=True, text=True)  # noqa: S603 -- our own module
     measured = json.loads(result.stdout)
-    size, seconds, again = measured["mib"], measured["seconds"], measured["again"]
+    size, seconds, listed = measured["mib"], measured["seconds"], measured["listed"]
+    yield Figure(f"JSON of {what}", listed, f"{listed:,.0f} MiB")
     yield Figure(f"memory, {what}", size, f"{size:,.0f} MiB")
     yield Figure(f"first read of {what}", seconds, f"{seconds:.1f} s")
-    yield Figure(f"the same again, {what}", again, f"{again:.1f} s")
     pause = measured["pause"]
     yield Figure(f"longest step of both, {what}", pause, f"{pause * 1e3:.0f} ms")
     for name, key in (("longest collection while all is replaced", "collection"), ("whole heap collected", "whole")):
@@ -101,11 +101,12 @@ async def _read(world: _World, pages: Mapping[str, IO[bytes]]) -> dict[str, floa
     ingest = service_of(_Paged(world.scheme, pages), world.kinds).ingest
     with reading_much():
         seconds, first = await timed(ingest.start())
+    listed = sum(file.tell() for file in pages.values()) / 2**20
     mib = _most_resident() / 1024
-    again, second = await timed(ingest.relist(world.again))
+    _, second = await timed(ingest.relist(world.again))
     collections = await _collections(ingest, world.again)
     await ingest.stop()
-    return {"mib": mib, "seconds": seconds, "again": again, "pause": max(first, second), **collections}
+    return {"mib": mib, "seconds": seconds, "listed": listed, "pause": max(first, second), **collections}
 
 
 async def _collections(ingest: Ingest, kind: str) -> dict[str, float]:

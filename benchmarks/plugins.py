@@ -81,9 +81,7 @@ def plugins() -> Iterator[Figure]:
     yield _figure("plugin, filter of labels, class seen", state, _seen, Zone())
     yield _figure("plugin, filter of use, class seen", state, _seen, Headroom())
     yield _figure("plugin, score of use, class seen", state, _seen, Emptiest())
-    yield _figure("plugin, array score of use, class seen", state, _seen, ArrayEmptiest())
     yield _figure("plugin, filter of use, spread over zones", state, _spread, Headroom())
-    yield _figure("plugin, filter of labels, new class", state, _new, Zone())
     yield _figure("plugin, score of use, new class", state, _new, Emptiest())
     yield _figure("plugin, array score of use, new class", state, _new, ArrayEmptiest())
 

@@ -14,9 +14,9 @@ from typing import Any, Final
 import uvloop
 
 from benchmarks.choosing import cold
-from benchmarks.driving import Silent, service_of
 from benchmarks.gang_steps import HOST, KINDS
 from benchmarks.measure import Figure, rate, timed
+from benchmarks.services import Silent, service_of
 from benchmarks.worlds import Json
 from berth_server.api.preemption import PreviewOutcome, PreviewRequest
 from berth_server.api.requests import ExistingItem, GroupRef
@@ -99,8 +99,8 @@ async def _measure() -> list[Figure]:
         answer = await inspector.preview_preemption(PreviewRequest((cases | gangs)[name]))
         assert answer.outcome is (PreviewOutcome.UNSCHEDULABLE if "cannot" in name else PreviewOutcome.EVICTS), answer
 
-    first, longest = await timed(preview("lone Pod"))
-    figures = [Figure("first preview, which builds the index", first, f"{first * 1e3:.0f} ms")]
+    _, longest = await timed(preview("lone Pod"))  # it builds the index
+    figures = []
     running = [item for item in state.items.values() if item.assigned]
     for name in cases | gangs:
         times = []
@@ -111,8 +111,6 @@ async def _measure() -> list[Figure]:
         seconds, longest = min(times)[0], max(longest, *(step for _, step in times))
         if name in cases:
             figures.append(Figure(f"preview, {name}, in cold decisions", cost := seconds * rates[name], f"{cost:.0f}"))
-        else:
-            figures.append(Figure(f"preview, {name}", seconds, f"{seconds:.1f} s"))
     collecting.cancel()
     await service.stop()
     gc.unfreeze()

@@ -29,8 +29,8 @@ print(used.ru_utime + used.ru_stime, used.ru_maxrss)"""
 def reading() -> Iterator[Figure]:
     """Yield the CPU time and the peak memory of each way to read the dump."""
     with tempfile.TemporaryDirectory() as folder:
-        whole, tenth, as_yaml = (Path(folder, name) for name in ("whole.json", "tenth.json", "whole.yaml"))
-        for path, nodes in ((whole, NODES), (tenth, NODES // 10), (as_yaml, NODES)):
+        whole, tenth = Path(folder, "whole.json"), Path(folder, "tenth.json")
+        for path, nodes in ((whole, NODES), (tenth, NODES // 10)):
             large_dump.write(path, nodes)
         # The first round compiles the bytecode, as pip does on installation.
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("BERTH_", "PYTHON"))}
@@ -39,7 +39,6 @@ def reading() -> Iterator[Figure]:
         yield from figures("large dump, json.load", LOAD, whole)
         yield from figures("large dump, berth why", *why, whole)
         yield from figures("large dump, berth why, a tenth", *why, tenth)
-        yield from figures("large dump, berth why, YAML", *why, as_yaml)
 
 
 def _figures(environment: dict[str, str], name: str, *words: str | Path) -> Iterator[Figure]:

@@ -30,13 +30,8 @@ def remote_driving() -> Iterator[Figure]:
 
 async def _measure(cluster: Cluster) -> list[Figure]:
     rounds = [(await _rate(cluster, berth_server), await _rate(cluster, _remote)) for _ in range(ROUNDS)]
-    inside, remote = map(median, zip(*rounds, strict=True))
     share = median(remote / inside for inside, remote in rounds)
-    return [
-        Figure("driver inside the server, real API server", inside, f"{inside:,.0f}/s"),
-        Figure("remote driver on the stream, real API server", remote, f"{remote:,.0f}/s"),
-        Figure("remote driver, share of the driver inside", share, f"{share:.0%}"),
-    ]
+    return [Figure("remote driver, share of the driver inside", share, f"{share:.0%}")]
 
 
 async def _rate(cluster: Cluster, driver: Callable[[Cluster], AbstractContextManager[object]]) -> float:

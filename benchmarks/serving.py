@@ -1,6 +1,7 @@
 """Latency and throughput of gRPC calls to a real server process on loopback.
 
-Client and server share the machine's cores, so the throughput with many callers reflects the CPU use of both.
+Client and server share the machine's cores, so the throughput with many callers reflects the CPU use of both. The floor
+is an empty call to a server without Berth's code, which `python -m benchmarks.serving` starts.
 """
 
 import asyncio
@@ -12,20 +13,27 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from itertools import count
 from pathlib import Path
+from statistics import median
 
 import grpc
 import grpc.aio
+import uvloop
 from google.protobuf.duration_pb2 import Duration
+from typing_extensions import override
 
 from benchmarks.measure import Figure
 from benchmarks.worlds import write_manifests
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2 as resources
-from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
+from berth.v1.placement_service_pb2_grpc import (
+    PlacementServiceServicer,
+    PlacementServiceStub,
+    add_PlacementServiceServicer_to_server,
+)
 
-PODS, RUNS = 200, 12_000
-CALLERS = 32
-SECONDS = 3.0
+PODS, RUNS = 200, 8_000
+TURNS, CALLS_A_TURN = 40, 25
+CALLERS, PLANS = 32, 4_000
 BATCH = 64
 HOLD = Duration(seconds=120)
 Call = Callable[[], Awaitable[object]]
@@ -40,32 +48,33 @@ async def _measure() -> list[Figure]:
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / "cluster.json"
         write_manifests(path, PODS, RUNS)
-        async with server(path) as target, grpc.aio.insecure_channel(target) as channel:
-            stub = PlacementServiceStub(channel)
-            score = _score(stub)
-            dry = _plan(stub, dry_run=True)
-            alone = await _latency(score)
-            figures = [
-                Figure("Score, unary, 1 caller, p50", 1 / alone, f"{alone * 1e3:.2f} ms"),
-                await _rate("Score, unary, 32 callers", score),
+        async with (
+            server(path) as target,
+            _process("benchmarks.serving") as bare_target,
+            grpc.aio.insecure_channel(target) as channel,
+            grpc.aio.insecure_channel(bare_target) as bare_channel,
+        ):
+            stub, bare = PlacementServiceStub(channel), PlacementServiceStub(bare_channel)
+            request = pb.ScoreRequest(item=run(0))
+            empty, score = await _latencies(lambda: bare.Score(pb.ScoreRequest()), lambda: stub.Score(request))
+            return [
+                Figure("empty gRPC call, p50", empty, f"{empty * 1e3:.2f} ms"),
+                Figure("Score, p50", score, f"{score * 1e3:.2f} ms"),
+                await _plans(stub),
+                await _batches(stub),
             ]
-            alone = await _latency(dry)
-            figures.append(Figure("Plan dry run, unary, 1 caller, p50", 1 / alone, f"{alone * 1e3:.2f} ms"))
-            figures.append(await _rate("Plan dry run, unary, 32 callers", dry))
-            plan = _plan(stub, dry_run=False)
-            alone = await _latency(plan, calls=300)
-            figures.append(Figure("Plan with reserve, unary, 1 caller, p50", 1 / alone, f"{alone * 1e3:.2f} ms"))
-            figures.append(await _rate("Plan with reserve, unary, 32 callers", plan, calls=4_000))
-            figures.append(await _batches(stub))
-            return figures
+
+
+def server(cluster: Path) -> contextlib.AbstractAsyncContextManager[str]:
+    """Serve a cluster from a file, with the driver off, and yield its address."""
+    flags = ("--driver", "off", "--listen", "127.0.0.1:0", "--metrics-listen", "off", "--log-format", "json")
+    return _process("berth_server", "serve", "--cluster", str(cluster), *flags)
 
 
 @contextlib.asynccontextmanager
-async def server(cluster: Path) -> AsyncIterator[str]:
-    """Serve a cluster from a file, with the driver off, and yield its address."""
-    command = [sys.executable, "-m", "berth_server", "serve", "--cluster", str(cluster), "--driver", "off"]
-    command += ["--listen", "127.0.0.1:0", "--metrics-listen", "off", "--log-format", "json"]
-    process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
+async def _process(*words: str) -> AsyncIterator[str]:
+    """Run a module, and yield the address in its first line."""
+    process = await asyncio.create_subprocess_exec(sys.executable, "-m", *words, stdout=asyncio.subprocess.PIPE)
     assert process.stdout is not None
     line = (await process.stdout.readline()).decode()
     found = re.search(r"127\.0\.0\.1:[0-9]+", line)
@@ -91,45 +100,33 @@ def run(number: int) -> resources.Item:
     return resources.Item(run=key)
 
 
-def _score(stub: PlacementServiceStub) -> Call:
-    request = pb.ScoreRequest(item=run(0))
-    return lambda: stub.Score(request)
-
-
 _numbers = count()
 
 
-def _plan(stub: PlacementServiceStub, *, dry_run: bool) -> Call:
-    def call() -> Awaitable[object]:
-        number = 0 if dry_run else next(_numbers)
-        return stub.Plan(pb.PlanRequest(item=run(number), dry_run=dry_run, hold=HOLD))
-
-    return call
-
-
-async def _latency(call: Call, calls: int = 500) -> float:
-    """Return the median latency of sequential calls, in seconds."""
-    took = []
-    for _ in range(calls):
-        start = time.perf_counter()
-        await call()
-        took.append(time.perf_counter() - start)
-    return sorted(took)[len(took) // 2]
+async def _latencies(*calls: Call) -> list[float]:
+    """Return the median seconds of each call, with one caller. The calls take turns, because machine speed drifts."""
+    samples: list[list[float]] = [[] for _ in calls]
+    for _ in range(TURNS):
+        for call, seconds in zip(calls, samples, strict=True):
+            for _ in range(CALLS_A_TURN):
+                start = time.perf_counter()
+                await call()
+                seconds.append(time.perf_counter() - start)
+    return [median(seconds) for seconds in samples]
 
 
-async def _rate(name: str, call: Call, calls: int = 10**9) -> Figure:
-    """Return the total calls per second of many callers, each with one call in flight."""
-    done, start = 0, time.perf_counter()
+async def _plans(stub: PlacementServiceStub) -> Figure:
+    """Return the total reserving plans per second of many callers, each with one call in flight."""
+    requests = iter([pb.PlanRequest(item=run(next(_numbers)), hold=HOLD) for _ in range(PLANS)])
 
     async def caller() -> None:
-        nonlocal done
-        while done < calls and time.perf_counter() - start < SECONDS:
-            done += 1
-            await call()
+        for request in requests:
+            await stub.Plan(request)
 
+    start = time.perf_counter()
     await asyncio.gather(*(caller() for _ in range(CALLERS)))
-    value = done / (time.perf_counter() - start)
-    return Figure(name, value, f"{value:,.0f}/s")
+    value = PLANS / (time.perf_counter() - start)
+    return Figure(f"Plan with reserve, unary, {CALLERS} callers", value, f"{value:,.0f}/s")
 
 
 async def _batches(stub: PlacementServiceStub, batches: int = 60) -> Figure:
@@ -143,3 +140,22 @@ async def _batches(stub: PlacementServiceStub, batches: int = 60) -> Figure:
         assert all(each.response.HasField("reserved") for each in response.results)
     value = batches * BATCH / (time.perf_counter() - start)
     return Figure(f"PlanBatch of {BATCH}, plans", value, f"{value:,.0f}/s")
+
+
+class _Empty(PlacementServiceServicer):
+    @override
+    async def Score(self, request: pb.ScoreRequest, context: object) -> pb.ScoreResponse:
+        return pb.ScoreResponse()
+
+
+async def _serve_empty() -> None:
+    bare = grpc.aio.server()
+    add_PlacementServiceServicer_to_server(_Empty(), bare)
+    port = bare.add_insecure_port("127.0.0.1:0")
+    await bare.start()
+    print(f"127.0.0.1:{port}", flush=True)
+    await bare.wait_for_termination()
+
+
+if __name__ == "__main__":
+    uvloop.run(_serve_empty())

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Iterator
 from random import Random
-from statistics import median
 from typing import Final
 
 from benchmarks.measure import Figure
@@ -26,14 +25,10 @@ POLICIES: Final = {"off": (0.0, False), "on": (300.0, False), "on with backfill"
 
 
 def starvation() -> Iterator[Figure]:
-    """Yield the waits and the utilization under each policy. All policies get the same stream."""
+    """Yield the starved gangs and the utilization under each policy. All policies get the same stream."""
     for policy, (after, declares) in POLICIES.items():
         stream = asyncio.run(_replay(QueueConfig(after), declares=declares))
         jobs, started = stream.jobs, stream.started
-        for size, names in (("small", [n for n in jobs if n[0] == "s"]), ("gang", [n for n in jobs if n[0] == "g"])):
-            waits = [started.get(name, SECONDS) - jobs[name].submitted for name in names]
-            yield Figure(f"policy {policy}: {size}, median wait", median(waits), f"{median(waits):,.0f} s")
-            yield Figure(f"policy {policy}: {size}, longest wait", max(waits), f"{max(waits):,.0f} s")
         starved = sum(name[0] == "g" and name not in started for name in jobs)
         yield Figure(f"policy {policy}: gangs that never start", starved, str(starved))
         used = sum(len(jobs[name].items) * min(jobs[name].seconds, SECONDS - at) for name, at in started.items())

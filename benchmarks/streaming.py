@@ -1,8 +1,4 @@
-"""Plans on one stream of QueueService.Drive, against a real server process on loopback.
-
-One case sends prebuilt messages, to measure the server's capacity. The other uses the SDK with many callers, to
-measure what a program gets when it shares the machine's cores with the server.
-"""
+"""Plans on one stream of QueueService.Drive, in prebuilt messages, against a real server process on loopback."""
 
 import asyncio
 import tempfile
@@ -14,7 +10,6 @@ from typing import Any
 
 import grpc.aio
 
-import berth
 from benchmarks.measure import Figure
 from benchmarks.serving import BATCH, HOLD, PODS, run, server
 from benchmarks.worlds import write_manifests
@@ -24,9 +19,7 @@ from berth.v1.queue_service_pb2_grpc import QueueServiceStub
 
 ROUNDS = 3
 MESSAGES = 60
-CALLERS = 256
-SDK_PLANS = 3_000
-RUNS = ROUNDS * MESSAGES * BATCH + SDK_PLANS
+RUNS = ROUNDS * MESSAGES * BATCH
 
 
 def streaming() -> Iterator[Figure]:
@@ -42,12 +35,7 @@ async def _measure() -> list[Figure]:
             numbers = count()
             async with grpc.aio.insecure_channel(target) as channel:
                 ready = max([await _messages(channel, numbers) for _ in range(ROUNDS)])
-            async with berth.StreamClient(target) as client:
-                called = await _callers(client, numbers)
-    return [
-        Figure(f"plans on a stream, {BATCH} a message", ready, f"{ready:,.0f}/s"),
-        Figure(f"plans on a stream, StreamClient, {CALLERS} callers", called, f"{called:,.0f}/s"),
-    ]
+    return [Figure(f"plans on a stream, {BATCH} a message", ready, f"{ready:,.0f}/s")]
 
 
 async def _messages(channel: grpc.aio.Channel, numbers: Iterator[int]) -> float:
@@ -74,18 +62,3 @@ async def _messages(channel: grpc.aio.Channel, numbers: Iterator[int]) -> float:
 def _request(numbers: Sequence[int]) -> queue_pb.DriveRequest:
     calls = (queue_pb.DriveCall(id=number, plan=pb.PlanRequest(item=run(number), hold=HOLD)) for number in numbers)
     return queue_pb.DriveRequest(calls=calls)
-
-
-async def _callers(client: berth.StreamClient, numbers: Iterator[int]) -> float:
-    """Return the total plans per second of many callers, each with one call in flight."""
-    items = [run(next(numbers)) for _ in range(SDK_PLANS)]
-    left = iter(items)
-
-    async def caller() -> None:
-        for item in left:
-            answer = await client.plan(item, hold=HOLD.seconds)
-            assert answer.HasField("reserved")
-
-    start = time.perf_counter()
-    await asyncio.gather(*(caller() for _ in range(CALLERS)))
-    return SDK_PLANS / (time.perf_counter() - start)

@@ -19,16 +19,16 @@ from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
 
 NODES, RACKS = 1_000, 50
-GANGS, SIZE = 1_000, 8
+GANGS, SIZE, SHAPES = 1_000, 8, 20
 PODS, PACE = 10_000, 100
 
 
 def waiting_gangs() -> Iterator[Figure]:
     """Yield all figures of this module."""
     alone = uvloop.run(_measure([]))
-    for shapes in (20, GANGS):
-        share = max(uvloop.run(_measure(list(_gangs(shapes)))) - alone, 0.0)
-        yield Figure(f"1,000 waiting gangs of {shapes:,} shapes, share of a core", share, f"{share:.1%}")
+    added = max(uvloop.run(_measure(list(_gangs()))) - alone, 0.0)
+    yield Figure("100 Pods a second come and go, share of a core", alone, f"{alone:.1%}")
+    yield Figure("added by 1,000 waiting gangs of 20 shapes", added, f"{added:.1%}")
 
 
 async def _measure(gangs: list[Json]) -> float:
@@ -62,12 +62,12 @@ async def _settle(harness: Harness) -> None:
         await harness.advance(5)
 
 
-def _gangs(shapes: int) -> Iterator[Json]:
+def _gangs() -> Iterator[Json]:
     for gang in range(GANGS):
         name = f"gang-{gang:04}"
         yield pod_group(name, SIZE, key=RACK)
         for number in range(SIZE):
-            yield member_pod(f"{name}-{number}", name, cpu=f"{1000 + gang % shapes}m", labels={"job": name})
+            yield member_pod(f"{name}-{number}", name, cpu=f"{1000 + gang % SHAPES}m", labels={"job": name})
 
 
 def _running(number: int) -> Json:

@@ -9,8 +9,6 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
-import yaml
-
 JSON = dict[str, Any]
 PODS_PER_NODE: Final = 25
 PENDING: Final = "stuck"
@@ -29,17 +27,12 @@ def objects(nodes: int) -> Iterator[JSON]:
 
 
 def write(path: Path, nodes: int) -> None:
-    """Write the List as JSON or YAML, by the suffix of the path, in kubectl's layout."""
+    """Write the List as JSON, in kubectl's layout."""
     with path.open("w", encoding="utf-8") as file:
-        if path.suffix == ".json":
-            file.write('{\n    "apiVersion": "v1",\n    "items": [\n')
-            for number, each in enumerate(objects(nodes)):
-                file.write(",\n" * bool(number) + textwrap.indent(json.dumps(each, indent=4, sort_keys=True), " " * 8))
-            file.write('\n    ],\n    "kind": "List"\n}\n')
-        else:
-            file.write("apiVersion: v1\nitems:\n")
-            file.writelines(yaml.dump([each], Dumper=yaml.CSafeDumper) for each in objects(nodes))
-            file.write("kind: List\n")
+        file.write('{\n    "apiVersion": "v1",\n    "items": [\n')
+        for number, each in enumerate(objects(nodes)):
+            file.write(",\n" * bool(number) + textwrap.indent(json.dumps(each, indent=4, sort_keys=True), " " * 8))
+        file.write('\n    ],\n    "kind": "List"\n}\n')
 
 
 def _metadata(rng: Random, name: str, labels: JSON) -> JSON:
