@@ -91,8 +91,7 @@ class FilterResult:
     verdict: Verdict = FITS
 
 
-@dataclass(frozen=True, slots=True)
-class PluginScore:
+class PluginScore(Struct, frozen=True):
     """One plugin's score. `raw` is in the plugin's own unit, and `normalized` is from 0 to 100."""
 
     plugin: str
@@ -106,8 +105,7 @@ class PluginScore:
         return self.normalized * self.weight
 
 
-@dataclass(frozen=True, slots=True)
-class ScoredCandidate:
+class ScoredCandidate(Struct, frozen=True):
     """A candidate with its scores, or with its rejection if it is not feasible."""
 
     candidate: CandidateRef

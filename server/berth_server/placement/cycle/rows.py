@@ -4,6 +4,8 @@ A row is the index of a candidate in those arrays. A code is the number of a rej
 candidate is feasible.
 """
 
+import numpy as np
+
 from berth_server.api import results
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle, Ranked
@@ -23,7 +25,7 @@ def rejection_at(cycle: Cycle, row: int, code: int) -> results.Rejection:
 
 def best_rows(cycle: Cycle, ranked: Ranked, limit: int) -> list[results.ScoredCandidate]:
     """Return the best `limit` rows with all their scores."""
-    return [_scored(cycle, ranked, int(position)) for position in ranked.order()[:limit]]
+    return [_scored(cycle, ranked, position) for position in ranked.order()[:limit].tolist()]
 
 
 def filter_row(cycle: Cycle, codes: Codes, row: int, *, all_plugins: bool) -> results.FilterRow:
@@ -36,9 +38,10 @@ def filter_row(cycle: Cycle, codes: Codes, row: int, *, all_plugins: bool) -> re
 def named_rows(cycle: Cycle, codes: Codes, ranked: Ranked, names: list[str]) -> list[results.ScoredCandidate]:
     """Return the named rows: feasible ones best first, then the others in name order with their rejections."""
     wanted = {cycle.view.columns.row_of_name[name] for name in names}
-    feasible = [
-        _scored(cycle, ranked, int(position)) for position in ranked.order() if int(ranked.rows[position]) in wanted
-    ]
+    order = ranked.order()
+    is_wanted = np.zeros(len(codes), np.bool_)
+    is_wanted[list(wanted)] = True
+    feasible = [_scored(cycle, ranked, position) for position in order[is_wanted[ranked.rows[order]]].tolist()]
     rejected = [
         results.ScoredCandidate(candidate_at(cycle, row), rejection=rejection_at(cycle, row, int(codes[row])))
         for row in sorted(wanted)
@@ -48,11 +51,11 @@ def named_rows(cycle: Cycle, codes: Codes, ranked: Ranked, names: list[str]) -> 
 
 
 def _scored(cycle: Cycle, ranked: Ranked, position: int) -> results.ScoredCandidate:
-    row = int(ranked.rows[position])
+    row = ranked.rows.item(position)
     scores = [
-        results.PluginScore(plugin.NAME, raw, int(normalized[position]), weight)
+        results.PluginScore(plugin.NAME, raw, normalized.item(position), weight)
         for (plugin, weight), raw, normalized in zip(
             cycle.profile.scores, cycle.raw(row), ranked.normalized, strict=True
         )
     ]
-    return results.ScoredCandidate(candidate_at(cycle, row), int(ranked.total[position]), scores)
+    return results.ScoredCandidate(candidate_at(cycle, row), ranked.total.item(position), scores)

@@ -61,8 +61,8 @@ class LeastLoaded(Comparable, RowArgmaxScore):
     @override
     def raw(self, prepared: LoadOrder, view: View, row: int) -> int:
         """Return the largest utilization in millionths, rounded down and capped at 2^63-1."""
-        largest, _ = prepared.exact(row)
-        return min(int(largest * _MICRO), _MAX_RAW)
+        millionths = [units * _MICRO // capacity for units, capacity in prepared.utilizations(row)]
+        return min(max(millionths, default=0), _MAX_RAW)
 
     @override
     def measure(

@@ -153,7 +153,10 @@ class LoadOrder:
         """Return dense ranks, 0 for the smallest load; rows share a rank exactly when their loads are equal."""
         largest, total = self.measure(rows)
         # Sorting twice by one key is several times faster than numpy's lexsort by two.
-        order = np.argsort(_dense(largest) * len(rows) + _dense(total))
+        keys = _dense(largest) * len(rows) + _dense(total)
+        if self.integers((largest, total)) is not None:
+            return _dense(keys)
+        order = keys.argsort()
         largest, total = largest[order], total[order]
         if self._scale is not None:
             steps = (np.diff(largest) != 0) | (np.diff(total) != 0)
@@ -168,15 +171,17 @@ class LoadOrder:
         ranks[order] = np.concatenate(([0], np.cumsum(steps))) if len(rows) else order
         return ranks
 
+    def utilizations(self, row: int) -> list[tuple[int, int]]:
+        """Return the units and the capacity of each resource for which the row has capacity."""
+        return [
+            (self._used.item(index, row) + asked, capacity)
+            for index, asked in enumerate(self._asked)
+            if (capacity := self._columns.capacity.item(index, row)) > 0
+        ]
+
     def exact(self, row: int) -> Load:
         """Return the load of one row as Fractions."""
-        ratios = [
-            Fraction(int(used) + int(asked), int(capacity))
-            for used, asked, capacity in zip(
-                self._used[:, row], self._asked, self._columns.capacity[:, row], strict=True
-            )
-            if capacity > 0
-        ]
+        ratios = [Fraction(units, capacity) for units, capacity in self.utilizations(row)]
         return max(ratios, default=Fraction(0)), sum(ratios, Fraction(0))
 
     def _settle_first(self, near: Rows) -> int:
@@ -215,9 +220,10 @@ class LoadOrder:
 
 def _dense(values: NDArray[Any]) -> Int64s:
     """Return the rank of each value, with 0 for the smallest. Equal values have equal ranks."""
-    order = np.argsort(values)
-    ranks = np.empty(len(values), np.int64)
-    ranks[order] = np.concatenate(([0], np.cumsum(np.diff(values[order]) != 0)))[: len(values)]
+    order = values.argsort()
+    ascending = values[order]
+    ranks = np.zeros(len(values), np.int64)
+    ranks[order[1:]] = (ascending[1:] != ascending[:-1]).cumsum()
     return ranks
 
 
