@@ -6,13 +6,15 @@ still decodes, and the adapter for Pods or Runs reports the error later.
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Generic, Literal, TypeVar
 
 import msgspec
 
 from berth.manifests.metadata import no_texts
-from berth_server.objects.nesting import containers, is_too_deep, without
+from berth_server.objects.nesting import MAX_DEPTH, containers, is_too_deep, without
 from berth_server.objects.resources import Identity, Resource, is_version
+
+ResourceT = TypeVar("ResourceT", bound=Resource)
 
 
 class _Identified(msgspec.Struct):
@@ -39,6 +41,13 @@ class Undecodable:
     metadata: Identity | None = None
 
 
+class Change(msgspec.Struct, Generic[ResourceT]):
+    """A watch event that has an object."""
+
+    type: Literal["ADDED", "MODIFIED", "DELETED"]
+    object: ResourceT
+
+
 class DecodeError(ValueError):
     """The bytes are not a valid object of this kind. The message names the object, the error and the field."""
 
@@ -48,12 +57,13 @@ class DecodeError(ValueError):
 
 
 class Decoder:
-    """Decodes the given resource types. It is stateless, so one instance can serve a whole process."""
+    """Decodes the given resource types. One instance can serve a whole process."""
 
-    __slots__ = ("_decoders",)
+    __slots__ = ("_changes", "_decoders")
 
     def __init__(self, structs: Iterable[type[Resource]]) -> None:
         self._decoders = {struct.kind: msgspec.json.Decoder(struct) for struct in structs}
+        self._changes: dict[str, msgspec.json.Decoder[Change[Resource]]] = {}  # built when a kind is first watched
 
     def __contains__(self, kind: str) -> bool:
         return kind in self._decoders
@@ -76,6 +86,20 @@ class Decoder:
         if text and not is_version(text):
             raise DecodeError(_undecodable(kind, data, f"metadata.resourceVersion {text!r} is not a number"))
         return resource
+
+    def decode_change(self, kind: str, line: bytes) -> Change[Resource] | None:
+        """Decode a watch event and its object in one pass. Return None for other lines, or if `decode` would fail."""
+        if is_too_deep(line, MAX_DEPTH + 1):
+            return None
+        if kind not in self._changes:
+            struct: Any = self._decoders[kind].type
+            self._changes[kind] = msgspec.json.Decoder(Change[struct])
+        try:
+            change = self._changes[kind].decode(line)
+            change.object.detach()
+        except msgspec.DecodeError:
+            return None
+        return change if is_version(change.object.metadata.resource_version) else None
 
     def decode_all(
         self, kind: str, every: Iterable[bytes | msgspec.Raw | Resource]

@@ -7,8 +7,9 @@ pass in the time.
 """
 
 import math
-from dataclasses import dataclass
 from enum import IntEnum
+
+from msgspec import Struct
 
 from berth_server.objects.clock import SECOND
 
@@ -26,8 +27,7 @@ class Pulse(IntEnum):
     SKEWED = 2
 
 
-@dataclass(frozen=True, slots=True)
-class Heartbeat:
+class Heartbeat(Struct, frozen=True):
     """The last observed heartbeat of one candidate."""
 
     stamp: int | None

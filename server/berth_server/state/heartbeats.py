@@ -5,10 +5,10 @@ needs a timer. A cluster loaded from files has a frozen clock: every timestamp i
 nothing expires. Only `ClusterState` changes this data.
 """
 
-import heapq
 import math
 
 from berth_server.objects.clock import SECOND, ScheduleWakeup, ignored
+from berth_server.objects.heap import LazyHeap
 from berth_server.state.freshness import Heartbeat, Pulse, first_sight, judge, observe
 
 _CLOCK_STEP_SECONDS = 0.5
@@ -29,7 +29,8 @@ class Heartbeats:
         self._standing_at = standing_at
         self._heartbeats: dict[str, Heartbeat] = {}
         self._pulses: dict[str, Pulse] = {}
-        self._due: list[tuple[float, str]] = []
+        self._due: LazyHeap[str, float] = LazyHeap()
+        """A heartbeat replaces its candidate's timer, so the timers of live candidates never fire."""
         self._offset: float | None = None
 
     def observe(self, uid: str, stamp: int | None, *, monotonic: float, wall: int) -> Pulse:
@@ -53,6 +54,7 @@ class Heartbeats:
         """Forget a removed candidate. If it reappears, its next heartbeat counts as the first."""
         self._heartbeats.pop(uid, None)
         self._pulses.pop(uid, None)
+        self._due.discard(uid)
 
     def pulse(self, uid: str) -> Pulse:
         """Return the pulse as of the last `observe` or `advance`."""
@@ -67,19 +69,20 @@ class Heartbeats:
         if self._offset is not None and abs(offset - self._offset) > _CLOCK_STEP_SECONDS:
             self._offset = offset
             due = list(self._heartbeats)
-        while self._due and self._due[0][0] <= monotonic:
-            due.append(heapq.heappop(self._due)[1])
+        while (head := self._due.head()) is not None and head[0] <= monotonic:
+            self._due.pop()
+            due.append(head[1])
         changed = []
         for uid in due:
-            if uid in self._heartbeats:
-                before = self._pulses[uid]
-                if self._judge(uid, monotonic, wall) is not before:
-                    changed.append(uid)
+            before = self._pulses[uid]
+            if self._judge(uid, monotonic, wall) is not before:
+                changed.append(uid)
         return changed
 
     def next_change(self) -> float:
         """Return the next monotonic time at which `advance` may find a change, or infinity if there is none."""
-        return self._due[0][0] if self._due else math.inf
+        head = self._due.head()
+        return math.inf if head is None else head[0]
 
     def _judge(self, uid: str, monotonic: float, wall: int) -> Pulse:
         if self._standing_at is not None:
@@ -89,17 +92,8 @@ class Heartbeats:
         if self._standing_at is None and until < math.inf:
             # Check again at `until`. The bound is inclusive, so if that is now, check just afterwards.
             due = until if until > monotonic else math.nextafter(monotonic, math.inf)
-            heapq.heappush(self._due, (due, uid))
+            self._due.push(uid, due)
             self._schedule_wakeup(due)
-            if len(self._due) > 64 + 4 * len(self._heartbeats):
-                self._rebuild_due(monotonic, wall)
+        else:
+            self._due.discard(uid)
         return pulse
-
-    def _rebuild_due(self, monotonic: float, wall: int) -> None:
-        """Rebuild the timer heap without its stale entries. Each new heartbeat leaves one behind."""
-        fresh = (
-            (judge(heartbeat, monotonic=monotonic, wall=wall)[1], uid) for uid, heartbeat in self._heartbeats.items()
-        )
-        just_after = math.nextafter(monotonic, math.inf)
-        self._due = [(max(until, just_after), uid) for until, uid in fresh if until < math.inf]
-        heapq.heapify(self._due)

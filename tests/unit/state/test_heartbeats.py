@@ -83,6 +83,19 @@ def test_a_heartbeat_every_5_s_changes_nothing() -> None:
         assert monitor.advance(5.0) == []
 
 
+def test_a_heartbeat_replaces_its_timer() -> None:
+    """The timer of an earlier heartbeat, or of a removed candidate, wakes nothing."""
+    monitor = Monitor()
+    monitor.beat("live")
+    monitor.beat("removed")
+    monitor.heartbeats.forget("removed")
+    monitor.clock.advance(5)
+    monitor.beat("live")
+    assert monitor.heartbeats.next_change() == MONOTONIC + 20
+    monitor.beat("live", None)
+    assert monitor.heartbeats.next_change() == math.inf
+
+
 def test_timers_stay_bounded() -> None:
     """Timers of superseded heartbeats do not accumulate, however often heartbeats arrive."""
     monitor = Monitor()
@@ -91,7 +104,7 @@ def test_timers_stay_bounded() -> None:
         monitor.clock.advance(0.001)
         for uid in uids:
             monitor.beat(uid)
-    assert len(monitor.heartbeats._due) <= 64 + 4 * len(uids)
+    assert len(monitor.heartbeats._due._heap) <= 64 + 2 * len(uids)
     assert monitor.advance(14.9) == []
     assert monitor.advance(1.0) == sorted(uids)
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Protocol
 
+from msgspec import Struct
 from typing_extensions import override
 
 from berth_server.objects.decode import Undecodable
@@ -84,8 +85,7 @@ class EventType(Enum):
     BOOKMARK = "BOOKMARK"
 
 
-@dataclass(frozen=True, slots=True)
-class WatchEvent:
+class WatchEvent(Struct, frozen=True):
     """One watch event. Either `resource` or `undecodable` is set, except in a bookmark, which has neither."""
 
     type: EventType

@@ -13,6 +13,7 @@ from berth_server.objects.timestamps import micros
 DEFAULT_RUNS: Final = 2
 """The capacity of a Runtime Pod that lacks the annotation `kruntimes.io/capacity.runs`."""
 
+_UNKNOWN: Final = Condition()
 _HEARD: Final = (Availability.STALE_HEARTBEAT, Availability.SKEWED_CLOCK)
 
 
@@ -24,8 +25,8 @@ def candidate_of(pod: BasePod) -> Candidate | None:
         return None
     status = pod.status or BasePodStatus()
     conditions = {condition.type: condition for condition in status.conditions or ()}
-    runtimed = conditions.get(RUNTIMED_READY, Condition())
-    up = (status.phase, conditions.get("Ready", Condition()).status, runtimed.status) == ("Running", "True", "True")
+    runtimed = conditions.get(RUNTIMED_READY, _UNKNOWN)
+    up = (status.phase, conditions.get("Ready", _UNKNOWN).status, runtimed.status) == ("Running", "True", "True")
     capacity = _capacity(metadata.annotations or {})
     down = _down(terminating=metadata.deletion_timestamp is not None, ready=up)
     return Candidate(

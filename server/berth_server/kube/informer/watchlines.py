@@ -20,6 +20,7 @@ MAX_LINE_BYTES: Final = 32 * 2**20
 """Far above etcd's limit on an object (1.5 MiB). A longer line cannot be a watch event."""
 _GONE: Final = 410
 _OBJECT_LEVEL: Final = 2
+_TYPES: Final = {member.value: member for member in EventType}  # calling an Enum is ten times as slow
 
 
 class _Line(msgspec.Struct):
@@ -59,7 +60,7 @@ class LineSplitter:
         if rest:
             self._parts.append(rest)
             self._size += len(rest)
-        yield from (line for line in lines if line)
+        yield from filter(None, lines)
         if self._size > MAX_LINE_BYTES:
             raise UnavailableError(f"a line of the watch is longer than {MAX_LINE_BYTES} bytes")
 
@@ -69,6 +70,8 @@ def event_of(kind: str, line: bytes, decoder: Decoder) -> WatchEvent:
 
     Raises GoneError for an ERROR event with code 410, and UnavailableError for other errors and invalid lines.
     """
+    if (change := decoder.decode_change(kind, line)) is not None:
+        return WatchEvent(_TYPES[change.type], kind, version_of(change.object), change.object)
     try:
         read = _line_of(line)
     except msgspec.DecodeError as error:
@@ -86,8 +89,8 @@ def event_of(kind: str, line: bytes, decoder: Decoder) -> WatchEvent:
     except DecodeError as error:
         odd = error.undecodable
         version = bare_version(read.object) if odd.metadata is None else odd.metadata.version
-        return WatchEvent(EventType(read.type), kind, version, undecodable=odd)
-    return WatchEvent(EventType(read.type), kind, version_of(resource), resource)
+        return WatchEvent(_TYPES[read.type], kind, version, undecodable=odd)
+    return WatchEvent(_TYPES[read.type], kind, version_of(resource), resource)
 
 
 def _line_of(line: bytes) -> _Line:

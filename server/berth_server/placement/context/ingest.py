@@ -374,7 +374,10 @@ class Ingest(Timed):
 
     def _publish(self, before: Item | None, after: Item | None, group: str = "") -> None:
         """Pass an update to the subscribers, followed by any events that they cause."""
-        update = Update(before, after, tuple(self.state.take_events()), group)
+        events = self.state.take_events()
+        if not (before or after or events or group):
+            return  # as after nearly every heartbeat
+        update = Update(before, after, tuple(events), group)
         self._publishing = True
         try:
             while update.before or update.after or update.events or update.group:
