@@ -239,7 +239,7 @@ def _not_ours(item: Item, ownership: Ownership) -> Ineligible | None:
     if not ownership.schedulers and routing.scheduler != "default-scheduler":
         detail = f"it names scheduler {routing.scheduler}, and this server only reads Pods (see kinds.pod)"
     elif routing.scheduler not in ownership.schedulers:
-        detail = f"scheduled by {routing.scheduler}"
+        detail = f"it is left to {routing.scheduler}, the scheduler in its spec.schedulerName"
         return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail, scheduler=routing.scheduler)
     elif routing.is_runtime and not ownership.runtime_pods:
         detail = "this server does not schedule Pods with the label runtime (see kinds.pod in its configuration)"

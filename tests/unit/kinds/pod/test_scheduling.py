@@ -56,6 +56,13 @@ async def test_leaves_others_alone(pod: Json, want: IneligibleReason) -> None:
     assert (result.why, node_of(harness, "a")) == (want, "")
 
 
+async def test_the_refusal_of_another_schedulers_pod_names_the_field() -> None:
+    harness = await stage(node_json(), pod_json(scheduler="other"))
+    result = (await _plan(harness, "a")).result
+    assert isinstance(result, Ineligible)
+    assert result.detail == "it is left to other, the scheduler in its spec.schedulerName"
+
+
 async def test_reads_alone() -> None:
     """A server that does not schedule Pods answers dry runs for them, but places none."""
     harness = await stage(node_json(), pod_json(), claims=Ownership())
