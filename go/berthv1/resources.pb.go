@@ -1134,9 +1134,9 @@ type Diagnosis struct {
 	// The status message of a waiting item, with reasons and counts only. Empty if a candidate is feasible.
 	Message string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	// Scheduling constraints of the item that Berth does not evaluate, so a `feasible` candidate may still not fit.
-	// Example: `not_judged: VolumeBinding (1 unbound claim)`. The word after `not_judged:` is one of VolumeBinding,
-	// DynamicResources, VolumeRestrictions, NodeVolumeLimits, InterPodAffinity and Extenders. If the server lacks a
-	// permission, the parentheses name it: `not_judged: VolumeBinding (cannot list persistentvolumes)`.
+	// Example: `not_judged: VolumeBinding (1 unbound claim)`. The word after `not_judged:` names the plugin or, for a
+	// manifest, the part of admission, such as RuntimeClass. If the server lacks a permission, the parentheses name it:
+	// `not_judged: VolumeBinding (cannot list persistentvolumes)`.
 	Caveats       []string `protobuf:"bytes,5,rep,name=caveats,proto3" json:"caveats,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -583,9 +583,9 @@ class Diagnosis(_message.Message):
     @_builtins.property
     def caveats(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Scheduling constraints of the item that Berth does not evaluate, so a `feasible` candidate may still not fit.
-        Example: `not_judged: VolumeBinding (1 unbound claim)`. The word after `not_judged:` is one of VolumeBinding,
-        DynamicResources, VolumeRestrictions, NodeVolumeLimits, InterPodAffinity and Extenders. If the server lacks a
-        permission, the parentheses name it: `not_judged: VolumeBinding (cannot list persistentvolumes)`.
+        Example: `not_judged: VolumeBinding (1 unbound claim)`. The word after `not_judged:` names the plugin or, for a
+        manifest, the part of admission, such as RuntimeClass. If the server lacks a permission, the parentheses name it:
+        `not_judged: VolumeBinding (cannot list persistentvolumes)`.
         """
 
     def __init__(

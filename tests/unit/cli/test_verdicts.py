@@ -13,7 +13,7 @@ from berth.v1.simulation_pb2 import SimulateResponse
 from testkit.group_objects import member_pod, pod_group
 from testkit.pods import node_json, pod_json
 from testkit.volumes import waiting_claim
-from tests.unit.cli.asking import Cluster
+from tests.unit.cli.asking import Cluster, berth
 from tests.unit.kinds.pod.devices.test_answers import manifest
 
 VERBS = ["why", "simulate", "preempt --dry-run", "plan --dry-run", "explain", "filter", "score"]
@@ -71,6 +71,33 @@ def exit_codes(cluster, *objects):
 )
 def test_all_verbs_give_the_same_exit_code(cluster, objects, want):
     assert exit_codes(cluster, *objects) == dict.fromkeys(VERBS, want)
+
+
+@pytest.fixture(scope="module")
+def dumps(cluster, tmp_path_factory):
+    """The paths of a whole and a redacted dump of the cluster."""
+    paths = {name: str(tmp_path_factory.mktemp("dumps") / "dump.json") for name in ("whole", "redacted")}
+    berth("dump", paths["whole"], "--no-redact", "--cluster", str(cluster.path))
+    berth("dump", paths["redacted"], "--cluster", str(cluster.path))
+    return paths
+
+
+@pytest.mark.parametrize(
+    ("dump", "objects", "want_caveat"),
+    [
+        pytest.param("whole", [new()], "", id="no-caveat"),
+        pytest.param("whole", [new(runtimeClassName="r")], "RuntimeClass r was not found", id="missing-class"),
+        pytest.param("redacted", [new()], "Redaction", id="redacted"),
+        pytest.param("redacted", [new(cpu="100")], "Redaction", id="redacted-does-not-fit"),
+        pytest.param("redacted", [pod_group("g", 1), manifest(member_pod("a"))], "Redaction", id="redacted-gang"),
+    ],
+)
+def test_all_verbs_report_what_they_cannot_know_about_a_manifest(dumps, dump, objects, want_caveat):
+    text = "".join(map(json.dumps, objects))
+    for verb in VERBS if len(objects) == 1 else VERBS[:4]:  # the last three take no group
+        done = berth(*verb.split(), "-f", "-", "--strict", "--cluster", dumps[dump], text=text)
+        want = (4, 1) if want_caveat else (0, 0)
+        assert (done.exit_code, done.output.count(f"Not evaluated: {want_caveat}")) == want, verb
 
 
 @pytest.mark.parametrize("verb", ["explain", "filter", "score"])

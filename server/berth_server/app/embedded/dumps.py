@@ -4,7 +4,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 from prometheus_client import CollectorRegistry
@@ -39,6 +39,8 @@ from berth_server.observability.logging import Log
 from berth_server.placement.context.reader import Replica
 from berth_server.placement.service import Dependencies, PlacementService
 
+_REDACTED: Final = "Redaction (the dump hides labels, templates, quotas, LimitRanges, PriorityClasses, RuntimeClasses)"
+
 
 def restored_parts(
     file: File, log: Log, note: Callable[[str], None], config: str = "", scheduler_config: str = ""
@@ -56,7 +58,8 @@ def restored_parts(
         parts = _parts(header, given, StoppedClock(header.wall, header.monotonic), log)
         Restored(parts.service, _marked(dump, parts.service.kinds) if given else dump)
     if header.redacted:
-        note("this dump is redacted, so -l and the selectors of manifests do not see its labels")
+        parts.service.reader.manifest_caveats = (_REDACTED,)
+        note("this dump is redacted; for -l and for manifests, take one with `berth dump --no-redact`")
     for line in _plugin_notes(dump, parts.service):
         note(line)
     return parts

@@ -178,8 +178,9 @@ class Placer:
         evaluation = self._evaluation(item)
         kind, cycle = evaluation.kind, evaluation.cycle
         diagnosis = evaluation.diagnosis()
-        if self._preemptor is not None:
-            diagnosis = replace(diagnosis, caveats=evaluation.caveats())  # preemption was evaluated
+        # A simulation that preempts has no caveat about preemption. Those of admission are in the result already.
+        caveats = diagnosis.caveats if self._preemptor is None else evaluation.caveats()
+        diagnosis = replace(diagnosis, caveats=tuple(caveat for caveat in caveats if caveat not in result.caveats))
         would_fit_if = hints(self._fork, kind, cycle)
         return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis, would_fit_if=would_fit_if)
 

@@ -72,6 +72,8 @@ class Reader:
         self.replica = replica
         self.amend: Callable[[Item, str], Item] = lambda item, _: item
         """Changes the item of the manifest with a given field. A simulation sets it to try a remedy."""
+        self.manifest_caveats: tuple[str, ...] = ()
+        """What the state hides from every manifest, although the cluster's own items are evaluated exactly."""
         self._ingest = ingest
 
     # --- lookups --------------------------------------------------------------------------------------------------
@@ -143,6 +145,8 @@ class Reader:
         self.decode(ref, field)  # admission relies on the shape that decoding checks
         kind = self.kinds[ref.kind]
         admitted = kind.simulation.admit(ref.kind, ref.manifest, self.state.related).with_parts(ref.created)
+        if self.manifest_caveats:
+            admitted = replace(admitted, caveats=(*admitted.caveats, *self.manifest_caveats))
         item = self.translate(replace(ref, manifest=admitted.manifest), field)
         stored = self.state.items.get(item.uid)
         # Access was checked only for the manifest's namespace, so drop a UID that belongs to an item elsewhere.

@@ -31,6 +31,8 @@ def diagnose(cycle: Cycle, codes: Codes, summary: Diagnosis, kind: Kind, now: in
     stale heartbeat is.
     """
     caveats = tuple(kind.eligibility.caveats(cycle.item, cycle.view, cycle.profile))
+    if cycle.item.admitted is not None:
+        caveats += cycle.item.admitted.caveats
     if not summary.feasible and cycle.profile.preempts:
         reasons = [counted.reason for counted in summary.reasons]
         caveats += tuple(kind.eligibility.failure_caveats(cycle.item, cycle.view, reasons))

@@ -1,6 +1,6 @@
 """Converts the evaluation of a group tree to API results for each group, domain and member."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Final
@@ -55,8 +55,11 @@ def outcome_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
 class GroupDescriber:
     """Builds one response. Use it directly after the evaluation, with no await in between."""
 
-    def __init__(self, reader: Reader, ready: ReadyTree, profile: str, state: ClusterState) -> None:
-        """`state` is the state from which the tree was assembled."""
+    def __init__(
+        self, reader: Reader, ready: ReadyTree, profile: str, state: ClusterState, caveats: Sequence[str] = ()
+    ) -> None:
+        """`state` is the state from which the tree was assembled. `caveats` apply to every placed member."""
+        self._caveats = caveats
         self._state = state
         self._misses = NearestMisses(reader.kinds)
         self._reader = reader
@@ -132,7 +135,8 @@ class GroupDescriber:
                 if item.pool not in views:
                     views[item.pool] = self._reader.state.view(item)
                 profile = self._reader.profile_of(item, self._profile)
-                caveats = self._reader.kind(item).eligibility.caveats(item, views[item.pool], profile)
+                own = self._reader.kind(item).eligibility.caveats(item, views[item.pool], profile)
+                caveats = (*own, *self._caveats)
                 member = _member(item, candidate=self._candidate(placed[item.uid]))
                 yield replace(member, caveats=caveats) if caveats else member
             elif item.uid in refused:

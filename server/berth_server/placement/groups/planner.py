@@ -3,6 +3,7 @@
 If the members belong to another scheduler, the result shows what Berth would do with them.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from berth_server.api.group_results import GroupOutcome, PlanGroupResult
@@ -48,7 +49,7 @@ class GroupPlanner:
         if isinstance(what, InlineGroup):
             await check_size(context, ready.tree, "inline_group")
         outcome = await evaluate(context, ready.tree, self.explain)
-        plan = self.evaluated(ready, outcome, read.profile, draft.state)
+        plan = self.evaluated(ready, outcome, read.profile, draft.state, draft.caveats())
         plan = replace(plan, verdict=refusal or await self.verdict(ready, outcome, read.profile, pause))
         member = _named_member(what, draft)
         return plan if member is None else replace(plan, left_out=left_out(plan).get(member))
@@ -64,13 +65,18 @@ class GroupPlanner:
         return self._result(None, GroupOutcome.HELD, why.why.value, why.message)
 
     def evaluated(
-        self, ready: ReadyTree, outcome: Outcome, profile: str, state: ClusterState | None = None
+        self,
+        ready: ReadyTree,
+        outcome: Outcome,
+        profile: str,
+        state: ClusterState | None = None,
+        caveats: Sequence[str] = (),
     ) -> PlanGroupResult:
         """Return the full result of an evaluation that used `explain`. Do not await between the two.
 
-        For an inline group, pass the state of its `Draft`.
+        For an inline group, pass the state of its `Draft`. Each placed member also gets the `caveats`.
         """
-        root = GroupDescriber(self._reader, ready, profile, state or self._reader.state).describe(outcome)
+        root = GroupDescriber(self._reader, ready, profile, state or self._reader.state, caveats).describe(outcome)
         pools = sorted({item.pool for leaf in leaves(ready.tree) for item in leaf.pending})
         return replace(self.briefly(ready, outcome), root=root, pools=pools)
 
