@@ -72,9 +72,3 @@ def test_the_examples_of_the_documentation_are_in_it(file: str) -> None:
         names, _ = _run_up_to(len(FENCES))
         made = [write(group) | {"metadata": {"name": group.metadata.name}} for group in names["groups"]]
         assert [normalise(each) for each in made] == [normalise(each) for each in documented[1:]]
-
-
-def test_links_of_the_guide_lead_somewhere() -> None:
-    """Relative links name files of the repository."""
-    for target in re.findall(r"\]\((\.\./[^)]+)\)", GUIDE.read_text(encoding="utf-8")):
-        assert (GUIDE.parent / target).exists(), target

@@ -32,7 +32,7 @@ from berth_server.state.journal import Table, Undo
 from berth_server.state.reservations import Reservation
 
 FORMAT: Final = 2
-"""See docs/reference/dump-format.md for the changes that need a new format."""
+"""See CONTRIBUTING.md for the changes that need a new format."""
 FORMAT_KEY: Final = "berthDump"
 """The first key of the document. Its value is the format version."""
 SECTIONS: Final = (
