@@ -40,8 +40,9 @@ def main() -> int:
     rows = []
     for case in _cases(args.nodes):
         if not args.only or case.key in args.only:
-            rows.append(_compare(case, args.scale, args.rounds))
-            print(report.line(rows[-1]), flush=True)
+            for row in _compare(case, args.scale, args.rounds):
+                rows.append(row)
+                print(report.line(row), flush=True)
     if not args.only:
         print(f"\nA bare loop binds {_bare_rate(args.scale, args.rounds):,.0f} Pods/s.")
     if args.chart:
@@ -58,15 +59,24 @@ def _cases(node_count: int) -> Iterator[Case]:
         yield from module.CASES
 
 
-def _compare(case: Case, scale: float, rounds: int) -> report.Row:
+def _compare(case: Case, scale: float, rounds: int) -> Iterator[report.Row]:
     world = case.world(scale)
     ours: list[Result] = []
     theirs: list[Result] = []
+    answers: list[Result] = []
     with _saved(world) as cluster:
         for _ in range(rounds):
             for scheduler, results in ((case.ours, ours), (case.theirs, theirs)):
                 cluster.restore()
                 results.append(uvloop.run(timing.run(cluster, case, world, scheduler)))
+            if case.question:
+                answers.append(timing.ask_why(cluster))
+    yield _row(case, ours, theirs)
+    if case.question:
+        yield _row(case.question, answers, theirs)
+
+
+def _row(case: Case, ours: Sequence[Result], theirs: Sequence[Result]) -> report.Row:
     pairs = list(zip(ours, theirs, strict=True))
     rate, cpu = median(a.rate / b.rate for a, b in pairs), median(a.cpu / b.cpu for a, b in pairs)
     return report.Row(case, _median(ours), _median(theirs), rate, cpu)

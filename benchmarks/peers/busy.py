@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -18,6 +19,8 @@ _CHURN_SECONDS: Final = 0.5
 
 def cases(node_count: int) -> tuple[Case, ...]:
     """Return the cases. They follow those of Kubernetes' `scheduler_perf`."""
+    full = partial(_full, node_count)
+    why = Case("why", "`berth why` on that cluster, against kube-scheduler's start-up", full, 2, None)
     return (
         Case("backlog", "2,000 plain Pods behind 1,000 that fit nowhere", partial(_backlog, node_count), 1, None),
         Case("gated", "2,000 plain Pods beside 5,000 gated Pods", partial(_gated, node_count), cpu=None),
@@ -25,10 +28,11 @@ def cases(node_count: int) -> tuple[Case, ...]:
         Case(
             "start-up",
             f"start-up with {node_count * _RUNNING_PER_NODE:,} running Pods",
-            partial(_full, node_count),
+            full,
             rate=1,
             cpu=None,
             times_start_up=True,
+            question=replace(why, times_start_up=True),
         ),
     )
 

@@ -49,6 +49,8 @@ class Case:
     """Asserts that a result is valid. It gets the Node's name for each timed Pod's name."""
     times_start_up: bool = False
     """Whether the clock starts with the scheduler's process, and not with its first binding."""
+    question: "Case | None" = None
+    """A second row, which compares `berth why` on the same cluster with kube-scheduler's figures for this case."""
 
 
 def scaled(count: int, scale: float) -> int:

@@ -7,6 +7,8 @@ rate is measured until the last binding, and the CPU until the last Event `Sched
 """
 
 import asyncio
+import subprocess
+import sys
 import time
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -18,6 +20,8 @@ import msgspec
 
 from benchmarks.peers.case import NAMESPACE, Case, World, nodes, pod, priority_class
 from benchmarks.peers.schedulers import Scheduler, cpu_seconds, peak_bytes
+from benchmarks.reading import MEASURE
+from benchmarks.starting import COMMAND
 from berth_server.api.ports import ThrottledError
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH
 from testkit.cluster.api import JSON, Api, admin
@@ -98,6 +102,15 @@ async def run(cluster: Cluster, case: Case, world: World, scheduler: Scheduler) 
             memory = peak_bytes(pids)
     case.check({name: placed[name] for name in wanted})
     return Result(timed / seconds, (cpu_after - cpu_before) / timed, memory, 1 - lost / len(wanted))
+
+
+def ask_why(cluster: Cluster) -> Result:
+    """Time `berth why`, from a kubeconfig, on a new Pod that fits nowhere. No scheduler may be running."""
+    cluster.call("POST", PODS, pod("asked", 0, {"cpu": "1000"}))
+    words = ("why", "pod/asked-0", f"--namespace={NAMESPACE}", f"--kubeconfig={cluster.kubeconfig()}")
+    began = time.monotonic()
+    cpu, kibibytes = subprocess.check_output([sys.executable, "-c", MEASURE, COMMAND, *words]).split()  # noqa: S603 - ours
+    return Result(1 / (time.monotonic() - began), float(cpu), 1024 * int(kibibytes), events=0)
 
 
 async def bare_rate(cluster: Cluster, world: World) -> float:
