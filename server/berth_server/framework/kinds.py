@@ -21,10 +21,10 @@ class Kinds:
         self._by_name = {kind.name: kind for kind in kinds}
         self.followed = merged([*(followed for kind in kinds for followed in kind.decoding.follows), *beside])
         self.decoder = Decoder(followed.struct for followed in self.followed.values())
-        self._followers: dict[str, list[tuple[Kind, Followed]]] = {resource: [] for resource in self.followed}
+        self._followers: dict[str, list[tuple[Kind, Role]]] = {resource: [] for resource in self.followed}
         for kind in kinds:
             for followed in kind.decoding.follows:
-                self._followers[followed.kind].append((kind, followed))
+                self._followers[followed.kind].append((kind, followed.role))
 
     def __getitem__(self, name: str) -> Kind:
         return self._by_name[name]
@@ -39,7 +39,6 @@ class Kinds:
         """Return the kind of an item."""
         return self._by_name[item.kind]
 
-    def followers(self, resource: str) -> Iterator[tuple[Kind, Role]]:
-        """Yield each kind that watches a resource, with the role that the resource has for that kind."""
-        for kind, followed in self._followers[resource]:
-            yield kind, followed.role
+    def followers(self, resource: str) -> Sequence[tuple[Kind, Role]]:
+        """Return each kind that watches a resource, with the role that the resource has for that kind."""
+        return self._followers[resource]

@@ -6,6 +6,7 @@ this data.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Mapping
+from functools import lru_cache
 from types import MappingProxyType
 from typing import Any
 
@@ -13,7 +14,7 @@ from msgspec import Struct
 
 from berth_server.objects.item import Item, Requests
 from berth_server.state.ledger import Ledger
-from berth_server.state.targets import Target, Targets
+from berth_server.state.targets import LabelSet, Target, Targets
 
 Place = tuple[str, str]
 """The (kind, namespace) of items, which is the scope of a label selector."""
@@ -71,9 +72,14 @@ class Occupancy:
 
     def place(self, item: Item, reserved_on: str | None) -> None:
         """Make `item` occupy exactly its assigned candidate and the candidate `reserved_on`."""
-        self._follow_name(item)
-        presence = presence_of(item)
-        wanted = {uid: presence for uid in (self.assigned_to(item), reserved_on) if uid is not None}
+        self._unfollow_name(item.uid)
+        wanted: dict[str, Presence] = {}
+        if item.holds_capacity:
+            assigned = item.assigned_uid or self._resolve(self._follow_name(item))
+            if assigned is not None:
+                wanted[assigned] = presence_of(item)
+        if reserved_on is not None:
+            wanted[reserved_on] = presence_of(item)
         self.occupy(item.uid, wanted)
 
     def vacate(self, uid: str) -> None:
@@ -117,12 +123,10 @@ class Occupancy:
             if self._resolve(name) is None:
                 yield from uids
 
-    def _follow_name(self, item: Item) -> None:
-        self._unfollow_name(item.uid)
-        if item.holds_capacity and not item.assigned_uid:
-            key = _name_of(item)
-            self._name_of[item.uid] = key
-            self._by_name.setdefault(key, set()).add(item.uid)
+    def _follow_name(self, item: Item) -> Named:
+        key = self._name_of[item.uid] = _name_of(item)
+        self._by_name.setdefault(key, set()).add(item.uid)
+        return key
 
     def _unfollow_name(self, uid: str) -> None:
         key = self._name_of.pop(uid, None)
@@ -168,8 +172,14 @@ class Occupancy:
 
 def presence_of(item: Item) -> Presence:
     """Return what an item contributes to any candidate that it occupies."""
-    target = Target(frozenset(item.labels.items()), item.terms, item.terminating)
+    target = Target(_label_set(tuple(item.labels.items())), item.terms, item.terminating)
     return Presence((item.kind, item.namespace), item.requests + item.tally, target, item.priority)
+
+
+@lru_cache(maxsize=1024)
+def _label_set(labels: tuple[tuple[str, str], ...]) -> LabelSet:
+    """The Pods of one controller share a set, which saves memory, and lets each lookup succeed by identity."""
+    return frozenset(labels)
 
 
 def _name_of(item: Item) -> Named:

@@ -143,7 +143,7 @@ class Ingest(Timed):
         return self._store.age(kind)
 
     def subscribe(self, subscriber: Subscriber) -> None:
-        """Call `subscriber` synchronously after every change."""
+        """Call `subscriber` synchronously after every change, except for the quiet items of a kind's first list."""
         self._subscribers.append(subscriber)
 
     def subscribe_rewound(self, rewound: Rewound) -> None:
@@ -241,10 +241,11 @@ class Ingest(Timed):
             view.nameless = 0
         every: list[Resource | Undecodable] = [*page.resources, *page.undecodable]
         for resource in every:
-            if resource.metadata is not None:
+            if view.unlisted and resource.metadata is not None:
                 view.unlisted.pop(key_of(resource.metadata), None)
             if not view.shows(resource):
                 self._take(page.kind, resource)
+        self._publish(None, None)  # the events of quiet items
         if page.last:
             self._conclude(page)
         return True
@@ -297,49 +298,54 @@ class Ingest(Timed):
             return
         key = key_of(metadata)
         uid, version = view.held.get(key, ("", 0))
-        if metadata.version < version:
+        newest = metadata.version
+        if newest < version:
             # All objects of a kind share one version sequence, so this update is outdated even if its UID differs. It
             # is ignored even if the newer version could not be decoded.
             return
         if uid and uid != metadata.uid:
             # The object was deleted and recreated. A watch may report that as a single modification.
             self._drop(kind, key)
-        view.held[key] = (metadata.uid, metadata.version)
+        view.held[key] = (metadata.uid, newest)
         if not isinstance(resource, Undecodable):
             view.undecodable_keys.discard(key)
-            self._put(resource)
+            self._put(resource, key, is_new=uid != metadata.uid)
         elif key not in view.undecodable_keys:
             # Warn once, not on every heartbeat.
             view.undecodable_keys.add(key)
             self._warn(kind, fault, "keeping its last good version" if uid == metadata.uid else "ignoring it")
 
-    def _put(self, resource: Resource) -> None:
+    def _put(self, resource: Resource, key: Named, *, is_new: bool) -> None:
         if isinstance(resource, GroupResource):
             if resource.kind == POD_GROUP:
-                self.declared.give_way(key_of(resource.metadata))
+                self.declared.give_way(key)
             self.state.put_group(group_of(resource))
             self._publish(None, None, resource.metadata.uid)
         for kind, role in self._kinds.followers(resource.kind):
-            self._show(kind, role, resource)
-        self.declared.object_changed(resource.kind, key_of(resource.metadata))
+            if not self._show(kind, role, resource) and not is_new:
+                self._hide(kind, role, resource.kind, key, resource.metadata.uid)
+        self.declared.object_changed(resource.kind, key)
 
-    def _show(self, kind: Kind, role: Role, resource: Resource) -> None:
-        metadata = resource.metadata
+    def _show(self, kind: Kind, role: Role, resource: Resource) -> bool:
+        """Put an object into the state. Return False if it does not matter to this kind."""
         monotonic = self._clock.monotonic()
-        before = self.state.items.get(metadata.uid) if role is Role.ITEM else None
+        before = self.state.items.get(resource.metadata.uid) if role is Role.ITEM else None
         match kind.decoding.translate(resource, monotonic=monotonic, before=before):
+            case None:
+                return False
             case Item() as observed:
                 self.state.put_item(item := self._amend(observed))
-                self._publish(before, item)
-                self.declared.member_changed(before, item)
+                is_first_list = resource.kind in self._listing and not self.views[resource.kind].listed
+                if not (is_first_list and before is None and _is_quiet(item)):
+                    self._publish(before, item)
+                    self.declared.member_changed(before, item)
             case Candidate() as candidate:
                 self.state.put_candidate(candidate, monotonic=monotonic, wall=self._clock.wall())
                 self._publish(None, None)
             case Related() as related:
                 self._related.put(kind, related)
                 self._publish(None, None)
-            case None:
-                self._hide(kind, role, resource.kind, (metadata.namespace, metadata.name), metadata.uid)
+        return True
 
     def _hide(self, kind: Kind, role: Role, resource: str, name: Named, uid: str) -> None:
         """Remove an object that was deleted, or that no longer matters to this kind, from the state."""
@@ -396,3 +402,8 @@ class Ingest(Timed):
         if not self._listing:
             self.state.overcommits.settle()
         self._moved.set()
+
+
+def _is_quiet(item: Item) -> bool:
+    """Whether an item only runs, as nearly all do at start-up. No subscriber has anything to note about it then."""
+    return item.holds_capacity and not (item.group or item.terminating or item.resizing_from is not None)

@@ -43,7 +43,10 @@ class KindView:
         if found.metadata is None:
             return False
         key = key_of(found.metadata)
-        return self.held.get(key) == (found.metadata.uid, found.metadata.version) and key not in self.undecodable_keys
+        held = self.held.get(key)
+        if held is None:
+            return False
+        return held == (found.metadata.uid, found.metadata.version) and key not in self.undecodable_keys
 
     @property
     def undecodable(self) -> int:

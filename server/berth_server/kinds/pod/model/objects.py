@@ -86,8 +86,13 @@ class Volume(msgspec.Struct, frozen=True, rename="camel"):
     @property
     def bears(self) -> bool:
         """Whether the volume affects filtering or the ImageLocality score."""
-        sources = _SOURCES(self)
-        return sources.count(None) < len(sources) or bool(self.certificates)
+        if _SOURCES(self) != _NO_SOURCES:
+            return True
+        # Nearly every Pod has a projected volume for its token, so this is written for speed.
+        for source in (self.projected and self.projected.sources) or ():  # noqa: SIM110
+            if source.pod_certificate is not None:
+                return True
+        return False
 
 
 INLINE_DISKS: Final = (
@@ -101,6 +106,7 @@ INLINE_DISKS: Final = (
 )
 """The Volume fields that declare a disk inline."""
 _SOURCES: Final = attrgetter("persistent_volume_claim", "ephemeral", "image", *INLINE_DISKS)
+_NO_SOURCES: Final = _SOURCES(Volume())
 
 
 class PodSpec(resources.BasePodSpec, frozen=True, rename="camel"):

@@ -163,7 +163,7 @@ _manifests: Final = msgspec.json.Decoder(_Manifest)
 def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None) -> PodNeeds:
     """Parse a Pod. `status` provides the resources that a bound Pod holds. Never raises, for any JSON."""
     volumes = [volume for volume in spec.volumes or () if volume.bears]
-    names_claims = any(volume.ephemeral is not None for volume in volumes)
+    names_claims = bool(volumes) and any(volume.ephemeral is not None for volume in volumes)
     # A binding adds the Node's topology labels, so a Pod whose labels count is parsed a second time.
     selects_pods = isinstance(spec.affinity, dict) and bool(spec.affinity.keys() - {"nodeAffinity"})
     looks_at_labels = selects_pods or spec.topology_spread_constraints is not None
