@@ -98,7 +98,8 @@ async def snapshot(
         context: The kubeconfig context; empty for the current one.
         namespace: The namespace to list instead if the user may not list a resource cluster-wide; empty for none.
         subjects: What the caller will query. `Run`, `Pod` and `members` (of a group) mean their placement; `runs`,
-            `pods` and `groups` mean a list; `causes` accepts what one namespace shows of why Pods wait.
+            `pods` and `groups` mean a list; `causes` accepts what one namespace shows of why Pods wait; `pod/NAME`
+            limits the questions to Explain and previews of those Pods of `namespace`, so that less is listed.
             Raises EmbeddedError if the user lacks a permission that one needs.
         seconds: The timeout of each list request.
         progress: Called with a line that describes the current step, or with "" to clear that line.

@@ -91,7 +91,8 @@ class _Question:
         """Explain what is named, or else all that is Pending. Of several names, each unknown one gives an error."""
         asked = dict.fromkeys(chain.from_iterable(map(self._subjects, named)))
         needs_nodes = self.needs_verdict or any(map(options.is_group, named))
-        session = self.session.about(*asked, *(() if needs_nodes else ("causes",)))
+        only = [f"pod/{name}" for _, name in named] if all(kind == "Pod" for kind, _ in named) else []
+        session = self.session.about(*asked, *only, *(() if needs_nodes else ("causes",)))
         if len(named) > 1:
             return session.call(lambda client: self._several(client, named))
         return session.call(lambda client: self._one(client, named[0] if named else None)), []

@@ -4,7 +4,8 @@ It sends only GET requests. Unlike an informer, it does not wait for an unavaila
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from contextlib import aclosing
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
@@ -23,10 +24,10 @@ from berth_server.api.ports import (
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, Connection
 from berth_server.kube.client.discovery import older_api, serves
-from berth_server.kube.informer.informer import PAGE, list_pages
-from berth_server.kube.informer.pages import ListPage, page_of
+from berth_server.kube.informer.informer import PAGE, listings_of
+from berth_server.kube.informer.pages import ListPage, page_of, pages_of
 from berth_server.kube.scheme import Scheme
-from berth_server.objects.followed import Absence, Followed
+from berth_server.objects.followed import Absence, Followed, OlderApi
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.writes import ObjectWrite
 
@@ -36,34 +37,61 @@ _FORBIDDEN: Final = 403
 _READ_ONLY: Final = "a snapshot of a cluster is read-only"
 
 
+_Parts = Iterable[Listing]
+"""The parts of one page. They are decoded only when they are read, because decoded objects take more memory."""
+
+
 @dataclass(frozen=True, slots=True)
 class Listed:
-    """The list of one resource. `namespace` is set if the user may list the resource only in that namespace."""
+    """What came of the list of one resource.
 
-    parts: list[Listing]
+    Attributes:
+        absent: The reason why the resource could not be listed, or None if it was listed.
+        namespace: Set if the user may list the resource only in that namespace.
+        undecodable: The number of objects that cannot be decoded.
+    """
+
+    absent: Absence | None = None
     namespace: str = ""
-
-    @property
-    def absent(self) -> Absence | None:
-        """The reason why the resource could not be listed, or None if it was listed."""
-        return self.parts[0].absent
-
-    @property
-    def undecodable(self) -> int:
-        """The number of objects that cannot be decoded."""
-        return sum(len(part.undecodable) for part in self.parts)
+    undecodable: int = 0
 
 
 class SnapshotStore(Store):
-    """Implements `api.ports.Store` on lists that are in memory. It has no connection, so it cannot write."""
+    """Implements `api.ports.Store` on the lists of a `Lister`. A resource is empty unless it was requested."""
 
-    def __init__(self, listed: Mapping[str, Listed]) -> None:
-        self.listed = listed
+    def __init__(self, lister: "Lister") -> None:
+        self._lister = lister
+        self._requested: dict[str, tuple[asyncio.Task[Listed], asyncio.Queue[_Parts | None]]] = {}
+        self.listed = dict.fromkeys(lister.scheme.followed, Listed())
+
+    def request(self, kinds: Iterable[str]) -> None:
+        """Start to list resources, all at once, so that they show nearly the same moment. Call `list` once for each."""
+        for kind in kinds:
+            pages = asyncio.Queue[_Parts | None]()
+            task = asyncio.create_task(self._lister.listed(kind, pages.put_nowait), name=f"list {kind}")
+            task.add_done_callback(lambda _, pages=pages: pages.put_nowait(None))  # type: ignore[misc]
+            self._requested[kind] = task, pages
+
+    async def aclose(self) -> None:
+        """Cancel the lists that were not read."""
+        tasks = [task for task, _ in self._requested.values()]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
 
     @override
     async def list(self, kind: str) -> AsyncIterator[Listing]:
-        for part in self.listed[kind].parts:
-            yield part
+        """Yields each page as soon as it has arrived. Raises a KubeError."""
+        if kind not in self._requested:
+            yield Listing(kind, 0, ())
+            return
+        (task, pages), undecodable = self._requested[kind], 0
+        while (page := await pages.get()) is not None:
+            for part in page:
+                undecodable = len(part.undecodable) + (0 if part.first else undecodable)
+                yield part
+        self.listed[kind] = replace(await task, undecodable=undecodable)
+        del self._requested[kind]
 
     @override
     async def watch(self, kind: str, since: int) -> AsyncIterator[WatchEvent]:
@@ -107,7 +135,7 @@ class SnapshotStore(Store):
 
 @dataclass(frozen=True, slots=True)
 class Lister:
-    """Takes a snapshot.
+    """Lists the resources of a snapshot.
 
     Attributes:
         namespace: The namespace to list instead if the user may not list all namespaces; empty for no fallback.
@@ -121,58 +149,48 @@ class Lister:
     seconds: float
     progress: Callable[[int], None]
 
-    async def snapshot(self) -> SnapshotStore:
-        """List all resources concurrently, so that the lists show nearly the same moment. Raises a KubeError."""
-        try:
-            async with asyncio.TaskGroup() as group:
-                tasks = {
-                    kind: group.create_task(self._listed(followed)) for kind, followed in self.scheme.followed.items()
-                }
-        except ExceptionGroup as errors:
-            # Not `except*`: before Python 3.11.4, it wraps what its handler raises in another group.
-            if all(isinstance(exception, KubeError) for exception in errors.exceptions):
-                raise errors.exceptions[0] from None
-            raise
-        return SnapshotStore({kind: task.result() for kind, task in tasks.items()})
-
-    async def _listed(self, followed: Followed) -> Listed:
+    async def listed(self, kind: str, put: Callable[[_Parts], None]) -> Listed:
+        """Pass each page of a resource to `put`. An absent resource has one empty page. Raises a KubeError."""
+        followed = self.scheme.followed[kind]
         try:
             older = await older_api(self.connection, followed)
             if older is not None and not followed.reads(older.version):
-                return Listed([Listing(followed.kind, 0, (), absent=Absence.OTHER_VERSION, older=older)])
-            listed = await self._listed_as(replace(followed, api=followed.served_as(older)))
+                listed = Listed(Absence.OTHER_VERSION)
+            else:
+                listed = await self._listed_as(replace(followed, api=followed.served_as(older)), older, put)
         except KubeError as error:
             raise UnavailableError(f"cannot list {followed.api.resource}: {error}") from None
-        return replace(listed, parts=[replace(part, older=older) for part in listed.parts])
+        if listed.absent:
+            put([Listing(kind, 0, (), absent=listed.absent, older=older)])
+        return listed
 
-    async def _listed_as(self, followed: Followed) -> Listed:
-        api, absence = followed.api, Absence.FORBIDDEN
+    async def _listed_as(self, followed: Followed, older: OlderApi | None, put: Callable[[_Parts], None]) -> Listed:
+        async def list_in(namespace: str) -> bool:
+            """Return False if the user may not list the resource."""
+            try:
+                async with aclosing(pages_of(lambda token: self._page(followed, namespace, token))) as pages:
+                    async for page, is_first in pages:
+                        self.progress(len(page.items or ()))
+                        parts = listings_of(page, followed.kind, self.scheme.decoder, first=is_first)
+                        put(replace(part, older=older) for part in parts)
+            except RefusedError as error:
+                if error.code == _FORBIDDEN:
+                    return False
+                raise
+            return True
+
+        api = followed.api
         try:
-            if (parts := await self._list(followed, "")) is not None:
-                return Listed(parts)
+            if await list_in(""):
+                return Listed()
             # The API server authorizes before it routes, so most users get 403 even if the resource does not exist.
             if api.group and not await serves(self.connection, api):
-                absence = Absence.NOT_SERVED
-            elif api.namespaced and self.namespace and (parts := await self._list(followed, self.namespace)):
-                return Listed(parts, self.namespace)
+                return Listed(Absence.NOT_SERVED)
+            if api.namespaced and self.namespace and await list_in(self.namespace):
+                return Listed(namespace=self.namespace)
         except NotFoundError:
-            absence = Absence.NOT_SERVED
-        return Listed([Listing(followed.kind, 0, (), absent=absence)])
-
-    async def _list(self, followed: Followed, namespace: str) -> list[Listing] | None:
-        """Return all pages, decoded, or None if the user may not list the resource."""
-
-        async def fetch(token: str) -> ListPage:
-            page = await self._page(followed, namespace, token)
-            self.progress(len(page.items or ()))
-            return page
-
-        try:
-            return [part async for part in list_pages(fetch, followed.kind, self.scheme.decoder)]
-        except RefusedError as error:
-            if error.code == _FORBIDDEN:
-                return None
-            raise
+            return Listed(Absence.NOT_SERVED)
+        return Listed(Absence.FORBIDDEN)
 
     async def _page(self, followed: Followed, namespace: str, token: str) -> ListPage:
         wanted = {"limit": str(PAGE), "labelSelector": followed.selector, "continue": token}

@@ -1,10 +1,11 @@
 """An embedded server on a snapshot of a real cluster, for `berth --cluster kubernetes`.
 
-The connection to the API server is closed before the service is built, so the service cannot write.
+The connection to the API server refuses writes, and is closed before the first question.
 """
 
+import time
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
 from importlib.metadata import version as version_of
@@ -14,6 +15,7 @@ from berth_server.api.ports import KubeError, Listing, RefusedError
 from berth_server.api.server_info import ClusterInfo
 from berth_server.app.embedded.gaps import GapError, Gaps
 from berth_server.app.embedded.log import StdlibLog
+from berth_server.app.embedded.question import Question
 from berth_server.app.embedded.server import config_of, listening
 from berth_server.app.plugins import filter_warnings
 from berth_server.app.wiring import ClusterAccess, StartError, build_parts, groups_of, kinds_of
@@ -27,7 +29,7 @@ from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.discovery import serves
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.snapshot import Lister
+from berth_server.kube.snapshot import Lister, SnapshotStore
 from berth_server.objects.followed import Absence, Api
 from berth_server.objects.related import CANDIDATES
 from berth_server.objects.timestamps import instant
@@ -36,6 +38,8 @@ from berth_server.placement.context.listings import mark_absence
 _USER_AGENT: Final = f"berth/{version_of('berth-scheduler')}"
 _SETTINGS: Final = Settings(cluster="-", metrics_listen=None, driver="off")
 """The settings for a cluster from files. They enable both Runs and Pods, and disable leader election."""
+_NEAR_SECONDS: Final = 0.01
+"""An API server that answers within this time is on the same network, where compression only slows a list down."""
 
 
 def namespace_of(kubeconfig: str, context: str) -> str:
@@ -82,39 +86,60 @@ async def serving(
         progress(f"listing the cluster: {total:,} objects")
 
     progress("")  # an exec plugin may prompt on the terminal
-    try:
-        async with Connection(source, _USER_AGENT, may_write=lambda _: False) as connection:
-            progress(f"connecting to {connection.server}")
-            named = ClusterInfo(connection.context, connection.server)
-            _, server_time = await Checkup(connection).version()
-            config = replace(given, groups=await _served_groups(connection))
-            kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
-            scheme = Scheme(kinds.followed, kinds.decoder)
-            store = await Lister(connection, scheme, namespace, seconds, count).snapshot()
-        gaps = Gaps(kinds, store.listed, subjects)
-        warnings += gaps.warnings()
-    except (CredentialsError, GapError) as error:
-        raise StartError(str(error)) from None
-    except KubeError as error:
-        is_unauthorized = isinstance(error, RefusedError) and error.code == 401
-        fix = "log in again" if is_unauthorized else "check that kubectl reaches it"
-        raise StartError(f"cannot read the cluster of {source}: {error}; {fix}") from None
-    progress(f"evaluating {total:,} objects")
-    # Stop the clock at the API server's time. Otherwise heartbeats could expire while a large cluster is listed, or
-    # appear expired because this machine's clock is wrong.
-    as_of = datetime.now(UTC) if server_time is None else instant(server_time)
-    cluster = ClusterAccess(store, f"a snapshot of {source}", as_of, named=named)
-    parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=cluster)
-    warnings += filter_warnings(parts.service.reader.engines)
-    try:
-        async with listening(parts, grace=1.0) as server:
-            if gaps.is_blind:
-                mark_absence(parts.service.state, POD, Listing(CANDIDATES, 0, (), absent=Absence.FORBIDDEN))
-            await server.set_synced(synced=True)
-            yield str(server.addresses[0]), warnings
-    finally:
-        await parts.service.drain()
-        await parts.service.stop()
+    question = Question.of(subjects, namespace)
+    async with AsyncExitStack() as stack:
+        try:
+            async with Connection(source, _USER_AGENT, may_write=lambda _: False) as connection:
+                progress(f"connecting to {connection.server}")
+                as_of = await _server_time(connection)
+                config = replace(given, groups=await _served_groups(connection))
+                connection.accepts_gzip = await _is_far(connection)
+                kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
+                lister = Lister(connection, Scheme(kinds.followed, kinds.decoder), namespace, seconds, count)
+                async with aclosing(SnapshotStore(lister)) as store:
+                    named = ClusterInfo(connection.context, connection.server)
+                    cluster = ClusterAccess(store, f"a snapshot of {source}", as_of, named=named)
+                    parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=cluster)
+                    service = parts.service
+                    stack.push_async_callback(service.stop)
+                    stack.push_async_callback(service.drain)
+                    deferred = question.deferred(kinds.followed)
+                    store.request(kind for kind in kinds.followed if kind not in deferred)
+                    server = await stack.enter_async_context(listening(parts, grace=1.0))
+                    needed = question.needed(deferred, service.state)
+                    store.request(needed)
+                    for kind in needed:
+                        await service.ingest.relist(kind)
+            gaps = Gaps(kinds, store.listed, question.subjects)
+            warnings += gaps.warnings()
+        except (CredentialsError, GapError) as error:
+            raise StartError(str(error)) from None
+        except KubeError as error:
+            is_unauthorized = isinstance(error, RefusedError) and error.code == 401
+            fix = "log in again" if is_unauthorized else "check that kubectl reaches it"
+            raise StartError(f"cannot read the cluster of {source}: {error}; {fix}") from None
+        progress(f"evaluating {total:,} objects")
+        warnings += filter_warnings(service.reader.engines)
+        if gaps.is_blind:
+            mark_absence(service.state, POD, Listing(CANDIDATES, 0, (), absent=Absence.FORBIDDEN))
+        await server.set_synced(synced=True)
+        yield str(server.addresses[0]), warnings
+
+
+async def _server_time(connection: Connection) -> datetime:
+    """Return the time at which the snapshot's clock stops.
+
+    With this machine's clock, heartbeats could expire while a large cluster is listed, or because that clock is wrong.
+    """
+    _, wall = await Checkup(connection).version()
+    return datetime.now(UTC) if wall is None else instant(wall)
+
+
+async def _is_far(connection: Connection) -> bool:
+    """Time a small request. An earlier one must have opened the socket."""
+    began = time.monotonic()
+    await Checkup(connection).version()
+    return time.monotonic() - began > _NEAR_SECONDS
 
 
 async def _served_groups(connection: Connection) -> GroupsConfig:

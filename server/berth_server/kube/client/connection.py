@@ -175,6 +175,8 @@ class Connection:
         self._renewing = asyncio.Lock()
         self._renewed_at = -_RENEW_PAUSE_SECONDS
         self._not_renewed = ""
+        self.accepts_gzip = False
+        """Whether large responses may be compressed. That makes a list cost the API server half as much again."""
 
     async def __aenter__(self) -> Self:
         await self._load()
@@ -289,6 +291,7 @@ class Connection:
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         session = self._current
         credentials = session.credentials
+        headers = {**headers, "Accept-Encoding": "gzip" if self.accepts_gzip else "identity"}
         session.running += 1
         try:
             async with session.pool(reserved=reserved).get(

@@ -10,17 +10,18 @@ Berth can read, or if it is optional and Berth is forbidden to list it.
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import Final
 
 import aiohttp
 
-from berth_server.api.ports import GoneError, KubeError, Listing, NotFoundError, RefusedError, WatchEvent
+from berth_server.api.ports import EventType, GoneError, KubeError, Listing, NotFoundError, RefusedError, WatchEvent
 from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, METADATA_ONLY, Connection
 from berth_server.kube.client.discovery import absence, older_api
-from berth_server.kube.informer.pages import ListPage, page_of
+from berth_server.kube.informer.pages import ListPage, page_of, pages_of
 from berth_server.kube.informer.watchlines import LineSplitter, event_of
 from berth_server.objects.decode import Decoder
 from berth_server.objects.followed import Absence, Api, Followed, OlderApi
@@ -30,8 +31,6 @@ from berth_server.observability.metrics import Metrics
 PAGE: Final = 500
 PART: Final = 100
 """The number of objects to decode and apply in one turn of the event loop. A Node with its images takes 0.2 ms."""
-MAX_EMPTY_PAGES: Final = 3
-"""The limit on consecutive empty pages. An empty page is valid, but an endless series of them is not."""
 TURN: Final = 16
 """After this many events, a watch yields to the other tasks of the event loop."""
 WATCH_SECONDS: Final = 30
@@ -40,6 +39,8 @@ WATCH_SECONDS: Final = 30
 The server sends a bookmark before it ends a watch. So even if no object changes, the data is at most about this old,
 and the resource version does not expire.
 """
+PROBE_SECONDS: Final = 3
+"""The shortest watch that gets a bookmark. The server sends it about two seconds before the timeout."""
 SILENCE_SECONDS: Final = 45.0
 """A watch that is silent for this long has outlived its timeout, so its connection is considered dead."""
 SAY_AGAIN_SECONDS: Final = 60.0
@@ -86,26 +87,6 @@ class Reconnect:
     def wait(self, now: float) -> float:
         """Return the seconds until the next request may be sent."""
         return max(self._not_before - now, 0.0)
-
-
-async def list_pages(
-    fetch: Callable[[str], Awaitable[ListPage]], kind: str, decoder: Decoder
-) -> AsyncIterator[Listing]:
-    """Yield all pages of one list, decoded. They share the resource version of the first page.
-
-    `fetch` returns the page for a continue token, which is empty for the first page.
-    """
-    token, given, empty = "", set[str](), 0
-    while True:
-        page = await fetch(token)
-        for listing in listings_of(page, kind, decoder, first=not token):
-            yield listing
-        if not (token := page.metadata.continue_ or ""):
-            return
-        empty = 0 if page.items else empty + 1
-        if token in given or empty > MAX_EMPTY_PAGES:
-            raise UnavailableError("the list does not end: the API server never sends the last page")
-        given.add(token)
 
 
 def listings_of(page: ListPage, kind: str, decoder: Decoder, *, first: bool) -> Iterator[Listing]:
@@ -178,8 +159,10 @@ class Informer:
                     absent = Absence.OTHER_VERSION
                     yield Listing(self._kind, 0, (), absent=absent, older=self._older)
                 else:
-                    async for page in self._list():
-                        yield replace(page, older=self._older)
+                    async with aclosing(pages_of(self._page)) as pages:
+                        async for page, is_first in pages:
+                            for part in listings_of(page, self._kind, self._decoder, first=is_first):
+                                yield replace(part, older=self._older)
             except KubeError as error:
                 absent = await absence(self._connection, self._followed, self._api, error)
                 if absent is None:
@@ -208,7 +191,8 @@ class Informer:
                 if not sure:
                     await self._check(version)
                 before, sure = version, False
-                async for event in self._stream(version):
+                spread = random.uniform(5 / 6, 7 / 6)  # noqa: S311 -- jitter, so that watches do not end together
+                async for event in self._stream(version, round(WATCH_SECONDS * spread)):
                     version = max(version, event.version)
                     yield event
                 # If the watch advanced and ran until its timeout, etcd was not restored, so skip the next check.
@@ -233,6 +217,26 @@ class Informer:
         """
         probed = await self._probe()
         return 0 if isinstance(probed, Absence) else probed
+
+    async def last_change(self, since: int, until: int) -> int:
+        """Return the version of the last change after `since` and up to `until`, or `since` if there is none.
+
+        Any write to the cluster raises the version of a list, but a quiet watch shows that only in its next bookmark.
+        A second, short watch gets one sooner. If it does not, the result is `until`.
+        """
+        if not since:
+            return until  # a watch from 0 starts with the current objects, in any order
+        last = since
+        with suppress(KubeError, TimeoutError):
+            async with asyncio.timeout(PROBE_SECONDS), aclosing(self._stream(since, PROBE_SECONDS)) as events:
+                async for event in events:
+                    if not event.version:
+                        break
+                    if event.type is not EventType.BOOKMARK and event.version <= until:
+                        last = max(last, event.version)
+                    if event.version >= until:
+                        return last
+        return until
 
     async def _probe(self) -> int | Absence:
         """List one object, and return the list's version or why the resource is absent. Raises a KubeError."""
@@ -285,9 +289,6 @@ class Informer:
     async def _has_moved(self) -> bool:
         return await older_api(self._connection, self._followed) != self._older
 
-    def _list(self) -> AsyncIterator[Listing]:
-        return list_pages(self._page, self._kind, self._decoder)
-
     async def _page(self, token: str) -> ListPage:
         params = {"limit": str(PAGE), **self._selection()}
         if token:
@@ -299,13 +300,12 @@ class Informer:
 
     # --- watch ----------------------------------------------------------------------------------------------------
 
-    async def _stream(self, version: int) -> AsyncIterator[WatchEvent]:
-        spread = random.uniform(5 / 6, 7 / 6)  # noqa: S311 -- jitter, so that watches do not end together
+    async def _stream(self, version: int, seconds: int) -> AsyncGenerator[WatchEvent, None]:
         params = {
             "watch": "1",
             "allowWatchBookmarks": "true",
             "resourceVersion": str(version),
-            "timeoutSeconds": str(round(WATCH_SECONDS * spread)),
+            "timeoutSeconds": str(seconds),
             **self._selection(),
         }
         path = self._api.path()

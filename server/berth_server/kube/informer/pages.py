@@ -1,5 +1,7 @@
-"""Parses one page of a list response. It validates the list, and leaves the items as raw JSON."""
+"""Reads the pages of a list. It validates the list, and leaves the items as raw JSON."""
 
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final
 
 import msgspec
@@ -10,6 +12,8 @@ from berth_server.objects.decode import TOO_DEEP
 from berth_server.objects.nesting import containers, without
 from berth_server.objects.resources import is_version
 
+MAX_EMPTY_PAGES: Final = 3
+"""The limit on consecutive empty pages. An empty page is valid, but an endless series of them is not."""
 _OK: Final = 200
 _ITEM_LEVEL: Final = 3
 _SHOWN: Final = 64
@@ -35,6 +39,27 @@ class ListPage(msgspec.Struct):
 
 
 _pages: Final = msgspec.json.Decoder(ListPage)
+
+
+async def pages_of(fetch: Callable[[str], Awaitable[ListPage]]) -> AsyncGenerator[tuple[ListPage, bool], None]:
+    """Yield each page of one list, and whether it is the first. Raises a KubeError.
+
+    `fetch` returns the page for a continue token, which is empty for the first page. The API server needs about as long
+    to encode a page as Berth needs to apply it, so the next page is requested before this one is yielded.
+    """
+    page, given, empty = await fetch(""), set[str](), 0
+    while token := page.metadata.continue_:
+        empty = 0 if page.items else empty + 1
+        if token in given or empty > MAX_EMPTY_PAGES:
+            raise UnavailableError("the list does not end: the API server never sends the last page")
+        following = asyncio.ensure_future(fetch(token))
+        try:
+            yield page, not given
+            page = await following
+        finally:
+            following.cancel()  # this also silences a failure that nobody has awaited
+        given.add(token)
+    yield page, not given
 
 
 def page_of(answer: Response) -> ListPage:

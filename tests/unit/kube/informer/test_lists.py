@@ -9,8 +9,8 @@ import pytest
 
 from berth_server.api.ports import Listing
 from berth_server.kube.client.exchange import Response
-from berth_server.kube.informer.informer import MAX_EMPTY_PAGES, PART, Informer, listings_of
-from berth_server.kube.informer.pages import page_of
+from berth_server.kube.informer.informer import PART, Informer, listings_of
+from berth_server.kube.informer.pages import MAX_EMPTY_PAGES, page_of, pages_of
 from testkit.builders import SCHEME, run
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
@@ -119,6 +119,26 @@ async def test_empty_pages_between_others_are_pages(monkeypatch: pytest.MonkeyPa
     await clock.run_for(0.0)
     pages = await collecting
     assert (pages[0].first, pages[-1].last, len(pages)) == (True, True, MAX_EMPTY_PAGES + 3)
+
+
+@pytest.mark.parametrize("fails", [False, True], ids=["unanswered", "failed"])
+async def test_the_next_page_is_fetched_ahead_and_dropped_with_the_list(fails) -> None:
+    """The API server encodes one page while Berth applies the one before. No request outlives an abandoned list."""
+    fetches = []
+
+    async def fetch(token):
+        fetches.append(asyncio.current_task())
+        if token and not fails:
+            await asyncio.Future()
+        return page_of(Response(500 if token else 200, json.dumps(listing(token=TOKEN, items=[run("a")])).encode()))
+
+    pages = pages_of(fetch)
+    await anext(pages)
+    await asyncio.sleep(0)
+    assert len(fetches) == 2
+    await pages.aclose()
+    await asyncio.sleep(0)
+    assert fetches[1].done()
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,141 @@
+"""From a kubeconfig, `berth why pod/NAME` lists fewer resources, and answers as it would with the whole cluster."""
+
+import asyncio
+import json
+from contextlib import nullcontext
+from email.utils import format_datetime
+from random import Random
+
+import pytest
+
+from berth_server.app.embedded import kubernetes
+from berth_server.app.embedded.question import Question
+from berth_server.kube.client.exchange import Response
+from berth_server.objects.timestamps import instant
+from testkit.builders import NOW, pod
+from testkit.devices import device_claim, device_class, device_slice, uses
+from testkit.group_objects import member_pod, member_run, pod_group, stage
+from testkit.pods import class_json, node_json, pod_json
+from testkit.property.verdict_worlds import random_world
+from testkit.sampling import sampled
+from testkit.volumes import mounts, waiting_claim
+from tests.unit.cli.asking import berth
+
+OPTIONAL = {"Run", "Job", "PersistentVolume", "ResourceSlice"}
+
+
+class ApiServer:
+    """Stands in for a Connection. It serves the objects of a harness, and notes which kinds are listed."""
+
+    server, context = "https://cluster.invalid", "test"
+
+    def __init__(self, harness):
+        self.listed = set()
+        self._objects = harness.api._objects
+        self._apis = {followed.api.path(): followed.api for followed in harness.kinds.followed.values()}
+
+    async def request(self, _method, path, **_):
+        if api := self._apis.get(path):
+            self.listed.add(api.name)
+            items = [json.loads(stored.json) for stored in self._objects.get(api.name, {}).values()]
+            body = {"metadata": {"resourceVersion": "1"}, "items": items}
+        else:
+            served = [{"name": api.plural} for api in self._apis.values() if api.root == path]
+            body = {"minor": "38", "resources": served}
+        return Response(200, json.dumps(body).encode(), date=format_datetime(instant(NOW)))
+
+
+def without_versions(data):
+    """Drop what counts the changes of the state, and what is new in each process."""
+    if isinstance(data, dict):
+        return {key: without_versions(value) for key, value in data.items() if key != "snapshot"}
+    return [without_versions(value) for value in data] if isinstance(data, list) else data
+
+
+@pytest.fixture
+def ask(monkeypatch, tmp_path):
+    """Return a function that checks the answer about a Pod against the whole cluster's, and returns what it listed."""
+    kubeconfig = tmp_path / "kubeconfig"
+    clusters = [{"name": "test", "cluster": {"server": ApiServer.server}}]
+    contexts = [{"name": "test", "context": {"cluster": "test"}}]
+    kubeconfig.write_text(json.dumps({"current-context": "test", "clusters": clusters, "contexts": contexts}))
+
+    def answer(harness, name):
+        server = ApiServer(harness)
+        monkeypatch.setattr(kubernetes, "Connection", lambda *_, **__: nullcontext(server))
+        result = berth("why", f"pod/{name}", "-n", "ns", "--kubeconfig", str(kubeconfig), "-o", "json")
+        return (result.exit_code, result.stderr, without_versions(json.loads(result.stdout or "{}"))), server.listed
+
+    def checked(harness, name):
+        got, listed = answer(harness, name)
+        with monkeypatch.context() as whole:
+            whole.setattr(Question, "deferred", lambda *_: [])
+            want, everything = answer(harness, name)
+        assert everything >= OPTIONAL, want
+        assert got == want
+        assert got[0] == (name == "missing"), got
+        return listed & OPTIONAL
+
+    return checked
+
+
+def owned(thing, kind):
+    reference = {"apiVersion": "apps/v1", "kind": kind, "name": thing["metadata"]["name"], "controller": True}
+    thing["metadata"]["ownerReferences"] = [reference]
+    return thing
+
+
+def others():
+    runtime = pod("runtime")
+    user = {"on": "n", "volumes": mounts("data")}
+    return {
+        "nothing": ([], set()),
+        "a running Pod with a volume": ([pod_json("b", priority=10, **user)], set()),
+        "a waiting Pod with a volume": ([pod_json("b", volumes=mounts("data"))], {"PersistentVolume"}),
+        "a DaemonSet with a device": (
+            [owned(pod_json("b", on="n", priority=10, resourceClaims=uses("gpu")), "DaemonSet")],
+            {"ResourceSlice"},
+        ),
+        "a victim with a volume": ([pod_json("b", **user)], {"PersistentVolume"}),
+        "a victim in a group with a Run": (
+            [pod_group(disruptionMode={"all": {}}), member_pod("b", on="n"), runtime, member_run("r", on=runtime)],
+            {"Run"},
+        ),
+    }
+
+
+def cluster_with(*things):
+    related = [class_json(), waiting_claim("data"), device_class(), device_slice("n"), device_claim("gpu")]
+    return asyncio.run(stage(node_json("n", cpu="2"), *related, *things))
+
+
+@pytest.mark.parametrize(("things", "want_listed"), others().values(), ids=others())
+def test_the_pods_that_an_answer_evaluates_decide_what_is_listed(ask, things, want_listed):
+    assert ask(cluster_with(pod_json("a", cpu="2", priority=10), *things), "a") == want_listed
+
+
+@pytest.mark.parametrize("name", ["member", "missing"])
+def test_a_member_and_an_unknown_name_get_the_whole_cluster(ask, name):
+    assert ask(cluster_with(pod_group(), member_pod("member")), name) == OPTIONAL
+
+
+async def thinned(rng):
+    """Return a random world and a pending Pod. Most others are gone, or they would need every resource."""
+    world = await random_world(rng)
+    asked = rng.choice(world.pending)
+    things = [json.loads(stored.json) for kind in world.harness.api._objects.values() for stored in kind.values()]
+    kept = []
+    for thing in things:
+        is_pod = thing["kind"] == "Pod"
+        if is_pod and "nodeName" in thing["spec"]:
+            thing["spec"]["schedulerName"] = rng.choice(["berth", "default-scheduler"])
+            kept.append(owned(thing, rng.choice(["StatefulSet"] * 4 + ["ReplicaSet", "DaemonSet"])))
+        elif not is_pod or thing["metadata"]["name"] == asked["metadata"]["name"] or rng.random() < 0.2:
+            kept.append(thing)
+    return await stage(*kept), asked["metadata"]["name"]
+
+
+@pytest.mark.parametrize("batch", sampled(range(12)))
+def test_random_worlds(ask, seed, batch):
+    listed = [ask(*asyncio.run(thinned(Random(f"{seed} {batch} {number}")))) for number in range(8)]
+    assert any(kinds != OPTIONAL for kinds in listed)
