@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from testkit.cluster.api import WritableKubernetesStore, admin
+from testkit.cluster.kruntimes import run_manifest
 from testkit.cluster.processes import Cluster
 from tests.contract.store_contract import StoreContract, Subject
 
@@ -28,3 +29,15 @@ class TestContract(StoreContract):
         async with admin(shared_cluster) as api:
             store = WritableKubernetesStore(api.connection)
             yield Subject(store, await api.new_namespace(), forget_history)
+
+
+async def test_a_short_watch_shows_that_other_writes_changed_no_run(shared_cluster: Cluster) -> None:
+    """A new leader relies on this, to save a list after its own write of the Lease."""
+    async with admin(shared_cluster) as api:
+        store, namespace = WritableKubernetesStore(api.connection), await api.new_namespace()
+        before = await store.newest("Run")
+        created = await api.create(run_manifest(namespace, "a"))
+        await api.new_namespace()
+        want, newest = int(created["metadata"]["resourceVersion"]), await store.newest("Run")
+        assert newest > want
+        assert await store.last_change("Run", before, newest) == want

@@ -22,6 +22,8 @@ from berth_server.state.reservations import State
 
 PATIENCE_SECONDS: Final = 1.0
 """The longest that a new leader waits for a watch to catch up before it lists the resource again."""
+_PROBE_SECONDS: Final = 1.0
+"""About how long `LastChange` takes. It saves the list of a resource that takes longer."""
 _LISTED_PER_SECOND: Final = 5000
 _LEAST_PATIENCE_SECONDS: Final = 0.2
 AGAIN_SECONDS: Final = 0.5
@@ -31,16 +33,27 @@ _HEALTH_SECONDS: Final = 1.0
 
 Newest = Callable[[str], Awaitable[int]]
 """Returns the API server's current resource version for a kind. Raises a KubeError."""
+LastChange = Callable[[str, int, int], Awaitable[int]]
+"""Returns the version that a kind's watch must reach from the first version, to show all changes up to the second."""
 Lead = Callable[[], Awaitable[None]]
 
 
 class Candidacy:
     """Runs the election for one replica, and promotes the replica when it wins."""
 
-    def __init__(self, elector: Elector, replica: Replica, newest: Newest, clock: Clock, log: Log) -> None:
+    def __init__(
+        self,
+        elector: Elector,
+        replica: Replica,
+        newest: Newest,
+        clock: Clock,
+        log: Log,
+        last_change: LastChange | None = None,
+    ) -> None:
         self._elector = elector
         self._replica = replica
         self._newest = newest
+        self._last_change = last_change
         self._clock = clock
         self._log = log
         self._leads = asyncio.Event()
@@ -101,8 +114,11 @@ class Candidacy:
 
     async def _catch_up(self, service: PlacementService, kind: str) -> None:
         # A quiet watch never shows that it is up to date, so wait no longer than a new list would take.
-        list_seconds = _LEAST_PATIENCE_SECONDS + len(service.ingest.views[kind].held) / _LISTED_PER_SECOND
-        await service.ingest.catch_up(kind, await self._version_of(kind), min(PATIENCE_SECONDS, list_seconds))
+        view, version = service.ingest.views[kind], await self._version_of(kind)
+        list_seconds = _LEAST_PATIENCE_SECONDS + len(view.held) / _LISTED_PER_SECOND
+        if list_seconds > _PROBE_SECONDS and view.version < version and self._last_change is not None:
+            version = await self._last_change(kind, view.version, version)
+        await service.ingest.catch_up(kind, version, min(PATIENCE_SECONDS, list_seconds))
 
     async def _version_of(self, kind: str) -> int:
         while True:

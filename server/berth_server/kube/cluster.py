@@ -111,6 +111,10 @@ class KubernetesStore(Store):
         """Return the API server's current resource version for `kind`. Raises a KubeError."""
         return await self._informers[kind].newest()
 
+    async def last_change(self, kind: str, since: int, until: int) -> int:
+        """Return the version that a watch from `since` must reach to show every change up to `until`."""
+        return await self._informers[kind].last_change(since, until)
+
     @override
     async def read(self, ref: ObjectRef) -> Resource:
         answer = await self._connection.request("GET", self._scheme.api(ref.kind).path(ref.namespace, ref.name))

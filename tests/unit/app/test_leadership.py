@@ -57,6 +57,10 @@ class Silent:
             raise UnavailableError("not now")
         return self.harness.api._version
 
+    async def last_change(self, kind: str, since: int, _until: int) -> int:
+        """Only the Run has changed."""
+        return self.harness.api._version if kind == "Run" else since
+
 
 @asynccontextmanager
 async def candidate(harness: Harness, lease: FakeLease, store: Silent) -> AsyncIterator[tuple[Candidacy, list[bool]]]:
@@ -65,7 +69,7 @@ async def candidate(harness: Harness, lease: FakeLease, store: Silent) -> AsyncI
     election = Election("me")
     elector = Elector(lease.way(clock.sleep), election, clock, NullLog(), sleep=clock.sleep)
     service.reader.replica.elects = True
-    candidacy = Candidacy(elector, service.reader.replica, store.newest, clock, NullLog())
+    candidacy = Candidacy(elector, service.reader.replica, store.newest, clock, NullLog(), store.last_change)
     led: list[bool] = []
 
     async def lead() -> None:
@@ -102,6 +106,16 @@ async def test_nothing_is_decided_on_a_view_that_is_behind() -> None:
         assert led == [True]
         assert harness.item("a").holds_capacity
         assert sorted(store.lists) == ["Pod", "Run"]
+
+
+async def test_a_large_resource_is_listed_again_only_if_it_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The write of the Lease raises the version of every list, also in a quiet cluster."""
+    monkeypatch.setattr(leadership, "_LISTED_PER_SECOND", 1)
+    harness, store = await started()
+    async with candidate(harness, FakeLease(), store) as (_, led):
+        await _until_led(harness, led)
+        assert harness.item("a").holds_capacity
+        assert store.lists == ["Run"]
 
 
 async def test_an_api_server_that_does_not_answer_is_waited_for() -> None:

@@ -14,7 +14,7 @@ from berth_server.api.ports import GoneError
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import WATCH_SECONDS, Informer
-from testkit.builders import SCHEME
+from testkit.builders import SCHEME, run
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.harness import new_metrics
@@ -112,3 +112,31 @@ async def test_asks_before_it_goes_on(
     await clock.run_for(2 * FULL)
     following.cancel()
     assert server.asked == want
+
+
+def modified(version: int) -> bytes:
+    """Build the line of a change."""
+    return json.dumps({"type": "MODIFIED", "object": run("a", version=version)}).encode() + b"\n"
+
+
+@pytest.mark.parametrize(
+    ("since", "watch", "want"),
+    [
+        pytest.param(SEEN, Watch([bookmark(20)]), SEEN, id="no change"),
+        pytest.param(SEEN, Watch([modified(9), bookmark(10), modified(12), bookmark(25)]), 12, id="changes"),
+        pytest.param(SEEN, Watch([modified(9), modified(21)]), 9, id="a later change ends the wait"),
+        pytest.param(SEEN, Watch([modified(20)]), 20, id="the newest write"),
+        pytest.param(SEEN, Watch([modified(9), bookmark(19)], lives=0), 20, id="a lagging server"),
+        pytest.param(SEEN, Watch([modified(9)], lives=0, lost=True), 20, id="a lost connection"),
+        pytest.param(SEEN, Watch([b'{"type":"ERROR","object":{"code":410}}\n']), 20, id="too old"),
+        pytest.param(SEEN, Watch([b'{"type":"ADDED","object":{}}\n', bookmark(20)]), 20, id="an unknown version"),
+        pytest.param(0, Watch([bookmark(20)]), 20, id="after a restore"),
+    ],
+)
+async def test_the_last_change_is_earlier_than_the_newest_version_only_with_proof(since, watch, want) -> None:
+    clock = FakeClock()
+    connection = cast("Connection", Server(clock, [watch], 20))
+    informer = Informer(SCHEME.followed["Run"], SCHEME.decoder, connection, new_metrics(), NullLog(), clock.monotonic)
+    asking = asyncio.create_task(informer.last_change(since, 20))
+    await clock.run_for(0.1)
+    assert await asking == want
