@@ -4,12 +4,13 @@ The adapter for each kind of item translates its own Kubernetes objects into the
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import lru_cache
 from typing import Any, NamedTuple
 
 from msgspec import Struct
 
+from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED
 
 
@@ -37,7 +38,7 @@ class CandidateRef(Struct, frozen=True):
     uid: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@read_only
 class Candidate:
     """A candidate as last observed, identified by `uid`."""
 

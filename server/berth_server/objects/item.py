@@ -5,17 +5,17 @@ eligible for scheduling is not decided here, because that depends on the clock a
 """
 
 from collections.abc import Hashable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import Enum
-from typing import Any, Final, TypeVar, dataclass_transform
+from typing import Any, Final
 
 from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import Declaration
 from berth_server.objects.group import Group
+from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
-_T = TypeVar("_T")
 Requests = tuple[tuple[str, int], ...]
 """Whole units by resource name, sorted, without zeros."""
 
@@ -33,13 +33,7 @@ class Stage(Enum):
 _HOLDING: Final = (Stage.ACTIVE, Stage.UNKNOWN)
 
 
-@dataclass_transform(frozen_default=True, field_specifiers=(field,))
-def _read_only(cls: type[_T]) -> type[_T]:
-    """Make a dataclass that is frozen for the type checker only. Building a frozen Item takes five times as long."""
-    return dataclass(slots=True)(cls)
-
-
-@_read_only
+@read_only
 class Item:
     """An item as last observed, identified by `uid`."""
 

@@ -1,0 +1,12 @@
+"""Dataclasses for the values that are built for every watch event."""
+
+from dataclasses import dataclass, field
+from typing import TypeVar, dataclass_transform
+
+T = TypeVar("T")
+
+
+@dataclass_transform(frozen_default=True, field_specifiers=(field,))
+def read_only(cls: type[T]) -> type[T]:
+    """Make a dataclass that is frozen for the type checker only. Building a frozen one takes five times as long."""
+    return dataclass(slots=True)(cls)
