@@ -18,7 +18,6 @@ import grpc.aio
 import uvloop
 from google.protobuf import json_format, struct_pb2
 
-from benchmarks.live import CRDS
 from benchmarks.measure import Figure
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2 as resources
@@ -30,7 +29,7 @@ from testkit.cluster.api import Api, admin
 from testkit.cluster.berth import Berth, serving
 from testkit.cluster.binaries import MISSING, find
 from testkit.cluster.kruntimes import beating, run_manifest
-from testkit.cluster.processes import Cluster, running
+from testkit.cluster.processes import CRDS, Cluster, running
 from testkit.cluster.rate import RUNS, TENANTS, create_pods, create_runs, placing_rate
 
 CALLERS: Final = 32

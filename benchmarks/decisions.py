@@ -5,7 +5,7 @@ from itertools import cycle
 from typing import Any
 
 from benchmarks.choosing import cold, reserved, seen
-from benchmarks.measure import Figure, rate
+from benchmarks.measure import Figure, rates
 from benchmarks.node_decisions import node_decisions
 from benchmarks.worlds import POOL, item, state_of
 from berth_server.framework.engine import Engine
@@ -31,21 +31,20 @@ PREFERRED = {
 
 def decisions() -> Iterator[Figure]:
     """Yield all figures of this module."""
-    small, large = state_of(5_000), state_of(50_000)
-    yield _figure("decision, cold, 5,000 candidates", _cold(small))
-    yield _figure("decision, class seen, 5,000 candidates", _seen(small))
-    yield _figure("decision, class seen, 50,000 candidates", _seen(large))
-    yield _figure("decision and reservation, class seen, 5,000 candidates", _reserved(small))
-    yield _figure("decision, cold, 5,000 candidates, no common denominator", _cold(state_of(5_000, odd=True)))
-    small.put_item(item("cache", {"runs": 1}, assigned_uid="pod-17", labels={"app": "cache"}))
-    yield _figure("decision, preferred affinity, cold, 5,000 candidates", _cold(small, affinity=PREFERRED))
-    yield _figure("decision, preferred affinity, class seen, 5,000 candidates", _seen(small, affinity=PREFERRED))
+    small, large, cached = state_of(5_000), state_of(50_000), state_of(5_000)
+    cached.put_item(item("cache", {"runs": 1}, assigned_uid="pod-17", labels={"app": "cache"}))
+    works = {
+        "decision, cold, 5,000 candidates": _cold(small),
+        "decision, class seen, 5,000 candidates": _seen(small),
+        "decision, class seen, 50,000 candidates": _seen(large),
+        "decision and reservation, class seen, 5,000 candidates": _reserved(state_of(5_000)),
+        "decision, cold, 5,000 candidates, no common denominator": _cold(state_of(5_000, odd=True)),
+        "decision, preferred affinity, cold, 5,000 candidates": _cold(cached, affinity=PREFERRED),
+        "decision, preferred affinity, class seen, 5,000 candidates": _seen(cached, affinity=PREFERRED),
+    }
+    for name, speed in zip(works, rates(*works.values()), strict=True):
+        yield Figure(name, speed, f"{speed:,.0f}/s")
     yield from node_decisions()
-
-
-def _figure(name: str, work: Callable[[], object]) -> Figure:
-    value = rate(work)
-    return Figure(name, value, f"{value:,.0f}/s")
 
 
 def _engine() -> Engine:

@@ -1,11 +1,11 @@
-"""Decisions on gangs in process, on 5,000 candidates in 50 racks. Every rack is tried."""
+"""Decisions on gangs in process, on 5,000 candidates in 50 racks. Every rack is tried. Rates are in yardsticks."""
 
 from collections.abc import Coroutine, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
 from benchmarks import node_worlds
-from benchmarks.measure import Figure, rate
+from benchmarks.measure import Figure, fixed_work, rates
 from benchmarks.node_decisions import node_state, pod_item
 from benchmarks.worlds import KINDS, POOL, item, state_of
 from berth_server.framework.engine import Engine
@@ -71,8 +71,8 @@ def _figure(name: str, state: ClusterState, members: Sequence[Item], *, fits: bo
         outcome = _at_once(evaluate(PlacementContext(state, engines, kinds, Trial(state)), gang))
         assert (outcome.fits, len(outcome.tried)) == (fits, RACKS)
 
-    value = rate(work)
-    return Figure(name, value, f"{1000 / value:.1f} ms")
+    speed, yardstick = rates(work, fixed_work)
+    return Figure(name, speed / yardstick, f"{1000 / speed:.1f} ms")
 
 
 def _at_once(evaluation: Coroutine[Any, Any, Outcome]) -> Outcome:

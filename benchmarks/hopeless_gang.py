@@ -26,6 +26,7 @@ from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.processes import Cluster
 
 ROUNDS: Final = 9
+NODES: Final = 1_000
 MEMBERS: Final = 64
 
 
@@ -35,7 +36,7 @@ def hopeless_gang() -> Iterator[Figure]:
 
 
 async def _measure(cluster: Cluster) -> list[Figure]:
-    await timing.create(cluster, World(nodes(), ()))
+    await timing.create(cluster, World(nodes(NODES), ()))
     idle, behind = [], []
     async with admin(cluster) as api, timing.watching_bindings(api) as bindings:
 

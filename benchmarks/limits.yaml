@@ -37,19 +37,19 @@
 - name: plugin, array score of use, new class
   limit: {at_most: 0.2, of: "plugin, score of use, new class"}
 - name: gang of 1,000, 50 racks that all take it
-  limit: {at_least: 0.002, of: yardstick}
+  limit: {at_least: 0.002}
 - name: gang of 1,000, 50 racks, none of which takes it
-  limit: {at_least: 0.004, of: yardstick}
+  limit: {at_least: 0.004}
 - name: gang of 500 in five shapes, 50 racks
-  limit: {at_least: 0.0005, of: yardstick}
+  limit: {at_least: 0.0005}
 - name: gang of 500 in five alternating shapes, 50 racks
-  limit: {at_least: 0.00025, of: yardstick}
+  limit: {at_least: 0.00025}
 - name: gang of 1,000 Pods, 50 racks
-  limit: {at_least: 0.002, of: yardstick}
+  limit: {at_least: 0.002}
 - name: gang of 500 Pods in five shapes, 50 racks
-  limit: {at_least: 0.0005, of: yardstick}
+  limit: {at_least: 0.0005}
 - name: gang of 500 Pods in five alternating shapes, 50 racks
-  limit: {at_least: 0.00012, of: yardstick}
+  limit: {at_least: 0.00012}
 - name: longest step, gang of 1,000
   limit: {at_least: 0.0006, of: yardstick}
 - name: longest step, gang of 10,000

@@ -10,6 +10,8 @@ import numpy as np
 
 ROUNDS = 5
 ROUND_SECONDS = 0.3
+TURNS, TURN_SECONDS = 8, 0.1
+_COLUMN = np.arange(15_000, dtype=np.int64).reshape(3, 5_000)
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,15 +36,21 @@ def rate(work: Callable[[], object], *, rounds: int = ROUNDS, seconds: float = R
     return best
 
 
+def rates(*works: Callable[[], object]) -> list[float]:
+    """Return the `rate` of each function. They take turns, so that a change in the machine's speed affects all."""
+    turns = [[rate(work, rounds=1, seconds=TURN_SECONDS) for work in works] for _ in range(TURNS)]
+    return [max(of_one) for of_one in zip(*turns, strict=True)]
+
+
+def fixed_work() -> int:
+    """Run a fixed Python and numpy workload."""
+    table = {number: number * 3 for number in range(100)}
+    return int((_COLUMN * 3 + 1).max(axis=0).argmin()) + sum(table.values())
+
+
 def yardstick() -> float:
-    """Return the rate of a fixed Python and numpy workload, as a measure of the machine's current speed."""
-    column = np.arange(15_000, dtype=np.int64).reshape(3, 5_000)
-
-    def work() -> int:
-        table = {number: number * 3 for number in range(100)}
-        return int((column * 3 + 1).max(axis=0).argmin()) + sum(table.values())
-
-    return rate(work, rounds=3, seconds=0.2)
+    """Return the rate of `fixed_work`, as a measure of the machine's current speed."""
+    return rate(fixed_work, rounds=3, seconds=0.2)
 
 
 async def timed(work: Any) -> tuple[float, float]:

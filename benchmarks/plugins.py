@@ -5,12 +5,11 @@ from dataclasses import replace
 from itertools import count, cycle
 from typing import Any, Final
 
-import numpy as np
 import structlog
 from prometheus_client import CollectorRegistry
 
 from benchmarks.choosing import reserved, seen
-from benchmarks.measure import Figure, rate
+from benchmarks.measure import Figure, rates
 from benchmarks.node_decisions import SPREAD, node_state, pod_item
 from benchmarks.node_worlds import ZONE
 from berth.plugins import ArrayScore, Candidate, Candidates, Filter, Item, Plugin, Reads, Score
@@ -24,7 +23,6 @@ from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.observability.metrics import Metrics
 from berth_server.state.cluster import ClusterState
 
-ROUNDS: Final = 5
 _OF_USE: Final = Reads(item_requests=["cpu"], candidate_name=True, candidate_capacity=["cpu"], candidate_used=["cpu"])
 
 
@@ -87,10 +85,8 @@ def plugins() -> Iterator[Figure]:
 
 
 def _figure(name: str, state: ClusterState, work: Work, plugin: Plugin) -> Figure:
-    """Alternate the two measurements, so that a change in the machine's speed affects both."""
-    both = work(_engine(()), state), work(_engine([plugin]), state)
-    rates = np.array([[rate(each, rounds=1, seconds=0.15) for each in both] for _ in range(ROUNDS)]).max(axis=0)
-    cost = float(rates[0] / rates[1])
+    without, with_it = rates(work(_engine(()), state), work(_engine([plugin]), state))
+    cost = without / with_it
     return Figure(name, cost, f"{cost:.2f} x")
 
 

@@ -26,7 +26,7 @@ class Silent:
     def warning(self, event: str, **values: object) -> None:
         """See Log."""
 
-    exception = warning
+    info = error = exception = warning
 
 
 def inspector_of(service: PlacementService) -> Inspector:
