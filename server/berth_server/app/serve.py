@@ -31,7 +31,7 @@ from berth_server.kube.client.credentials import CredentialsError
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.observability.exposition import Exposition, ExpositionError, Pair, serve_metrics
-from berth_server.observability.logging import Log, configure_logging
+from berth_server.observability.logging import Log, configure_logging, log_loop_error
 from berth_server.placement.service import PlacementService
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.listeners import ListenError
@@ -70,6 +70,7 @@ def _raise_file_limit() -> None:
 
 
 async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
+    asyncio.get_running_loop().set_exception_handler(log_loop_error)
     async with AsyncExitStack() as stack:
         reading = stack.enter_context(ExitStack())
         reading.enter_context(reading_much())

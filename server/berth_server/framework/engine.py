@@ -59,8 +59,8 @@ class Engine:
             else guarded(plugin.NAME, alike.signature, item, view)
             for plugin, alike in self._alike
         )
-        # Which nominations apply depends on the item's priority and UID, which no plugin reads.
-        return *read_by_filters, frozenset(nominee.uid for _, nominee in view.nominees)
+        # The nominees themselves are left out. Each new one would change the signature of every waiting item.
+        return *read_by_filters, view.rank_among_holds(item)
 
     def decide(self, cycle: Cycle) -> Choice:
         """Choose a row for the cycle's item, with the class cache if possible."""

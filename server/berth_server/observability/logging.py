@@ -3,6 +3,7 @@
 The logs of libraries (grpc, asyncio) use the same format. A log line must not contain a token or a full set of labels.
 """
 
+import asyncio
 import json
 import logging
 import os
@@ -68,6 +69,16 @@ def configure_logging(
     root.handlers[:] = [handler]
     # The info logs of libraries are of no use to operators.
     root.setLevel(max(threshold, logging.WARNING))
+
+
+def log_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Log what the event loop reports, unless a connection has closed during a write.
+
+    uvloop reports that as a fatal error of TLS. The request on that connection fails, and its caller handles that.
+    """
+    transport = context.get("transport")
+    if not (isinstance(context.get("exception"), RuntimeError) and transport is not None and transport.is_closing()):
+        loop.default_exception_handler(context)
 
 
 def _as_json(logger: WrappedLogger, method: str, event: EventDict) -> str:

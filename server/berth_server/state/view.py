@@ -124,6 +124,10 @@ class View:
             return self.nominees
         return [*self.nominees, *self._around.standings.holds(self.standings, self.columns, self._tried)]
 
+    def rank_among_holds(self, item: Item) -> tuple[int, str]:
+        """Return what decides which nominations count against an item: its priority, and its UID if it has one."""
+        return self._around.groups.priority_of(item), item.uid if item.uid in self._around.nominations else ""
+
     @property
     def removed(self) -> Mapping[str, Item | Group]:
         """The items and groups that a trial or a simulation treats as gone, by UID.

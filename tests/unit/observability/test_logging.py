@@ -7,11 +7,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import structlog
 
-from berth_server.observability.logging import LogFormat, configure_logging
+from berth_server.observability.logging import LogFormat, configure_logging, log_loop_error
 
 
 class _Terminal(io.StringIO):
@@ -174,3 +175,18 @@ def test_a_line_names_the_trace_that_goes_on(log_format: LogFormat) -> None:
     assert stream.getvalue().count(trace) == 2
     if log_format == "json":
         assert list(_lines(stream)[1]) == ["ts", "level", "msg", "run_uid", "trace_id"]
+
+
+@pytest.mark.parametrize(
+    ("context", "want_logged"),
+    [
+        pytest.param({"exception": RuntimeError(), "transport": Mock(is_closing=lambda: True)}, False, id="closed"),
+        pytest.param({"exception": RuntimeError(), "transport": Mock(is_closing=lambda: False)}, True, id="open"),
+        pytest.param({"exception": KeyError(), "transport": Mock(is_closing=lambda: True)}, True, id="a bug"),
+        pytest.param({"exception": RuntimeError()}, True, id="no connection"),
+    ],
+)
+def test_a_write_to_a_closed_connection_is_no_error(context, want_logged):
+    loop = Mock()
+    log_loop_error(loop, context)
+    assert loop.default_exception_handler.called is want_logged

@@ -27,6 +27,8 @@ _NARROW_ROUNDS: Final = 3
 """After this many lost plans, the search avoids every candidate that the intruders could use, not only theirs."""
 _BUSY_WORKLOADS: Final = 3
 """If this many workloads of the last minute would have intruded, the next probably comes before the victims go."""
+_VERY_BUSY_WORKLOADS: Final = 6
+"""If the last minute had this many workloads in all, one that would have intruded is warning enough."""
 
 
 @dataclass(eq=False)
@@ -121,6 +123,7 @@ class Contest:
     async def _newcomers(self, trial: Trial, plan: Preemption, expected: Sequence[Item]) -> list[Placed]:
         """Return the recent rivals that would each intrude if they came again, if they are enough to expect that."""
         candidates, intruders = {member.candidate for member in plan.placed}, list[Placed]()
+        enough = 1 if len(expected) >= _VERY_BUSY_WORKLOADS else _BUSY_WORKLOADS
         for rival in expected:
             await self._pause()
             mark, copy = trial.mark(), self._replacement(rival)
@@ -128,7 +131,7 @@ class Contest:
             if home := place_rival(self._reader, trial, copy, candidates):
                 intruders += await self._intruders(trial, plan, [Placed(copy, home)])
             trial.undo(mark)
-            if len(intruders) == _BUSY_WORKLOADS:
+            if len(intruders) == enough:
                 return intruders
         return []
 

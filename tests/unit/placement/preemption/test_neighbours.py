@@ -114,10 +114,19 @@ async def test_a_replacement_that_fits_elsewhere_may_still_choose_the_preemptors
     assert (await started(N1, N2, victim, *elsewhere, urgent)).evicted == want
 
 
-@pytest.mark.parametrize(("workloads", "want_at_once"), [(2, ["low"]), (3, [])], ids=["quiet", "busy"])
-async def test_nobody_is_evicted_while_the_other_scheduler_keeps_getting_pods_for_that_place(workloads, want_at_once):
-    harness = await started(N1, ours(), *(theirs(f"job{number}", f"{number + 1}00m") for number in range(workloads)))
-    for number in range(workloads):
+@pytest.mark.parametrize(
+    ("small", "large", "want_at_once"),
+    [
+        pytest.param(2, 3, ["low"], id="quiet"),
+        pytest.param(3, 0, [], id="busy"),
+        pytest.param(1, 5, [], id="very busy"),
+        pytest.param(0, 6, ["low"], id="very busy with Pods that are too large"),
+    ],
+)
+async def test_nobody_is_evicted_while_others_keep_getting_pods_for_that_place(small, large, want_at_once):
+    sizes = [*(f"{number + 1}00m" for number in range(small)), *(str(10 + number) for number in range(large))]
+    harness = await started(N1, ours(), *(theirs(f"job{number}", cpu) for number, cpu in enumerate(sizes)))
+    for number in range(len(sizes)):
         await harness.delete("Pod", f"job{number}")
     harness.put(URGENT)
     await harness.run_for(1)
