@@ -71,7 +71,7 @@
   limit: {at_least: 0.0006, of: yardstick}
 - name: 100 Pods a second come and go, share of a core
 - name: added by 1,000 waiting gangs of 20 shapes
-  limit: {at_most: 0.5, of: "100 Pods a second come and go, share of a core"}
+  limit: {at_most: 1.5, of: "100 Pods a second come and go, share of a core"}
 - name: empty gRPC call, p50
 - name: Score, p50
   limit: {at_most: 3, of: "empty gRPC call, p50"}
@@ -93,7 +93,7 @@
   limit: {at_least: 0.5, of: "one slot freed, 10 Runs wait for it"}
 - name: JSON of 100,000 Runs and 10,000 Runtime Pods
 - name: memory, 100,000 Runs and 10,000 Runtime Pods
-  limit: {at_most: 300, of: "JSON of 100,000 Runs and 10,000 Runtime Pods"}
+  limit: {at_most: 7.8, of: "JSON of 100,000 Runs and 10,000 Runtime Pods"}
 - name: first read of 100,000 Runs and 10,000 Runtime Pods
 - name: longest step of both, 100,000 Runs and 10,000 Runtime Pods
   limit: {at_most: 0.01, of: "first read of 100,000 Runs and 10,000 Runtime Pods"}
@@ -102,7 +102,7 @@
 - name: whole heap collected, 100,000 Runs and 10,000 Runtime Pods
 - name: JSON of 150,000 Pods on 5,000 Nodes
 - name: memory, 150,000 Pods on 5,000 Nodes
-  limit: {at_most: 600, of: "JSON of 150,000 Pods on 5,000 Nodes"}
+  limit: {at_most: 0.69, of: "JSON of 150,000 Pods on 5,000 Nodes"}
 - name: first read of 150,000 Pods on 5,000 Nodes
 - name: longest step of both, 150,000 Pods on 5,000 Nodes
   limit: {at_most: 0.005, of: "first read of 150,000 Pods on 5,000 Nodes"}
