@@ -5,7 +5,7 @@ from io import BytesIO
 from PIL import Image
 
 from berth.ui.pages.what_if import link
-from testkit.e2e.process import ROOT, serving, short_directory
+from testkit.e2e.process import ROOT, serving
 from testkit.ui import racks
 from testkit.ui.browser import chromium, ui
 
@@ -22,9 +22,11 @@ SHOTS = {
 
 
 def main() -> None:
+    # The header shows the path, so it is a relative one.
+    (ROOT / "build").mkdir(exist_ok=True)
+    cluster = racks.write(ROOT / "build" / "racks.json").relative_to(ROOT)
     with (
-        short_directory() as folder,
-        serving("--as-of", racks.NOW, cluster=racks.write(folder / "racks.json")) as (_, address),
+        serving("--as-of", racks.NOW, cluster=cluster) as (_, address),
         ui("ui", "--server", address) as served,
         chromium() as browser,
     ):

@@ -89,3 +89,13 @@ def test_repeated_decisions_are_folded():
     for name, message in [("a", "full"), ("b", "full"), ("a", "full"), ("a", "full"), ("b", "tainted")]:
         feed.add(history_pb2.Decision(key={"name": name}, diagnosis={"message": message}))
     assert [(row.decision.key.name, row.count) for row in feed.rows] == [("b", 1), ("a", 3), ("b", 1)]
+
+
+async def test_the_badge_of_a_pod_is_its_cause_and_not_the_most_frequent_rejection(serve, cluster):
+    nodes = [node_json("meant", labels={"team": "a"}), node_json("n1"), node_json("n2")]
+    site = await serve(cluster(*nodes, pod_json("big", cpu="999", nodeSelector={"team": "a"})))
+    assert "big NodeTooSmall pod/big is Pending" in await site.text("/pods/ns/big")
+
+
+async def test_a_cluster_without_runs_has_no_tab_for_runtime_pods(serve, cluster):
+    assert "Runtime Pods" not in await (await serve(cluster(node_json()))).text("/")

@@ -10,7 +10,14 @@ from berth.ui.cluster_map import Inventory, map_of
 from berth.ui.labels import node_labels
 from berth.ui.pages.page import Page, Query, first
 from berth.ui.source import Reading, Source
-from berth.v1.inspection_service_pb2 import CandidateSummary, ListPodsResponse, ListRunsResponse, PodSummary, RunSummary
+from berth.v1.inspection_service_pb2 import (
+    CandidateSummary,
+    GetServerInfoResponse,
+    ListPodsResponse,
+    ListRunsResponse,
+    PodSummary,
+    RunSummary,
+)
 from berth.v1.resources_pb2 import Reservation, ReservationState
 
 _MAX_RESERVATIONS: Final = 5000
@@ -19,9 +26,7 @@ _MAX_ITEMS: Final = 500
 
 async def show(source: Source, query: Query) -> Page:
     """Show the map, one of its domains (`domain`), and the details of a candidate (`name`, `in` a namespace)."""
-    info = await source.info()
-    has_runs = any(view.kind == "Run" and not view.absent for view in info.views)
-    kinds = [kind for kind, is_watched in (("Pod", "pods" in info.counts), ("Run", has_runs)) if is_watched]
+    kinds = _kinds(await source.info(), query.get("kind"))
     kind = query["kind"] if query.get("kind") in kinds else next(iter(kinds), "Pod")
     reading = await inventory_of(source, kind, query["namespace"])
     inventory = reading.value
@@ -47,6 +52,16 @@ async def show(source: Source, query: Query) -> Page:
             await source.read(("placed", kind, *named), lambda: _read_placed(source, kind, chosen))
         ).value
     return Page("cluster.html", "Cluster", values, reading)
+
+
+def _kinds(info: GetServerInfoResponse, asked: str | None) -> list[str]:
+    """Return the kinds of items whose candidates get a tab. Beside Nodes, an empty one for Runtime Pods is hidden."""
+    views = {view.kind: view for view in info.views if not view.absent}
+    if "pods" not in info.counts:
+        return ["Run"] if "Run" in views else []
+    nodes = views["Node"].objects if "Node" in views else 0
+    is_used = asked == "Run" or info.counts.get("runs") or info.counts.get("candidates", 0) != nodes
+    return ["Pod", "Run"] if "Run" in views and is_used else ["Pod"]
 
 
 @dataclass(slots=True)
