@@ -35,11 +35,12 @@ def classify(members: Sequence[Item], *, by_labels: bool) -> list[list[Item]]:
         labels = frozenset(item.labels.items()) if by_labels else None
         # Specs are slow to compare, so a cheap key sorts the members first. Missing an equal class only costs time.
         known = by_key.setdefault((item.pool, item.requests, item.nominated, labels), [])
-        alike = next((others for others in known[-_COMPARED:] if others[0].spec == item.spec), None)
-        if alike is None:
-            known.append([item])
+        for others in known[-_COMPARED:]:
+            if others[0].spec is item.spec or others[0].spec == item.spec:
+                others.append(item)
+                break
         else:
-            alike.append(item)
+            known.append([item])
     return [items for known in by_key.values() for items in known]
 
 
