@@ -37,6 +37,8 @@ MAX_CYCLES: Final = 64
 """How many rivals one attempt evaluates, which it does in one step. If there are more, it assumes a race."""
 RECENT_SECONDS: Final = 60.0
 """For this long after it has appeared, a rival stands for those that may come next."""
+RUSH_SECONDS: Final = 5.0
+"""New workloads that come this often are a rush."""
 _MAX_RECENT: Final = 64
 """Each costs a cycle in every plan."""
 _SCORE_MARGIN: Final = 10
@@ -107,6 +109,12 @@ class Rivals:
         """Return one rival of each workload that has had a new one lately, whether or not it is still pending."""
         since = self._reader.clock.monotonic() - RECENT_SECONDS
         return [rival for appeared, rival in self._recent.values() if appeared > since]
+
+    def is_rush(self) -> bool:
+        """Whether the latest workloads, one or more, came at an average of at least one in RUSH_SECONDS."""
+        now = self._reader.clock.monotonic()
+        ages = (now - appeared for appeared, _ in reversed(self._recent.values()))
+        return any(age < min(number * RUSH_SECONDS, RECENT_SECONDS) for number, age in enumerate(ages, 1))
 
     def pending(self, pool: PoolKey) -> list[Collection[Item]]:
         """Return the rivals in a pool, by template, the highest priority first. Valid until the next await."""

@@ -27,8 +27,6 @@ _NARROW_ROUNDS: Final = 3
 """After this many lost plans, the search avoids every candidate that the intruders could use, not only theirs."""
 _BUSY_WORKLOADS: Final = 3
 """If this many workloads of the last minute would have intruded, the next probably comes before the victims go."""
-_VERY_BUSY_WORKLOADS: Final = 6
-"""If the last minute had this many workloads in all, one that would have intruded is warning enough."""
 
 
 @dataclass(eq=False)
@@ -123,7 +121,7 @@ class Contest:
     async def _newcomers(self, trial: Trial, plan: Preemption, expected: Sequence[Item]) -> list[Placed]:
         """Return the recent rivals that would each intrude if they came again, if they are enough to expect that."""
         candidates, intruders = {member.candidate for member in plan.placed}, list[Placed]()
-        enough = 1 if len(expected) >= _VERY_BUSY_WORKLOADS else _BUSY_WORKLOADS
+        enough = self._enough_newcomers()
         for rival in expected:
             await self._pause()
             mark, copy = trial.mark(), self._replacement(rival)
@@ -158,7 +156,11 @@ class Contest:
             return []
         evicted = set(map(workload_key, plan.items))
         recent = [rival for rival in self._rivals.recent() if rival.kind == kind and workload_key(rival) not in evicted]
-        return recent if len(recent) >= _BUSY_WORKLOADS else []
+        return recent if len(recent) >= self._enough_newcomers() else []
+
+    def _enough_newcomers(self) -> int:
+        """During a rush, more workloads come before the victims go, so one that would intrude is warning enough."""
+        return 1 if self._rivals.is_rush() else _BUSY_WORKLOADS
 
     def _held_for_others(self) -> set[str]:
         """Return the candidates to which items of Berth are nominated."""

@@ -115,19 +115,21 @@ async def test_a_replacement_that_fits_elsewhere_may_still_choose_the_preemptors
 
 
 @pytest.mark.parametrize(
-    ("small", "large", "want_at_once"),
+    ("small", "large", "seconds_ago", "want_at_once"),
     [
-        pytest.param(2, 3, ["low"], id="quiet"),
-        pytest.param(3, 0, [], id="busy"),
-        pytest.param(1, 5, [], id="very busy"),
-        pytest.param(0, 6, ["low"], id="very busy with Pods that are too large"),
+        pytest.param(2, 3, 30, ["low"], id="quiet"),
+        pytest.param(3, 0, 30, [], id="busy"),
+        pytest.param(1, 7, 30, [], id="a long rush"),
+        pytest.param(1, 0, 1, [], id="a rush may be starting"),
+        pytest.param(0, 8, 1, ["low"], id="a rush of Pods that are too large"),
     ],
 )
-async def test_nobody_is_evicted_while_others_keep_getting_pods_for_that_place(small, large, want_at_once):
+async def test_nobody_is_evicted_while_others_get_pods_for_that_place(small, large, seconds_ago, want_at_once):
     sizes = [*(f"{number + 1}00m" for number in range(small)), *(str(10 + number) for number in range(large))]
     harness = await started(N1, ours(), *(theirs(f"job{number}", cpu) for number, cpu in enumerate(sizes)))
     for number in range(len(sizes)):
         await harness.delete("Pod", f"job{number}")
+    await harness.run_for(seconds_ago)
     harness.put(URGENT)
     await harness.run_for(1)
     assert harness.evicted == want_at_once
