@@ -62,6 +62,11 @@ class Candidacy:
         """Set the URL to which the other replicas redirect the extender's calls while this one leads."""
         self._elector.extender = url
 
+    async def look(self) -> None:
+        """Call this before the cluster is listed. If no other replica leads from now on, the lists lack no write."""
+        if self._elector.election.candidate:
+            await self._elector.look()
+
     async def run(self, service: PlacementService, address: str, lead: Lead) -> None:
         """Acquire the Lease, wait for the watches to catch up, and call `lead`. Return when the Lease is lost.
 
@@ -100,14 +105,15 @@ class Candidacy:
     async def _promote(self, service: PlacementService, lead: Lead) -> None:
         await self._leads.wait()
         began = self._clock.monotonic()
-        self._log.info("acquired the lease: waiting for the watches to catch up")
-        # The previous leader may also have written claims, if it could list them.
-        kinds = [
-            kind
-            for kind, followed in service.kinds.followed.items()
-            if followed.role is not Role.RELATED or (followed.writes and not service.ingest.views[kind].absent)
-        ]
-        await asyncio.gather(*(self._catch_up(service, kind) for kind in kinds))
+        if not self._elector.is_first:
+            self._log.info("acquired the lease: waiting for the watches to catch up")
+            # The previous leader may also have written claims, if it could list them.
+            kinds = [
+                kind
+                for kind, followed in service.kinds.followed.items()
+                if followed.role is not Role.RELATED or (followed.writes and not service.ingest.views[kind].absent)
+            ]
+            await asyncio.gather(*(self._catch_up(service, kind) for kind in kinds))
         self._replica.leader = True
         self._log.info("leading", after_seconds=round(self._clock.monotonic() - began, 3))
         await lead()

@@ -101,7 +101,7 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
         stopping = listen_for_signals()
         await server.start()
         stack.push_async_callback(parts.service.stop)
-        if not await _done_before(stopping, parts.service.start()):
+        if not await _done_before(stopping, _start(parts)):
             await server.stop(0)
             return stopping
         reading.close()
@@ -113,6 +113,12 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
         await _run_until(stopping, settings, parts, server, extension, log)
     log.info("stopped")
     return stopping
+
+
+async def _start(parts: Parts) -> None:
+    if parts.candidacy is not None:
+        await parts.candidacy.look()
+    await parts.service.start()
 
 
 def _serve_metrics(parts: Parts, settings: Settings, address: TcpAddress) -> Exposition:

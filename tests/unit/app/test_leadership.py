@@ -1,7 +1,7 @@
 """Taking over as leader: the view must catch up before the first decision, even if a watch is silently behind."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 import pytest
@@ -63,7 +63,9 @@ class Silent:
 
 
 @asynccontextmanager
-async def candidate(harness: Harness, lease: FakeLease, store: Silent) -> AsyncIterator[tuple[Candidacy, list[bool]]]:
+async def candidate(
+    harness: Harness, lease: FakeLease, store: Silent, while_listing: Callable[[], None] | None = None
+) -> AsyncIterator[tuple[Candidacy, list[bool]]]:
     """Run the service as an election candidate. Yield the candidacy and a list that records when it starts leading."""
     service, clock = harness.service, harness.clock
     election = Election("me")
@@ -75,6 +77,9 @@ async def candidate(harness: Harness, lease: FakeLease, store: Silent) -> AsyncI
     async def lead() -> None:
         led.append(service.reader.replica.leader)
 
+    if while_listing is not None:
+        await candidacy.look()
+        while_listing()
     running = asyncio.create_task(candidacy.run(service, "me:1", lead))
     try:
         yield candidacy, led
@@ -116,6 +121,40 @@ async def test_a_large_resource_is_listed_again_only_if_it_has_changed(monkeypat
         await _until_led(harness, led)
         assert harness.item("a").holds_capacity
         assert store.lists == ["Run"]
+
+
+RELEASED = LeaseRecord("", 1.0, "before")
+HELD = LeaseRecord("other", 15.0, "held")
+RELEASED_AGAIN = LeaseRecord("", 1.0, "after")
+
+
+@pytest.mark.parametrize(
+    ("before_the_list", "after_it", "want_relist"),
+    [
+        pytest.param(None, None, False, id="no Lease"),
+        pytest.param(RELEASED, None, False, id="released before"),
+        pytest.param(HELD, None, True, id="it expires"),
+        pytest.param(HELD, RELEASED_AGAIN, True, id="released since"),
+        pytest.param(None, RELEASED_AGAIN, True, id="created and released since"),
+        pytest.param(RELEASED, RELEASED_AGAIN, True, id="taken and released since"),
+        pytest.param(RELEASED, HELD, True, id="taken since"),
+    ],
+)
+async def test_only_a_successor_catches_up(before_the_list, after_it, want_relist) -> None:
+    """If nobody has led since the lists began, they have every write of a leader."""
+    harness, store = await started()
+    lease = FakeLease()
+
+    def write(record: LeaseRecord | None) -> None:
+        if record is not None:
+            lease.put(record, "" if lease.record is None else lease.record.version)
+
+    write(before_the_list)
+    async with candidate(harness, lease, store, while_listing=lambda: write(after_it)) as (_, led):
+        await harness.clock.run_for(16)
+        await _until_led(harness, led)
+        assert led == [True]
+        assert bool(store.lists) is want_relist
 
 
 async def test_an_api_server_that_does_not_answer_is_waited_for() -> None:

@@ -81,6 +81,8 @@ class Election:
         """The last Lease that was seen. It is kept if the Lease is deleted, because its holder may still be leading."""
         self.absent = True
         """Whether the last read found no Lease."""
+        self.foreign: LeaseRecord | None = None
+        """The last Lease that was seen and that another replica wrote."""
         self._seen_at = 0.0
         self._renewed_at = -inf
         self._sent: OrderedDict[str, tuple[float, float]] = OrderedDict()
@@ -104,6 +106,7 @@ class Election:
         if record is None or self.state is LeaderState.LOST:
             return
         if record.holder != self.identity:
+            self.foreign = record
             if self.state is LeaderState.LEADING:
                 self.state = LeaderState.LOST
             return

@@ -6,6 +6,7 @@ Every request has a timeout, so that a hanging request cannot stop a leader from
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Final, Protocol, TypeVar
@@ -64,6 +65,19 @@ class Elector:
         self._stamped = datetime.min.replace(tzinfo=UTC)
         self._logged_error = ""
         self._waits_for = ""
+        self._was_free = False
+        self._free_lease: LeaseRecord | None = None
+
+    async def look(self) -> None:
+        """Read the Lease before `run`, for `is_first`. A failure is left to `run` to report."""
+        with suppress(KubeError):
+            self._free_lease = record = await self._in_time(self._lease.read)
+            self._was_free = record is None or not record.holder
+
+    @property
+    def is_first(self) -> bool:
+        """For the leader: whether the Lease was missing or released at `look`, and nobody else has held it since."""
+        return self._was_free and self.election.foreign == self._free_lease
 
     async def run(self, changed: Callable[[], None] = lambda: None) -> None:
         """Call `changed` after each step, until leadership is lost. On a standby replica, this never returns."""
