@@ -41,7 +41,7 @@ from berth_server.placement.binding.pre_bind import PreBinder
 from berth_server.placement.binding.releaser import ClaimReleaser
 from berth_server.placement.binding.retries import Retries
 from berth_server.placement.binding.settle import Settler
-from berth_server.placement.context.api_client import ApiClient
+from berth_server.placement.context.api_client import ApiClient, WriteBudget
 from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.decision_ring import DecisionRing
@@ -110,6 +110,7 @@ class Dependencies:
     recorder: Recorder = field(default_factory=NoEvents)
     tracer: Tracer = field(default_factory=NoTracer)
     preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
+    budget: WriteBudget = field(default_factory=WriteBudget)
 
 
 class PlacementService(Service):
@@ -118,7 +119,7 @@ class PlacementService(Service):
     def __init__(self, given: Dependencies) -> None:
         self.kinds, self.clock, self.metrics = kinds, clock, metrics = given.kinds, given.clock, given.metrics
         self.telemetry = telemetry = Telemetry(metrics, given.log, given.tracer, given.recorder)
-        self.api = api = ApiClient(given.store, given.writer, clock)
+        self.api = api = ApiClient(given.store, given.writer, clock, given.budget)
         notifier, stale = Notifier(clock), StaleViewTracker()
         self.timers = timers = Timers(clock, after=notifier.notify)
         wakeup = timers.schedule_wakeup

@@ -1,6 +1,8 @@
 """The write budget: how many status messages may be written."""
 
-from berth_server.placement.context.api_client import MESSAGES_A_SECOND, WriteBudget
+import pytest
+
+from berth_server.placement.context.api_client import MESSAGES_A_SECOND, SMALL_BURST, WriteBudget
 
 
 def written(budget: WriteBudget, now: float, most: int = 1000) -> int:
@@ -19,3 +21,14 @@ def test_each_second_has_its_budget() -> None:
     assert budget.free_at(10.5) == 11.0
     assert written(budget, 13.0) == MESSAGES_A_SECOND
     assert written(budget, 13.9) == 0
+
+
+@pytest.mark.parametrize("late", [0.0, 0.03, 0.09], ids=["on time", "late", "very late"])
+def test_small_bursts_keep_the_rate(late: float) -> None:
+    """A backlog is written a few messages at a time, and still at the full rate if every timer is late."""
+    budget, now, bursts = WriteBudget(SMALL_BURST), 0.0, []
+    while now < 9.999:
+        bursts.append(written(budget, now))
+        now = budget.free_at(now) + late
+    assert max(bursts) == SMALL_BURST
+    assert sum(bursts) == 10 * MESSAGES_A_SECOND
