@@ -27,6 +27,8 @@ _NARROW_ROUNDS: Final = 3
 """After this many lost plans, the search avoids every candidate that the intruders could use, not only theirs."""
 _BUSY_WORKLOADS: Final = 3
 """If this many workloads of the last minute would have intruded, the next probably comes before the victims go."""
+_COPIES_IN_RUSH: Final = 4
+"""During a rush, a recent rival stands for this many new ones."""
 
 
 @dataclass(eq=False)
@@ -121,13 +123,17 @@ class Contest:
     async def _newcomers(self, trial: Trial, plan: Preemption, expected: Sequence[Item]) -> list[Placed]:
         """Return the recent rivals that would each intrude if they came again, if they are enough to expect that."""
         candidates, intruders = {member.candidate for member in plan.placed}, list[Placed]()
-        enough = self._enough_newcomers()
+        enough, copies = self._enough_newcomers(), _COPIES_IN_RUSH if self._rivals.is_rush() else 1
         for rival in expected:
-            await self._pause()
-            mark, copy = trial.mark(), self._replacement(rival)
-            # Scores do not count here. A workload has several items, and the freed candidate is among the emptiest.
-            if home := place_rival(self._reader, trial, copy, candidates):
-                intruders += await self._intruders(trial, plan, [Placed(copy, home)])
+            mark, landed = trial.mark(), list[Placed]()
+            for number in range(copies):
+                await self._pause()
+                copy = self._replacement(replace(rival, uid=f"copy {number} of {rival.uid}"))
+                # Scores do not count. A workload has several items, and the freed candidate is among the emptiest.
+                if (home := place_rival(self._reader, trial, copy, candidates)) is None:
+                    break
+                landed.append(Placed(copy, home))
+            intruders += (await self._intruders(trial, plan, landed))[:1]
             trial.undo(mark)
             if len(intruders) == enough:
                 return intruders

@@ -137,6 +137,15 @@ async def test_nobody_is_evicted_while_others_get_pods_for_that_place(small, lar
     assert harness.evicted == ["low"]
 
 
+@pytest.mark.parametrize(("cpu", "want"), [("100m", ["low"]), ("300m", [])], ids=["four fit beside it", "three fit"])
+async def test_a_rush_brings_several_pods_of_each_kind(cpu, want):
+    harness = await started(N1, ours(), theirs("job", cpu))
+    await harness.delete("Pod", "job")
+    harness.put(pod_json("urgent", cpu="1", priority=100))
+    await harness.run_for(1)
+    assert harness.evicted == want
+
+
 async def test_many_contested_nodes_do_not_hide_the_one_that_is_safe():
     zone = {"zone": "a"}
     contested = [thing for n in range(20) for thing in (node_json(f"a{n}", labels=zone), ours(f"low{n}", f"a{n}"))]
