@@ -143,7 +143,7 @@ class Replica(Harness):
         await self._gates.enter("lease")
         # Fencing ensures that all of the old leader's writes have timed out before its lease can be acquired.
         self.network.late.clear()
-        elector: Any = SimpleNamespace()
+        elector: Any = SimpleNamespace(is_first=False)
         candidacy = Candidacy(elector, self.service.reader.replica, self._newest, self.clock, self.log)
         candidacy._leads.set()
         await candidacy._promote(self.service, self.driver.run)
