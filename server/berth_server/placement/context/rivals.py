@@ -111,10 +111,10 @@ class Rivals:
         return [rival for appeared, rival in self._recent.values() if appeared > since]
 
     def is_rush(self) -> bool:
-        """Whether the latest workloads, one or more, came at an average of at least one in RUSH_SECONDS."""
+        """Whether the latest workloads, two or more, came at an average of at least one in RUSH_SECONDS."""
         now = self._reader.clock.monotonic()
-        ages = (now - appeared for appeared, _ in reversed(self._recent.values()))
-        return any(age < min(number * RUSH_SECONDS, RECENT_SECONDS) for number, age in enumerate(ages, 1))
+        ages = [now - appeared for appeared, _ in reversed(self._recent.values())]
+        return any(age < min(number * RUSH_SECONDS, RECENT_SECONDS) for number, age in enumerate(ages[1:], 2))
 
     def pending(self, pool: PoolKey) -> list[Collection[Item]]:
         """Return the rivals in a pool, by template, the highest priority first. Valid until the next await."""
@@ -184,14 +184,22 @@ class Sharing:
         self._own, self._foreign = set[tuple[str, str]](), set[tuple[str, str]]()
 
     def add(self, item: Item) -> None:
-        """Note an item's candidate. Daemons do not count: every Node has them, and they rarely wait for capacity."""
+        """Note an item's candidate."""
         kind = self._reader.kind(item)
-        if item.holds_capacity and not kind.simulation.is_daemon(item):
-            (self._own if kind.eligibility.is_ours(item) else self._foreign).add((item.kind, item.assigned_name))
+        if is_foreign(self._reader, item):
+            self._foreign.add((item.kind, item.assigned_name))
+        elif item.holds_capacity and not kind.simulation.is_daemon(item):
+            self._own.add((item.kind, item.assigned_name))
 
     def unguarded(self) -> int:
         """Count the shared candidates, unless the extender guards them."""
         return sum(not has_extender(self._reader.state, kind) for kind, _ in self._own & self._foreign)
+
+
+def is_foreign(reader: Reader, item: Item) -> bool:
+    """Whether another scheduler has placed the item. Daemons do not count: every Node has them."""
+    kind = reader.kind(item)
+    return item.holds_capacity and not kind.eligibility.is_ours(item) and not kind.simulation.is_daemon(item)
 
 
 def workload_key(item: Item) -> Hashable:

@@ -15,7 +15,7 @@ from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.rivals import Rivals, displaced, has_extender, place_rival, workload_key
+from berth_server.placement.context.rivals import Rivals, displaced, has_extender, is_foreign, place_rival, workload_key
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.steps import possible_rows
 from berth_server.state.holds import above_holds
@@ -27,8 +27,6 @@ _NARROW_ROUNDS: Final = 3
 """After this many lost plans, the search avoids every candidate that the intruders could use, not only theirs."""
 _BUSY_WORKLOADS: Final = 3
 """If this many workloads of the last minute would have intruded, the next probably comes before the victims go."""
-_COPIES_IN_RUSH: Final = 4
-"""During a rush, a recent rival stands for this many new ones."""
 
 
 @dataclass(eq=False)
@@ -47,17 +45,27 @@ class Contest:
     """The names of the candidates on which nobody is evicted."""
     _spared: set[str] = field(default_factory=set)
     """The UIDs of the victims whose replacements have intruded."""
+    _avoids_shared: bool = False
+    """Whether nobody is evicted where another scheduler has items."""
+    _shared: dict[str, bool] = field(default_factory=dict)
     _fits_now: dict[Hashable, bool] = field(default_factory=dict)
 
     def allows(self, victim: Item) -> bool:
         """Whether the next plan may evict an item."""
         if victim.assigned_name in self._avoided or victim.uid in self._spared:
             return False
+        if self._avoids_shared and self._is_shared(self._reader.state.occupancy.assigned_to(victim) or ""):
+            return False
         # Once one replacement has intruded, others that fit nowhere will too. Until then, save their evaluation.
         return not (self._spared and self._is_replaced(victim)) or self._fits_somewhere(self._replacement(victim))
 
     async def is_lost(self, plan: Preemption) -> bool:
         """Whether intruders would keep the preemptor from its place. If so, `allows` rules this plan out."""
+        # Nobody knows what a rush brings next, but it comes to the candidates that its scheduler uses.
+        is_exposed = not self._is_guarded(plan) and self._rivals.is_rush()
+        if is_exposed and any(self._is_shared(member.candidate) for member in plan.placed):
+            self.lost, self._avoids_shared = self.lost + 1, True
+            return True
         replaced = [victim for victim in plan.items if self._is_replaced(victim)]
         pending, expected = self._pending(plan), self._expected(plan)
         binding = self._binding(plan)
@@ -123,17 +131,13 @@ class Contest:
     async def _newcomers(self, trial: Trial, plan: Preemption, expected: Sequence[Item]) -> list[Placed]:
         """Return the recent rivals that would each intrude if they came again, if they are enough to expect that."""
         candidates, intruders = {member.candidate for member in plan.placed}, list[Placed]()
-        enough, copies = self._enough_newcomers(), _COPIES_IN_RUSH if self._rivals.is_rush() else 1
+        enough = self._enough_newcomers()
         for rival in expected:
-            mark, landed = trial.mark(), list[Placed]()
-            for number in range(copies):
-                await self._pause()
-                copy = self._replacement(replace(rival, uid=f"copy {number} of {rival.uid}"))
-                # Scores do not count. A workload has several items, and the freed candidate is among the emptiest.
-                if (home := place_rival(self._reader, trial, copy, candidates)) is None:
-                    break
-                landed.append(Placed(copy, home))
-            intruders += (await self._intruders(trial, plan, landed))[:1]
+            await self._pause()
+            mark, copy = trial.mark(), self._replacement(rival)
+            # Scores do not count here. A workload has several items, and the freed candidate is among the emptiest.
+            if home := place_rival(self._reader, trial, copy, candidates):
+                intruders += await self._intruders(trial, plan, [Placed(copy, home)])
             trial.undo(mark)
             if len(intruders) == enough:
                 return intruders
@@ -157,12 +161,21 @@ class Contest:
 
     def _expected(self, plan: Preemption) -> list[Item]:
         """Return the rivals that stand for new ones. A guard keeps nearly all of those away."""
-        kind = plan.placed[0].item.kind
-        if self._taints or has_extender(self._reader.state, kind):
+        if self._is_guarded(plan):
             return []
-        evicted = set(map(workload_key, plan.items))
+        kind, evicted = plan.placed[0].item.kind, set(map(workload_key, plan.items))
         recent = [rival for rival in self._rivals.recent() if rival.kind == kind and workload_key(rival) not in evicted]
         return recent if len(recent) >= self._enough_newcomers() else []
+
+    def _is_guarded(self, plan: Preemption) -> bool:
+        return self._taints or has_extender(self._reader.state, plan.placed[0].item.kind)
+
+    def _is_shared(self, candidate: str) -> bool:
+        if candidate not in self._shared:
+            state = self._reader.state
+            items = filter(None, map(state.items.get, state.occupancy.ledger.items_on(candidate)))
+            self._shared[candidate] = any(is_foreign(self._reader, item) for item in items)
+        return self._shared[candidate]
 
     def _enough_newcomers(self) -> int:
         """During a rush, more workloads come before the victims go, so one that would intrude is warning enough."""
@@ -213,8 +226,8 @@ class Contest:
 
     def _is_replaced(self, victim: Item) -> bool:
         """Whether a controller will hand another scheduler a copy of the victim that no guard keeps away."""
-        is_foreign = bool(victim.owners) and not self._reader.kind(victim).eligibility.is_ours(victim)
-        return is_foreign and self._is_unguarded(victim)
+        is_theirs = bool(victim.owners) and not self._reader.kind(victim).eligibility.is_ours(victim)
+        return is_theirs and self._is_unguarded(victim)
 
     def _is_unguarded(self, rival: Item) -> bool:
         state = self._reader.state

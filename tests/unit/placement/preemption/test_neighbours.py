@@ -120,7 +120,8 @@ async def test_a_replacement_that_fits_elsewhere_may_still_choose_the_preemptors
         pytest.param(2, 3, 30, ["low"], id="quiet"),
         pytest.param(3, 0, 30, [], id="busy"),
         pytest.param(1, 7, 30, [], id="a long rush"),
-        pytest.param(1, 0, 1, [], id="a rush may be starting"),
+        pytest.param(1, 1, 1, [], id="the start of a rush"),
+        pytest.param(1, 0, 1, ["low"], id="one workload is no rush"),
         pytest.param(0, 8, 1, ["low"], id="a rush of Pods that are too large"),
     ],
 )
@@ -137,13 +138,21 @@ async def test_nobody_is_evicted_while_others_get_pods_for_that_place(small, lar
     assert harness.evicted == ["low"]
 
 
-@pytest.mark.parametrize(("cpu", "want"), [("100m", ["low"]), ("300m", [])], ids=["four fit beside it", "three fit"])
-async def test_a_rush_brings_several_pods_of_each_kind(cpu, want):
-    harness = await started(N1, ours(), theirs("job", cpu))
-    await harness.delete("Pod", "job")
-    harness.put(pod_json("urgent", cpu="1", priority=100))
-    await harness.run_for(1)
+@pytest.mark.parametrize(
+    ("guard", "elsewhere", "want"),
+    [
+        pytest.param("", [], [], id="no other Node"),
+        pytest.param("", [N2, ours("other", "n2", priority=5)], ["other"], id="a Node of Berth's own"),
+        pytest.param("taint", [], ["low"], id="taint"),
+        pytest.param("extender", [], ["low"], id="extender"),
+    ],
+)
+async def test_during_a_rush_nobody_is_evicted_from_a_shared_node(guard, elsewhere, want):
+    rush = [theirs("large", "10"), theirs("larger", "11")]
+    harness = await started(N1, ours(), theirs("neighbour", "0", on="n1"), *elsewhere, *rush, URGENT, guard=guard)
     assert harness.evicted == want
+    await harness.run_for(RECHECK_SECONDS + 1)
+    assert harness.evicted == (want or ["low"])
 
 
 async def test_many_contested_nodes_do_not_hide_the_one_that_is_safe():
