@@ -60,9 +60,18 @@ async def of_item_calls(harness, ref):
     return {call: result.verdict.code for call, result in results.items()}
 
 
-async def of_pending(harness, name):
+async def explained(harness, name):
     request = ExplainPendingRequest(selector=compile_selector({"matchLabels": {NAME: name}}, "", Faults()))
-    return (await harness.inspector.explain_pending(request)).verdict
+    return await harness.inspector.explain_pending(request)
+
+
+async def of_pending(harness, name):
+    return (await explained(harness, name)).verdict
+
+
+def count_reasons(*results):
+    causes = (cause for result in results for cause in result.causes)
+    return Counter((cause.unschedulable, *cause.reasons) for cause in causes for _ in range(cause.count))
 
 
 async def is_reserved_by_the_cycle(harness, ref):
@@ -108,9 +117,10 @@ async def check_world(world):
     harness, codes = world.harness, []
     names = [pod["metadata"]["name"] for pod in world.pending]
     # `why -A` evaluates one item for a whole class, so it must agree with the answers about each.
-    together = (await harness.inspector.explain_pending(ExplainPendingRequest())).verdict
-    one_by_one = worst([await of_pending(harness, name) for name in ("starving", *names)])
-    assert together.is_negative is one_by_one.is_negative
+    together = await harness.inspector.explain_pending(ExplainPendingRequest())
+    one_by_one = [await explained(harness, name) for name in ("starving", *names)]
+    assert together.verdict.is_negative is worst([result.verdict for result in one_by_one]).is_negative
+    assert count_reasons(together) == count_reasons(*one_by_one)
 
     for name, pod in zip(names, world.pending, strict=True):
         if not is_member(pod):
