@@ -69,9 +69,9 @@ async def of_pending(harness, name):
     return (await explained(harness, name)).verdict
 
 
-def count_reasons(*results):
+def count_causes(*results):
     causes = (cause for result in results for cause in result.causes)
-    return Counter((cause.unschedulable, *cause.reasons) for cause in causes for _ in range(cause.count))
+    return Counter((cause.unschedulable, cause.summary) for cause in causes for _ in range(cause.count))
 
 
 async def is_reserved_by_the_cycle(harness, ref):
@@ -120,7 +120,7 @@ async def check_world(world):
     together = await harness.inspector.explain_pending(ExplainPendingRequest())
     one_by_one = [await explained(harness, name) for name in ("starving", *names)]
     assert together.verdict.is_negative is worst([result.verdict for result in one_by_one]).is_negative
-    assert count_reasons(together) == count_reasons(*one_by_one)
+    assert count_causes(together) == count_causes(*one_by_one)
 
     for name, pod in zip(names, world.pending, strict=True):
         if not is_member(pod):

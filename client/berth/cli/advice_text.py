@@ -21,7 +21,7 @@ def cause(lead: str, why: "pb.Cause") -> Iterator[str]:
 def remedies(proven: Sequence["pb.Remedy"], namespace: str = "", subject: str = "") -> Iterator[str]:
     """Yield a sentence for each remedy. Pods of `namespace` are named without it. `subject` replaces the count."""
     for number, remedy in enumerate(proven):
-        pods = subject or ("It" if remedy.items == 1 else f"All {remedy.items} Pods")
+        pods = subject or {1: "It", 2: "Both Pods"}.get(remedy.items, f"All {remedy.items} Pods")
         place = f" on {remedy.candidate}" if remedy.candidate not in ("", *remedy.nodes) else ""
         lead = f"Or{place}" if number else f"{pods} would fit{place}"
         if remedy.awaited:  # the caller may see none of them, and then the message only counts them
