@@ -185,11 +185,9 @@ class Sharing:
 
     def add(self, item: Item) -> None:
         """Note an item's candidate."""
-        kind = self._reader.kind(item)
-        if is_foreign(self._reader, item):
-            self._foreign.add((item.kind, item.assigned_name))
-        elif item.holds_capacity and not kind.simulation.is_daemon(item):
-            self._own.add((item.kind, item.assigned_name))
+        if _competes(self._reader, item):
+            is_ours = self._reader.kind(item).eligibility.is_ours(item)
+            (self._own if is_ours else self._foreign).add((item.kind, item.assigned_name))
 
     def unguarded(self) -> int:
         """Count the shared candidates, unless the extender guards them."""
@@ -197,9 +195,13 @@ class Sharing:
 
 
 def is_foreign(reader: Reader, item: Item) -> bool:
-    """Whether another scheduler has placed the item. Daemons do not count: every Node has them."""
-    kind = reader.kind(item)
-    return item.holds_capacity and not kind.eligibility.is_ours(item) and not kind.simulation.is_daemon(item)
+    """Whether another scheduler has placed the item, and it is no daemon."""
+    return _competes(reader, item) and not reader.kind(item).eligibility.is_ours(item)
+
+
+def _competes(reader: Reader, item: Item) -> bool:
+    """Daemons do not count: every Node has them, and they rarely wait for capacity."""
+    return item.holds_capacity and not reader.kind(item).simulation.is_daemon(item)
 
 
 def workload_key(item: Item) -> Hashable:
