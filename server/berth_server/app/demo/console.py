@@ -206,17 +206,9 @@ class Console:
         return f"{why.why.value}: " if isinstance(why, Ineligible) else ""
 
     def _invitation(self, item: results.ItemSummary, *, waits: bool) -> str:
-        command, missing = pasteable("grpcurl") or "grpcurl", not pasteable("grpcurl")
-        ask = json.dumps(
-            {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}}, separators=(",", ":")
-        )
         why = f"Ask why {_key(item)} waits" if waits else f"Ask what is best for {_key(item)}"
-        hint = "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)\n" if missing else ""
-        return (
-            f"{why}. Ctrl-C stops the server.\n{hint}\n"
-            f"  {command} -plaintext -d '{ask}' \\\n"
-            f"    {target_of(self._addresses)} berth.v1.PlacementService/Score\n"
-        )
+        call = grpcurl_call(item, target_of(self._addresses), "PlacementService/Score")
+        return f"{why}. Ctrl-C stops the server.\n{call}\n"
 
     def _table(self, head: Sequence[str], rows: Sequence[Sequence[str | list[str]]], *, left_out: int) -> None:
         """Print a table within WIDTH. The last column gets the remaining space, and may hold lists of names."""
@@ -228,6 +220,15 @@ class Console:
         for line in Table(head, [[*cells, end] for cells, end in zip(fixed, last, strict=True)]).lines():
             self._out(cut(line, WIDTH))
         self._out(f"and {left_out} more\n" if left_out > 0 else "")
+
+
+def grpcurl_call(item: results.ItemSummary | ExistingItem, target: str, method: str) -> str:
+    """Return a blank line and the command that asks about an item. If grpcurl is missing, a hint comes first."""
+    command = pasteable("grpcurl")
+    hint = "" if command else "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)\n"
+    request = {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}}
+    body = json.dumps(request, separators=(",", ":"))
+    return f"{hint}\n  {command or 'grpcurl'} -plaintext -d '{body}' \\\n    {target} berth.v1.{method}"
 
 
 def news(before: Items, after: Items, clock: str) -> Iterator[str]:

@@ -1,15 +1,15 @@
 """The output of `--welcome`: one screen for a new user, with commands that work as they are printed."""
 
-import json
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from berth.channel import DEFAULT_TARGET
-from berth.cli.table import Table, cut
+from berth.cli.table import Table, cut, some
 from berth_server.api.explanation import ExplainPendingRequest, PendingCause
 from berth_server.api.ports import Inspection
-from berth_server.app.demo.console import pasteable, say, target_of, until_quiet
+from berth_server.app.demo.console import grpcurl_call, pasteable, say, target_of, until_quiet
 from berth_server.config.addresses import ListenAddress
+from berth_server.kinds.run.objects import RUN
 from berth_server.placement.service import PlacementService
 
 WIDTH: Final = 100
@@ -29,6 +29,10 @@ async def welcome(
     # Most readers come with a Pod, and a Pod that does not fit has the most to explain.
     causes = sorted(waiting.causes, key=lambda cause: (not cause.unschedulable, cause.kind != "Pod"))
     out(f"Berth serves {info.cluster and info.cluster.name} on {target}. Ctrl-C stops it.\n")
+    runs = (item for item in service.state.items.values() if item.kind == RUN and item.holds_capacity)
+    if placed := [f"{run.namespace}/{run.name} on {run.assigned_name}" for run in runs]:
+        head = f"Runs placed ({len(placed)}): "
+        out(f"{head}{some(placed, WIDTH - len(head))}\n")
     if causes:
         out(f"{waiting.pending} of {waiting.selected} Pods and Runs are Pending. For example:\n")
         rows = [[_name(cause), cause.summary] for cause in causes[:_CAUSES]]
@@ -50,8 +54,5 @@ def _suggestions(target: str, example: PendingCause | None) -> Iterator[str]:
     if berth := pasteable("berth"):
         for words in ("why -A", *([f"why {_name(example)}"] if example else []), "top -A", "ui"):
             yield f"  {berth} {words}{server}"
-    if example and (grpcurl := pasteable("grpcurl")):
-        item = example.items[0]
-        request = {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}}
-        yield f"  {grpcurl} -plaintext -d '{json.dumps(request, separators=(',', ':'))}' \\"
-        yield f"    {target} berth.v1.InspectionService/Explain"
+    if example:
+        yield grpcurl_call(example.items[0], target, "InspectionService/Explain")

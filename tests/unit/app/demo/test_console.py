@@ -265,6 +265,8 @@ async def test_the_welcome_is_one_screen_of_commands_that_parse(address):
         await welcome(parts.service, parts.inspector, [address], printed.append)
     lines = "\n".join(printed).splitlines()
     assert len(lines) <= 24
+    assert any(line.startswith("Runs placed (") and " on " in line for line in lines)
+    assert lines[-1] == f"    {address} berth.v1.InspectionService/Explain"
     commands = [shlex.split(line) for line in lines if "berth " in line and line.startswith("  ")]
     assert [verb for _, verb, *_ in commands] == ["why", "why", "top", "ui"]
     for program, verb, *words in commands:
