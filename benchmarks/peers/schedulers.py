@@ -1,5 +1,6 @@
 """Starts each scheduler as a process with its default settings, and reads its use of CPU and memory."""
 
+import asyncio
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -50,6 +51,13 @@ def kube_scheduler(cluster: Cluster, _: Mapping[str, Any], **settings: Any) -> I
         yield [pid]
 
 
+async def fail_on_exit(pids: Sequence[int]) -> None:
+    """Raise ChildProcessError once one of the processes has exited, as a scheduler does when it loses its Lease."""
+    while not any(map(_has_exited, pids)):  # noqa: ASYNC110 -- no event signals it
+        await asyncio.sleep(1)
+    raise ChildProcessError("the scheduler has exited")
+
+
 def cpu_seconds(pids: Sequence[int]) -> float:
     """Return the CPU time that the processes have used, in all their threads."""
     fields = (Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split() for pid in pids)
@@ -62,13 +70,17 @@ def peak_bytes(pids: Sequence[int]) -> int:
     return 1024 * sum(int(size) for text in texts for size in re.findall(r"VmHWM:\s+(\d+)", text))
 
 
+def _has_exited(pid: int) -> bool:
+    return os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+
+
 @contextmanager
 def _running(command: list[str], log: Path) -> Iterator[int]:
     process = Process(command, log)
     process.start()
     try:
         yield process.pid
-    except TimeoutError as error:
+    except Exception as error:
         error.add_note(log.read_text(errors="replace")[-2000:])
         raise
     finally:

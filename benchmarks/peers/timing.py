@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 
 from benchmarks.peers.case import NAMESPACE, Case, World, nodes, pod, priority_class
-from benchmarks.peers.schedulers import Scheduler, cpu_seconds, peak_bytes
+from benchmarks.peers.schedulers import Scheduler, cpu_seconds, fail_on_exit, peak_bytes
 from benchmarks.reading import MEASURE
 from benchmarks.starting import COMMAND
 from berth_server.api.ports import ThrottledError
@@ -91,7 +91,8 @@ async def run(cluster: Cluster, case: Case, world: World, scheduler: Scheduler) 
     async with admin(cluster) as api, watching_bindings(api) as bindings, case.beside(api):
         began, cpu_before = time.monotonic(), 0.0
         with scheduler(cluster, case.config) as pids:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(PATIENCE), asyncio.TaskGroup() as tasks:
+                watchdog = tasks.create_task(fail_on_exit(pids))
                 if not case.times_start_up:
                     await until_bound(bindings, {MARKER}, placed)
                     began, cpu_before = time.monotonic(), cpu_seconds(pids)
@@ -99,6 +100,7 @@ async def run(cluster: Cluster, case: Case, world: World, scheduler: Scheduler) 
                 await until_bound(bindings, wanted, placed)
                 seconds = time.monotonic() - began
                 lost, cpu_after = await _until_last_event(api, wanted, pids)
+                watchdog.cancel()
             memory = peak_bytes(pids)
     case.check({name: placed[name] for name in wanted})
     return Result(timed / seconds, (cpu_after - cpu_before) / timed, memory, 1 - lost / len(wanted))

@@ -31,7 +31,7 @@ from berth_server.framework.cycle_state import (
     shifted,
 )
 from berth_server.framework.fast_paths import ArgmaxScore, RowArgmaxScore
-from berth_server.framework.scored import Scored, merge_codes, scored
+from berth_server.framework.scored import Scored, fixed_filter_codes, merge_codes, scored
 from berth_server.objects.item import Item
 from berth_server.state.pool import Columns, Pool
 from berth_server.state.view import Rows, View
@@ -99,15 +99,18 @@ class ClassCache:
         slot, known = self._find(cycle, fresh)
         if known is None:
             stable = assemble(profile, _stable(cycle, fresh)) if profile.volatile else cycle.cycle_state
-            known = _compute(cycle, stable)
+            fixed = fixed_filter_codes(profile, stable, view)
+            # An item that is tied to one candidate, as each Pod of a DaemonSet is, has nothing to score or to cache.
+            is_tied = len(fixed) > 1 and np.count_nonzero(fixed) == len(fixed) - 1
+            known = None if is_tied else _compute(cycle, stable, fixed)
             if known is None:
                 cycle.cycle_state = assemble(profile, {**stable.prepared, **fresh}) if is_volatile else stable
-                return None
+                return _on_only_row(cycle, fixed) if is_tied else None
             self._keep(slot, known)
         changed = view.pool.changed_since(known.position)
         if changed is None:
             # The pool bounds its log, and has dropped changes that this class has not seen.
-            known = _compute(cycle, known.cycle_state)
+            known = _compute(cycle, known.cycle_state, fixed_filter_codes(profile, known.cycle_state, view))
             assert known is not None
             self._keep(slot, known)
         elif changed:
@@ -193,6 +196,21 @@ def _stable(cycle: Cycle, volatile: Container[str]) -> dict[str, Prepared | None
     return prepare_some(cycle.profile, cycle.item, cycle.view, names)
 
 
+def _on_only_row(cycle: Cycle, fixed_codes: Codes) -> tuple[int, Sequence[int]] | None:
+    """Filter the one row that the fixed filters leave. Return what `ClassCache.decide` does."""
+    profile = cycle.profile
+    counts = np.bincount(fixed_codes, minlength=len(profile.reasons) + 1).tolist()
+    others = (offset for plugin, offset, _ in cycle.cycle_state.filters if plugin.NAME not in profile.fixed)
+    # A row counts for its first rejection, so a filter can be skipped only on rows that an earlier one rejects.
+    if profile.custom or any(counts[next(others, len(counts)) + 1 :]):
+        return None
+    row = int(fixed_codes.argmin())
+    code = cycle.filter_one(row)
+    counts[0] -= 1
+    counts[code] += 1
+    return -1 if code else row, counts
+
+
 def _with_volatile(cycle: Cycle, known: _Class, totals: Scored, volatile: Container[str]) -> tuple[int, Sequence[int]]:
     """Apply the volatile filters and scores to the results of the class. Return what `ClassCache.decide` does."""
     filters = [step for step in cycle.cycle_state.filters if step[0].NAME in volatile]
@@ -214,7 +232,7 @@ def _key(speaking: Sequence[Plugin], item: Item) -> list[Hashable]:
     return [guarded(plugin.NAME, plugin.class_key, item) for plugin in speaking]
 
 
-def _compute(cycle: Cycle, cycle_state: CycleState) -> _Class | None:
+def _compute(cycle: Cycle, cycle_state: CycleState, fixed_codes: Codes) -> _Class | None:
     profile, view = cycle.profile, cycle.view
     measures: list[NDArray[Any]] = []
     totals: Scored | None = None
@@ -228,7 +246,7 @@ def _compute(cycle: Cycle, cycle_state: CycleState) -> _Class | None:
         chain, leading = row_chain(cycle.profile, cycle_state.filters), row_leading(cycle.profile, leader)
         by_row = None if chain is None or leading is None else (chain, *leading)
     else:
-        ranked = scored(cycle.profile, cycle_state, view)
+        ranked = scored(cycle.profile, cycle_state, view, fixed_codes)
         if ranked is None:
             return None
         totals, codes = ranked

@@ -36,22 +36,15 @@ SpeakingScore = tuple[IncrementalScore, int, Prepared]
 Ends = tuple[int, int]
 
 
-@dataclass(frozen=True, slots=True)
-class Chain:
-    """The filters that apply, split into those that ignore resource usage (`fixed`) and the rest (`moving`)."""
-
-    fixed: list[SpeakingFilter]
-    moving: list[SpeakingFilter]
-
-
 @dataclass(slots=True)
 class Scored:
     """The filter results and total scores of a class."""
 
-    chain: Chain
+    moving_filters: list[SpeakingFilter]
     fixed: list[SpeakingScore]
     moving: list[SpeakingScore]
     fixed_codes: Codes
+    """Kept apart, so that a patch can restart from them when a row's usage falls again."""
     fixed_keys: list[Int64s]
     moving_keys: list[Int64s]
     ends: list[Ends]
@@ -102,7 +95,7 @@ class Scored:
         is_rescaled = False
         for rows in parts:
             before = codes[rows].copy()
-            merged = merge_codes(self.chain.moving, view, rows, self.fixed_codes[rows], self.custom)
+            merged = merge_codes(self.moving_filters, view, rows, self.fixed_codes[rows], self.custom)
             codes[rows] = merged
             for (plugin, _, prepared), keys in zip(self.moving, self.moving_keys, strict=True):
                 keys[rows] = _score(plugin, prepared, view, rows, merged, self.custom)
@@ -173,8 +166,14 @@ class Scored:
         return 0 if result is None else result
 
 
-def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Scored, Codes] | None:
-    """Filter and score all rows. Return None if a filter or a score is not row-local, or if there is no choice."""
+def fixed_filter_codes(profile: Profile, cycle_state: CycleState, view: View) -> Codes:
+    """Return each row's first rejection by a fixed filter, or 0."""
+    fixed = [step for step in cycle_state.filters if step[0].NAME in profile.fixed]
+    return merge_codes(fixed, view, _ALL, np.zeros(len(view.columns), np.uint8), ())
+
+
+def scored(profile: Profile, cycle_state: CycleState, view: View, fixed_codes: Codes) -> tuple[Scored, Codes] | None:
+    """Filter and score all rows. Return None if a filter or a score is not row-local."""
     scores: list[SpeakingScore] = []
     if not cycle_state.is_cacheable(profile):
         return None
@@ -184,32 +183,23 @@ def scored(profile: Profile, cycle_state: CycleState, view: View) -> tuple[Score
         if plugin is None:
             return None
         scores.append((plugin, weight, prepared))
-    chain = Chain(
-        [step for step in cycle_state.filters if step[0].NAME in profile.fixed],
-        [step for step in cycle_state.filters if step[0].NAME not in profile.fixed],
-    )
-    size = len(view.columns)
-    # The fixed results are kept apart, so that a patch can restart from them when a row's usage falls again.
-    fixed_codes = merge_codes(chain.fixed, view, _ALL, np.zeros(size, np.uint8), ())
-    if size > 1 and np.count_nonzero(fixed_codes) == size - 1:
-        # The item is tied to one candidate, as each Pod of a DaemonSet is. There is nothing to score or cache.
-        return None
+    filters = [step for step in cycle_state.filters if step[0].NAME not in profile.fixed]
     fixed = [score for score in scores if score[0].FIXED]
     moving = [score for score in scores if not score[0].FIXED]
-    by_row, by_score = row_chain(profile, chain.moving), row_scores(profile, moving)
+    by_row, by_score = row_chain(profile, filters), row_scores(profile, moving)
     # Patches write into the codes and the moving keys. Without copies, those could be `fixed_codes` or a plugin's own.
-    codes = merge_codes(chain.moving, view, _ALL, fixed_codes, profile.custom).copy()
+    codes = merge_codes(filters, view, _ALL, fixed_codes, profile.custom).copy()
     result = Scored(
-        chain=chain,
+        moving_filters=filters,
         fixed=fixed,
         moving=moving,
         fixed_codes=fixed_codes,
         fixed_keys=_keys(fixed, view, codes, ()),
         moving_keys=[keys.copy() for keys in _keys(moving, view, codes, profile.custom)],
         ends=[],
-        base=np.zeros(size, np.int64),
+        base=np.zeros(len(codes), np.int64),
         base_ends=None,
-        total=np.zeros(size, np.int64),
+        total=np.zeros(len(codes), np.int64),
         is_scaled=any(plugin.SCALED for plugin, _, _ in scores),
         moves_ends=any(plugin.SCALED for plugin, _, _ in moving),
         by_row=None if by_row is None or by_score is None else (by_row, by_score),

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
 from enum import IntEnum
+from itertools import islice
 from math import inf
 from typing import Any, Final, NamedTuple
 
@@ -42,6 +43,7 @@ GIVE_UP_SECONDS: Final = 300.0
 DRAIN_SECONDS: Final = 4.0
 """With the grace period of running calls, this fits into the 30 s that Kubernetes gives a Pod to stop."""
 _MAX_IN_FLIGHT: Final = 16
+_BATCH: Final = 8
 _POLL_SECONDS: Final = 0.05
 _NOTE_BYTES: Final = 1024
 _TIMEOUT_SECONDS: Final = 5.0
@@ -139,13 +141,14 @@ class EventRecorder(Recorder):
         try:
             while True:
                 await self._has_queued.wait()
-                event = self._take_next() if len(self._sending) < _MAX_IN_FLIGHT else None
-                if event is not None:
+                # Several Events in one turn of the loop take less CPU than a turn for each.
+                batch = list(islice(iter(self._take_next, None), min(_BATCH, _MAX_IN_FLIGHT - len(self._sending))))
+                for event in batch:
                     self._sending.start(self._deliver(event), "send an Event")
                 if not any(self._queues.values()):
                     self._has_queued.clear()
                 # Polling keeps notifications out of the bind path.
-                await asyncio.sleep(_POLL_SECONDS if event is None else 1 / PER_SECOND)
+                await asyncio.sleep(len(batch) / PER_SECOND if batch else _POLL_SECONDS)
         finally:
             self._sending.cancel()
             await self._sending.drain()

@@ -4,8 +4,9 @@ Both are called nominations here, because they count alike; see `state.holds`. T
 candidate need not be known. Only `ClusterState` changes them.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
@@ -26,6 +27,18 @@ _MOST: Final = MAX_UNITS - 1
 """Caps nominated amounts, so that free capacity minus this still fits an int64."""
 
 
+@dataclass(slots=True)
+class _Counted:
+    """The nominees of at least one priority, on one layout of a pool."""
+
+    columns: Columns
+    priority: int
+    groups_version: int
+    by_uid: dict[str, Hold]
+    held: Int64s
+    """The sum of their requests. It is replaced and never changed, because views share it."""
+
+
 class Nominations:
     """The nominated items of each candidate. It must not contain an item that is reserved or assigned."""
 
@@ -36,7 +49,7 @@ class Nominations:
         self._related = related
         self._by_name: dict[Named, dict[str, Item]] = {}
         self._known: dict[str, Named] = {}
-        self._last: tuple[Columns, tuple[int, int], dict[str, Hold], Int64s] | None = None
+        self._last: _Counted | None = None
 
     def follow(self, item: Item) -> Named | None:
         """Update an item's nomination. Return the candidate where this may have freed capacity, or None."""
@@ -47,17 +60,18 @@ class Nominations:
             return where
         name = (item.kind, item.pool.namespace, candidate)
         self._by_name.setdefault(name, {})[item.uid] = item
-        self._known[item.uid], self._last = name, None
+        self._known[item.uid] = name
+        self._recount(item.uid, name)
         return None if before is not None and where == name and _held(before) == _held(item) else where
 
     def forget(self, uid: str) -> Named | None:
         """Remove an item's nomination. Return the candidate that it was nominated to, or None."""
         name = self._known.pop(uid, None)
         if name is not None:
-            self._last = None
             del self._by_name[name][uid]
             if not self._by_name[name]:
                 del self._by_name[name]
+            self._recount(uid, name)
         return name
 
     def against(self, columns: Columns, item: Item, besides: AbstractSet[str]) -> Held:
@@ -65,32 +79,47 @@ class Nominations:
 
         `besides` has the UIDs of items that a what-if `Trial` has placed or removed. Their nominations are ignored.
         """
-        every, held = self._from_priority(columns, self._groups.priority_of(item))
-        others = dict(every)
-        rows = {others.pop(uid)[0] for uid in every if uid in besides or uid == item.uid}
-        if not others:
-            return NO_NOMINEES
-        if rows:
-            held, changed = held.copy(), list(rows)
-            held[:, changed] = _held_capacity(columns, [hold for hold in others.values() if hold[0] in rows])[
-                :, changed
-            ]
-        held.flags.writeable = False
-        return list(others.values()), held
+        counted = self._from_priority(columns, self._groups.priority_of(item))
+        others, held = counted.by_uid, counted.held
+        if left_out := (others.keys() & besides) | (others.keys() & {item.uid}):
+            others = others.copy()
+            for uid in left_out:
+                del others[uid]
+            held = self._summed_again(counted, others, {self._known[uid] for uid in left_out})
+        return (list(others.values()), held) if others else NO_NOMINEES
 
-    def _from_priority(self, columns: Columns, priority: int) -> tuple[dict[str, Hold], Int64s]:
-        """Return the nominees of at least this priority by UID, and their requests. The last answer is cached."""
-        key = (priority, self._groups.version)
-        if self._last is None or self._last[0] is not columns or self._last[1] != key:
+    def _from_priority(self, columns: Columns, priority: int) -> _Counted:
+        """Return the nominees of at least this priority. The last answer is kept up to date."""
+        last, version = self._last, self._groups.version
+        if last is None or last.columns is not columns or (last.priority, last.groups_version) != (priority, version):
             by_uid = {
                 uid: (row, other)
-                for (kind, namespace, name), items in self._by_name.items()
-                if (kind, namespace) == columns.key[:2] and (row := columns.row_of_name.get(name)) is not None
+                for name, items in self._by_name.items()
+                if (row := _row_of(columns, name)) is not None
                 for uid, other in items.items()
                 if self._groups.priority_of(other) >= priority
             }
-            self._last = columns, key, by_uid, _held_capacity(columns, by_uid.values())
-        return self._last[2:]
+            held = _with_requests(np.zeros(columns.used.shape, np.int64), columns, by_uid.values())
+            last = self._last = _Counted(columns, priority, version, by_uid, held)
+        return last
+
+    def _recount(self, uid: str, name: Named) -> None:
+        """Update the last answer, after an item was nominated to a candidate or has lost that nomination."""
+        last = self._last
+        if last is None or (row := _row_of(last.columns, name)) is None:
+            return
+        last.by_uid.pop(uid, None)
+        if (item := self._kept(uid)) is not None and self._groups.priority_of(item) >= last.priority:
+            last.by_uid[uid] = row, item
+        last.held = self._summed_again(last, last.by_uid, [name])
+
+    def _summed_again(self, counted: _Counted, by_uid: Mapping[str, Hold], names: Collection[Named]) -> Int64s:
+        """Return a copy of the sums, in which the named candidates count only the nominees of `by_uid`."""
+        held = counted.held.copy()
+        for name in names:
+            held[:, _row_of(counted.columns, name)] = 0
+        nominees = (by_uid[uid] for name in names for uid in self._by_name.get(name, ()) if uid in by_uid)
+        return _with_requests(held, counted.columns, nominees)
 
     def on(self, candidate: Candidate) -> list[Item]:
         """Return the items that are nominated to a candidate."""
@@ -118,14 +147,18 @@ class Nominations:
         return len(self._known)
 
 
-def _held_capacity(columns: Columns, nominees: Iterable[Hold]) -> Int64s:
-    """Return the sum of the nominees' requests, as int64[resources, candidates]."""
-    held = np.zeros(columns.used.shape, np.int64)
+def _row_of(columns: Columns, name: Named) -> int | None:
+    return columns.row_of_name.get(name[2]) if name[:2] == columns.key[:2] else None
+
+
+def _with_requests(held: Int64s, columns: Columns, nominees: Iterable[Hold]) -> Int64s:
+    """Add the nominees' requests to `held`, an int64[resources, candidates], and return it read-only."""
     for row, item in nominees:
         for resource, amount in item.requests:
             index = columns.resources.get(resource)
             if index is not None:
                 held[index, row] = min(held.item(index, row) + amount, _MOST)
+    held.flags.writeable = False
     return held
 
 

@@ -190,12 +190,9 @@ class Pool:
         # resource fits nowhere.
         tallied = {name for row in rows for name in row.candidate.tallied}
         advertised = sorted({resource for row in rows for resource in row.candidate.capacity or ()} | tallied)
-        shape = (len(advertised), len(names))
         self._availability = np.array([row.availability for row in rows], np.uint8)
-        self._capacity = np.array([[_capacity(row, name) for row in rows] for name in advertised], np.int64).reshape(
-            shape
-        )
-        self._used = np.array([[_used(row.use, name) for row in rows] for name in advertised], np.int64).reshape(shape)
+        self._capacity = _matrix([row.candidate.capacity or {} for row in rows], advertised, NOT_ADVERTISED)
+        self._used = _matrix([row.use for row in rows], advertised, 0)
         uids = tuple(row.candidate.uid for row in rows)
         if uids != self._uids:
             self._uids, self._epoch = uids, next(_epochs)
@@ -219,12 +216,12 @@ class Pool:
         self._candidates[number] = row.candidate
         self._availability[number] = row.availability
         for resource, index in resources.items():
-            self._capacity[index, number] = _capacity(row, resource)
+            self._capacity[index, number] = min((row.candidate.capacity or {}).get(resource, NOT_ADVERTISED), MAX_UNITS)
         self._write_use(number, row.use, resources)
 
     def _write_use(self, number: int, use: Mapping[str, int], resources: Mapping[str, int]) -> None:
         for resource, index in resources.items():
-            self._used[index, number] = _used(use, resource)
+            self._used[index, number] = min(use.get(resource, 0), MAX_UNITS)
         if len(self._log) >= _LOG_BOUND:
             self._log_start = self.position()
             self._log = []
@@ -236,12 +233,13 @@ def of_rows(values: NDArray[Any], rows: NDArray[np.intp] | slice) -> NDArray[Any
     return values[..., rows] if isinstance(rows, slice) else values.take(rows, axis=-1)
 
 
-def _capacity(row: _Row, resource: str) -> int:
-    return min((row.candidate.capacity or {}).get(resource, NOT_ADVERTISED), MAX_UNITS)
-
-
-def _used(use: Mapping[str, int], resource: str) -> int:
-    return min(use.get(resource, 0), MAX_UNITS)
+def _matrix(rows: Sequence[Mapping[str, int]], resources: Sequence[str], missing: int) -> Int64s:
+    """Return the amounts as int64[R, N], at most MAX_UNITS."""
+    matrix = np.empty((len(resources), len(rows)), np.int64)
+    for line, resource in zip(matrix, resources, strict=True):
+        amounts = [row.get(resource, missing) for row in rows]
+        line[:] = amounts if max(amounts) <= MAX_UNITS else [min(amount, MAX_UNITS) for amount in amounts]
+    return matrix
 
 
 def _read_only(array: Array) -> Array:

@@ -41,10 +41,13 @@ class Checks:
         if not (custom.filters or state.holds or state.nominations or state.standings):
             return {}
         view = Trial(state, without=gone).view(item) if gone else state.view(item)
+        holds = self._guard.holds(view)
+        if not (custom.filters or holds):
+            return {}  # the state has only the other scheduler's own binds and nominations
         rows, known = _rows(view, names), view.columns.names
         rejected: dict[str, str] = {}
         with _naming_plugin(item):
-            for reason, guarded in self._guard.rejections(item, view, rows, gone):
+            for reason, guarded in self._guard.rejections(item, view, rows, holds, gone):
                 rejected.update((known[row], reason) for row in guarded.tolist())
             if custom.filters:
                 # A plugin's reason replaces the guard's, because it will outlast the hold.

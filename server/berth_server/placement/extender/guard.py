@@ -46,9 +46,10 @@ class HoldGuard:
         self._without: tuple[set[str], Trial] | None = None
         """The last cluster without holds, and the UIDs that it lacks. A large gang makes it slow to build."""
 
-    def rejections(self, item: Item, view: View, rows: Rows, gone: Collection[str]) -> Iterator[tuple[str, Rows]]:
+    def rejections(
+        self, item: Item, view: View, rows: Rows, holds: list[Hold], gone: Collection[str]
+    ) -> Iterator[tuple[str, Rows]]:
         """Yield each reason with the rows that it applies to. `view` lacks the items with the UIDs `gone`."""
-        holds = self._holds(view)
         if not holds:
             return
         filters, is_held = self._filters, np.zeros(len(view.columns), np.bool_)
@@ -67,7 +68,7 @@ class HoldGuard:
         competing = replace(item, requests=tuple(request for request in item.requests if request[0] in resources))
         yield RESERVED, held_rows[self._codes(filters.capacity, competing, view, held_rows) != 0]
 
-    def _holds(self, view: View) -> list[Hold]:
+    def holds(self, view: View) -> list[Hold]:
         """Return the holds that count against the view's item. The other scheduler knows those of its own items."""
         reader, row_of = self._reader, view.columns.row_of_uid
         holds = [(row, owner) for row, owner in view.holds if reader.kind(owner).eligibility.is_ours(owner)]

@@ -39,7 +39,7 @@ RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
 HOLD_SECONDS: Final = 60.0
 """How long capacity stays held after the last victim has gone, if the preemptor is not tried."""
 DID_NOT_FIT: Final = "the freed capacity did not make it fit"
-_REVIEW_SHARE: Final = 0.1
+_REVIEW_SHARE: Final = 0.02
 """The share of the time that reviews may take. In a busy cluster, nearly every event asks for one."""
 _HARMLESS: Final = frozenset({ChangeKind.CANDIDATE_AVAILABLE, ChangeKind.CAPACITY_RELEASED})
 """The changes that cannot cost a preemptor its place. A new candidate can, because it may add a topology domain."""
