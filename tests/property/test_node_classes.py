@@ -4,6 +4,8 @@ from random import Random
 from typing import TYPE_CHECKING
 
 import numpy as np
+import pytest
+from msgspec import structs
 
 from berth_server.app.plugins import profiles_of
 from berth_server.framework.engine import Engine
@@ -11,6 +13,7 @@ from berth_server.framework.profile import Profile
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.model.node import candidate_of
+from berth_server.kinds.pod.plugins.node_resources_fit import NodeResourcesFit
 from testkit.property.scheduler_configs import config_of, random_profile
 from tests.conftest import base_seed
 from tests.unit.kinds.pod.nodes_builders import PROFILE, node, pod, state_of
@@ -131,10 +134,22 @@ def check_cache(rng: Random, profile: Profile, steps: int) -> int:
     return kept
 
 
-def test_pods_that_name_their_nodes_are_not_cached():
-    """The Pods of a DaemonSet would push every other class out."""
+@pytest.mark.parametrize(("cpu", "fits"), [("1", True), ("1000", False)], ids=["fits", "too large"])
+def test_a_pod_that_names_its_node_is_filtered_there_alone(monkeypatch, cpu, fits):
+    """It is not cached either: the Pods of a DaemonSet would push every other class out."""
     state, engine = state_of(*(node(f"n{number}") for number in range(3))), Engine(PROFILE)
+    monkeypatch.setattr(NodeResourcesFit, "filter", None)  # only `filter_row` is left
     for row in range(3):
-        item = pod(nodeSelector={"kubernetes.io/hostname": f"n{row}"})
-        assert engine.decide(engine.cycle(item, state.view(item))).row == row
+        item = pod(cpu=cpu, nodeSelector={"kubernetes.io/hostname": f"n{row}"})
+        assert engine.decide(engine.cycle(item, state.view(item))).row == (row if fits else -1)
     assert not len(engine.classes)
+
+
+def test_a_late_filter_that_leaves_one_node_hides_no_earlier_rejection():
+    able = node("able")
+    able = structs.replace(able, status=structs.replace(able.status, declared_features=["CgroupNamespacesSupport"]))
+    state, engine = state_of(able, node("lacking"), node("small", room={"cpu": "1"})), Engine(PROFILE)
+    item = pod(containers=[{"name": "main", "hostCgroupNamespace": False, "resources": {"requests": {"cpu": "2"}}}])
+    decision = engine.decide(engine.cycle(item, state.view(item)))
+    reasons = {PROFILE.reasons[code][1]: count for code, count in enumerate(decision.counts[1:]) if count}
+    assert (decision.row, reasons) == (0, {"InsufficientCPU": 1, "MissingFeature": 1})

@@ -1,6 +1,8 @@
 """Capacity kept for nominated items: which items it is kept from, for how long, and the events when it is freed."""
 
+from collections import Counter
 from dataclasses import replace
+from random import Random
 
 import pytest
 
@@ -58,6 +60,28 @@ def test_each_view_follows_the_asker_and_every_change() -> None:
     assert kept(state, asker) == {"p1": 1, "p2": 1}
     state.put_item(replace(second, nominated=""))
     assert kept(state, asker) == {"p1": 1}
+
+
+def test_the_sums_follow_random_changes() -> None:
+    """The asker seldom changes, so most answers come from sums that were updated and not computed anew."""
+    rng, state = Random(1), state_of(candidate("p1"), candidate("p2"))
+    priority = 5
+    for _ in range(500):
+        places = ("p1", "p2", "p9", "")
+        other = replace(item(f"n{rng.randrange(6)}"), priority=rng.randint(4, 6), nominated=rng.choice(places))
+        if rng.random() < 0.2:
+            state.remove_item(other.uid)
+        else:
+            state.put_item(other)
+        priority = rng.randint(4, 6) if rng.random() < 0.05 else priority
+        asker = replace(item(f"n{rng.randrange(12)}"), priority=priority)
+        counting = [
+            each
+            for each in state.items.values()
+            if each.uid != asker.uid and each.priority >= priority and each.nominated in places[:2]
+        ]
+        assert kept(state, asker) == Counter(each.nominated for each in counting)
+        assert {each.uid: each for _, each in state.view(asker).nominees} == {each.uid: each for each in counting}
 
 
 def test_the_end_of_it_is_told_as_room_that_came_free() -> None:
