@@ -3,7 +3,7 @@
 The structs are partial on purpose: the decoder skips undeclared fields at no cost. Any optional map or list may be
 null, because the API server can write it that way. This module declares only the fields of built-in resources that
 every adapter (for Pods, for Runs) needs, and interprets none of them. An adapter adds fields by subclassing, and
-declares its own resources.
+declares its own resources. Decoded JSON has no cycles, so the garbage collector need not track the structs.
 """
 
 from typing import ClassVar, Final
@@ -19,7 +19,7 @@ def is_version(text: str) -> bool:
     return len(text) <= _VERSION_DIGITS and text.isascii() and text.isdecimal()
 
 
-class Identity(msgspec.Struct, frozen=True, rename="camel"):
+class Identity(msgspec.Struct, frozen=True, gc=False, rename="camel"):
     """The fields of `metadata` that identify an object and its version."""
 
     name: str
@@ -43,7 +43,7 @@ class ObjectMeta(Identity, frozen=True, rename="camel"):
     generation: int | None = None
 
 
-class Resource(msgspec.Struct, frozen=True, rename="camel"):
+class Resource(msgspec.Struct, frozen=True, gc=False, rename="camel"):
     """Any object. `kind` is the name under which a store keeps it."""
 
     kind: ClassVar[str]
@@ -57,7 +57,7 @@ class Resource(msgspec.Struct, frozen=True, rename="camel"):
         return b""
 
 
-class Condition(msgspec.Struct, frozen=True, rename="camel"):
+class Condition(msgspec.Struct, frozen=True, gc=False, rename="camel"):
     """One entry of `status.conditions`."""
 
     type: str = ""
@@ -67,13 +67,13 @@ class Condition(msgspec.Struct, frozen=True, rename="camel"):
     last_transition_time: str | None = None
 
 
-class BasePodSpec(msgspec.Struct, frozen=True, rename="camel"):
+class BasePodSpec(msgspec.Struct, frozen=True, gc=False, rename="camel"):
     """The fields of a Pod's `spec` that every adapter reads."""
 
     node_name: str | None = None
 
 
-class BasePodStatus(msgspec.Struct, frozen=True, rename="camel"):
+class BasePodStatus(msgspec.Struct, frozen=True, gc=False, rename="camel"):
     """The fields of a Pod's `status` that every adapter reads."""
 
     phase: str | None = None

@@ -6,7 +6,7 @@ emits no event.
 
 from msgspec import Struct
 
-from berth_server.objects.candidate import Candidate, PoolKey
+from berth_server.objects.candidate import Candidate, PoolKey, shared_pool
 from berth_server.objects.changes import ChangeKind
 
 
@@ -23,7 +23,7 @@ class StateEvent(Struct, frozen=True):
     @staticmethod
     def of_namespace(change: ChangeKind, pool: PoolKey, subject: str) -> "StateEvent":
         """Return an event that affects every pool with the kind and namespace of `pool`."""
-        return StateEvent(change, PoolKey(pool.kind, pool.namespace, ""), subject)
+        return StateEvent(change, shared_pool(pool.kind, pool.namespace, ""), subject)
 
 
 def candidate_events(candidate: Candidate, before: Candidate | None, was: int | None, now: int) -> list[StateEvent]:

@@ -1,5 +1,7 @@
 """Translates a Runtime Pod's labels, annotations and conditions to a Candidate."""
 
+from collections.abc import Mapping
+from functools import lru_cache
 from typing import Final
 
 from berth_server.kinds.run.messages import Availability
@@ -27,7 +29,9 @@ def candidate_of(pod: BasePod) -> Candidate | None:
     conditions = {condition.type: condition for condition in status.conditions or ()}
     runtimed = conditions.get(RUNTIMED_READY, _UNKNOWN)
     up = (status.phase, conditions.get("Ready", _UNKNOWN).status, runtimed.status) == ("Running", "True", "True")
-    capacity = _capacity(metadata.annotations or {})
+    capacity = _capacity(
+        *[pair for pair in (metadata.annotations or {}).items() if pair[0].startswith(CAPACITY_PREFIX)]
+    )
     down = _down(terminating=metadata.deletion_timestamp is not None, ready=up)
     return Candidate(
         uid=metadata.uid,
@@ -52,13 +56,13 @@ def _down(*, terminating: bool, ready: bool) -> Availability:
     return Availability.AVAILABLE if ready else Availability.NOT_READY
 
 
-def _capacity(annotations: dict[str, str]) -> dict[str, int] | None:
+@lru_cache(maxsize=256)  # every heartbeat repeats the annotations
+def _capacity(*annotations: tuple[str, str]) -> Mapping[str, int] | None:
     """Return the capacities, rounded down and capped at 2^62, or None if any capacity is malformed or negative."""
     capacity = {RUNS: DEFAULT_RUNS}
-    for key, text in annotations.items():
-        if key.startswith(CAPACITY_PREFIX):
-            units = whole_units(text)
-            if units is None:
-                return None
-            capacity[key.removeprefix(CAPACITY_PREFIX)] = min(units, MAX_UNITS)
+    for key, text in annotations:
+        units = whole_units(text)
+        if units is None:
+            return None
+        capacity[key.removeprefix(CAPACITY_PREFIX)] = min(units, MAX_UNITS)
     return capacity

@@ -52,15 +52,18 @@ class LineSplitter:
 
         Raises UnavailableError if a line exceeds MAX_LINE_BYTES.
         """
-        lines = chunk.split(b"\n")
-        if len(lines) > 1:
-            lines[0] = b"".join((*self._parts, lines[0]))
-            self._parts, self._size = [], 0
-        rest = lines.pop()
-        if rest:
+        start = 0
+        # `find` searches with memchr, which is several times as fast as `split` on lines of kilobytes.
+        while (end := chunk.find(b"\n", start)) >= 0:
+            line, start = chunk[start:end], end + 1
+            if self._parts:
+                line = b"".join((*self._parts, line))
+                self._parts, self._size = [], 0
+            if line:
+                yield line
+        if rest := chunk[start:]:
             self._parts.append(rest)
             self._size += len(rest)
-        yield from filter(None, lines)
         if self._size > MAX_LINE_BYTES:
             raise UnavailableError(f"a line of the watch is longer than {MAX_LINE_BYTES} bytes")
 

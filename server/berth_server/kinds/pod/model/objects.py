@@ -22,32 +22,32 @@ NODE: Final = "Node"
 """The kind of the candidates."""
 
 
-class SecurityContext(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+class SecurityContext(msgspec.Struct, frozen=True, gc=False, rename="camel", omit_defaults=True):
     """The fields of a Pod's or container's security context that need a feature of the Node."""
 
     seccomp_profile: Any = None
     cgroup_options: Any = None
 
 
-class VolumeMount(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+class VolumeMount(msgspec.Struct, frozen=True, gc=False, rename="camel", omit_defaults=True):
     """The field of a volume mount that needs a feature of the Node. The name differs from Pod to Pod, so is skipped."""
 
     bind_mount_options: Any = None
 
 
-class ProjectionSource(msgspec.Struct, frozen=True, rename="camel"):
+class ProjectionSource(msgspec.Struct, frozen=True, gc=False, rename="camel"):
     """One source of a projected volume."""
 
     pod_certificate: Any = None
 
 
-class Projection(msgspec.Struct, frozen=True):
+class Projection(msgspec.Struct, frozen=True, gc=False):
     """A projected volume."""
 
     sources: list[ProjectionSource] | None = None
 
 
-class Container(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+class Container(msgspec.Struct, frozen=True, gc=False, rename="camel", omit_defaults=True):
     """A container or init container. An init container whose restart policy is Always is a sidecar."""
 
     name: Any = None
@@ -61,7 +61,7 @@ class Container(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True)
     volume_mounts: list[VolumeMount] | None = None
 
 
-class Volume(msgspec.Struct, frozen=True, rename="camel"):
+class Volume(msgspec.Struct, frozen=True, gc=False, rename="camel"):
     """The fields of a volume that affect placement."""
 
     name: Any = None
@@ -136,7 +136,7 @@ class PodSpec(resources.BasePodSpec, frozen=True, rename="camel"):
     volumes: list[Volume] | None = None
 
 
-class ContainerStatus(msgspec.Struct, frozen=True, rename="camel"):
+class ContainerStatus(msgspec.Struct, frozen=True, gc=False, rename="camel"):
     """The resources that the kubelet reports for a container. They differ from the spec during a resize."""
 
     name: Any = None
