@@ -43,6 +43,8 @@ def kube_scheduler(cluster: Cluster, _: Mapping[str, Any], **settings: Any) -> I
         "apiVersion": "kubescheduler.config.k8s.io/v1",
         "kind": "KubeSchedulerConfiguration",
         "clientConnection": {"kubeconfig": str(cluster.kubeconfig()), "qps": 5000, "burst": 10000},
+        # Without the rate limit, thousands of binds can delay its renewal for more than the default 10 s.
+        "leaderElection": {"leaseDuration": "120s", "renewDeadline": "100s"},
     }
     path = cluster.folder / "kube-scheduler.yaml"
     path.write_text(yaml.safe_dump({**config, **settings}))
