@@ -199,10 +199,12 @@ def _stable(cycle: Cycle, volatile: Container[str]) -> dict[str, Prepared | None
 def _on_only_row(cycle: Cycle, fixed_codes: Codes) -> tuple[int, Sequence[int]] | None:
     """Filter the one row that the fixed filters leave. Return what `ClassCache.decide` does."""
     profile = cycle.profile
+    if profile.custom:
+        return None  # a custom Score must run too; see `Cycle.best`
     counts = np.bincount(fixed_codes, minlength=len(profile.reasons) + 1).tolist()
     others = (offset for plugin, offset, _ in cycle.cycle_state.filters if plugin.NAME not in profile.fixed)
     # A row counts for its first rejection, so a filter can be skipped only on rows that an earlier one rejects.
-    if profile.custom or any(counts[next(others, len(counts)) + 1 :]):
+    if any(counts[next(others, len(counts)) + 1 :]):
         return None
     row = int(fixed_codes.argmin())
     code = cycle.filter_one(row)

@@ -81,12 +81,15 @@ class Nominations:
         """
         counted = self._from_priority(columns, self._groups.priority_of(item))
         others, held = counted.by_uid, counted.held
-        if left_out := (others.keys() & besides) | (others.keys() & {item.uid}):
+        left_out = (others.keys() & besides) | (others.keys() & {item.uid})
+        if len(left_out) == len(others):
+            return NO_NOMINEES
+        if left_out:
             others = others.copy()
             for uid in left_out:
                 del others[uid]
             held = self._summed_again(counted, others, {self._known[uid] for uid in left_out})
-        return (list(others.values()), held) if others else NO_NOMINEES
+        return list(others.values()), held
 
     def _from_priority(self, columns: Columns, priority: int) -> _Counted:
         """Return the nominees of at least this priority. The last answer is kept up to date."""
