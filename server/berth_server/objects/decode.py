@@ -1,7 +1,7 @@
 """Decodes JSON into structs, and reports all malformed input as `DecodeError`.
 
-A decoded struct holds no reference to its input buffer. This module checks only the shape of an object. An invalid spec
-still decodes, and the adapter for Pods or Runs reports the error later.
+Nothing that the state keeps of a decoded struct refers to its input buffer. This module checks only the shape of an
+object. An invalid spec still decodes, and the adapter for Pods or Runs reports the error later.
 """
 
 from collections.abc import Iterable

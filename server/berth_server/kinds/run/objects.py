@@ -88,8 +88,10 @@ class PersistentWorkspace(Resource, frozen=True, rename="camel"):
 
 def heartbeat_of(pod: BasePod) -> str | None:
     """Return the timestamp of the last heartbeat from runtimed, the agent in a Runtime Pod."""
-    conditions = (pod.status.conditions if pod.status is not None else None) or ()
-    return next((condition.last_probe_time for condition in conditions if condition.type == RUNTIMED_READY), None)
+    for condition in (pod.status and pod.status.conditions) or ():
+        if condition.type == RUNTIMED_READY:
+            return condition.last_probe_time
+    return None
 
 
 FOLLOWS: Final = (

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import BinaryIO, Final
 
+import msgspec
 from msgspec import structs
 
 from berth_server.kube.memory.bundles import BundleReader, LoadReporter
@@ -114,7 +115,7 @@ def _merged(files: Iterable[list[ManifestObject]], scheme: Scheme, reporter: Loa
                 continue
             if not (is_version(one.version) and is_version(other.version) and int(one.version) < int(other.version)):
                 merged[key] = one
-            if _content(one, scheme) != _content(other, scheme):
+            if not _are_alike(one, other, scheme):
                 differing[key] = None
     if differing:
         kept, more = merged[next(iter(differing))], len(differing) - 1
@@ -123,10 +124,19 @@ def _merged(files: Iterable[list[ManifestObject]], scheme: Scheme, reporter: Loa
     return list(merged.values())
 
 
-def _content(one: ManifestObject, scheme: Scheme) -> Resource | None:
-    """Return what Berth reads of an object, apart from its identity."""
-    if (resource := one.resource(scheme)) is None:
-        return None
+def _are_alike(one: ManifestObject, other: ManifestObject, scheme: Scheme) -> bool:
+    """Whether Berth reads the same of two objects, apart from their identity."""
+    if one.kind not in scheme.decoder or one.raw == other.raw:
+        return True
+    try:
+        return _content(one, scheme) == _content(other, scheme)
+    except msgspec.DecodeError:  # a number is out of range
+        return False
+
+
+def _content(one: ManifestObject, scheme: Scheme) -> Resource:
+    # Some fields stay JSON, whose layout differs between files.
+    resource = scheme.decoder.decode(one.kind, msgspec.json.encode(_whole(one), order="sorted"))
     metadata = structs.replace(resource.metadata, resource_version="", uid="", creation_timestamp=None)
     return structs.replace(resource, metadata=metadata)
 

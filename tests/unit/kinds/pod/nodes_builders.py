@@ -31,11 +31,15 @@ def node(
     return msgspec.convert({"metadata": metadata, "spec": spec, "status": status}, Node)
 
 
+def decoded_pod(manifest: Mapping[str, Any]) -> Pod:
+    return msgspec.json.decode(msgspec.json.encode(manifest), type=Pod)
+
+
 def pod(name: str = "asked", *, on: str = "", cpu: str = "1", **spec: Any) -> Item:
     """Build a Pod that requests cpu. It is pending unless `on` names its Node."""
     whole = {"containers": [{"name": "main", "resources": {"requests": {"cpu": cpu}}}]} | spec
     metadata = {"name": name, "namespace": "ns", "uid": name, "labels": {"app": "web"}}
-    found = msgspec.convert({"metadata": metadata, "spec": whole}, Pod)
+    found = decoded_pod({"metadata": metadata, "spec": whole})
     needs = parse_pod(found.spec or PodSpec(), found.metadata)
     return Item(
         uid=name,

@@ -14,7 +14,7 @@ from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.counting import room
 from berth_server.groups.algorithm.shapes import IncomparableError, Shapes
 from berth_server.kinds.pod.model.features import required_features
-from berth_server.kinds.pod.model.objects import Pod, PodSpec
+from berth_server.kinds.pod.model.objects import PodSpec
 from berth_server.kinds.pod.model.pod import item_of
 from berth_server.kinds.pod.model.pod_selectors import ReplicaSet, ReplicationController, ServiceResource, StatefulSet
 from berth_server.kinds.pod.plugins import PLUGINS
@@ -23,7 +23,7 @@ from berth_server.objects.item import Stage
 from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.state.trial import Trial
 from testkit.property.group_worlds import PODS
-from tests.unit.kinds.pod.nodes_builders import node, pod, reasons, state_of
+from tests.unit.kinds.pod.nodes_builders import decoded_pod, node, pod, reasons, state_of
 
 ZONE = "topology.kubernetes.io/zone"
 WEB = {"app": "web"}
@@ -46,7 +46,7 @@ def replica(name, reference=None):
     metadata = {"name": name, "uid": name, "namespace": "ns", "labels": WEB}
     metadata["ownerReferences"] = [reference] if reference else []
     spec = {"containers": [{"resources": {"requests": {"cpu": "250m", "memory": "512Mi"}}}]}
-    return item_of(msgspec.convert({"metadata": metadata, "spec": spec}, Pod))
+    return item_of(decoded_pod({"metadata": metadata, "spec": spec}))
 
 
 def profile(**arguments):

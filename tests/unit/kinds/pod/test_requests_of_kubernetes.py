@@ -8,15 +8,14 @@ import json
 from math import ceil
 from pathlib import Path
 
-import msgspec
 import pytest
 
-from berth_server.kinds.pod.model.objects import Pod
 from berth_server.kinds.pod.model.pod import item_of
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.simulation.admission.quotas import charges
 from testkit.oracle.pods import requests as oracle
+from tests.unit.kinds.pod.nodes_builders import decoded_pod
 
 TABLE = Path(__file__).parents[3] / "golden" / "pod_requests" / "pods.jsonl.gz"
 
@@ -31,7 +30,7 @@ def positive(amounts):
 
 
 def count_in_berth(pod):
-    item = item_of(msgspec.convert(pod | {"metadata": {"name": "a", "namespace": "ns"}}, Pod))
+    item = item_of(decoded_pod(pod | {"metadata": {"name": "a", "namespace": "ns"}}))
     requests, tally = dict(item.requests), dict(item.tally)
     assert requests.pop("pods") == 1
     assert needs_of(item).asked.assumed == (tally.get(ASSUMED_CPU, 0), tally.get(ASSUMED_MEMORY, 0))

@@ -8,10 +8,11 @@ import pytest
 from berth_server.kinds.pod.model.objects import Pod, PodSpec, PodStatus
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.spec import PodNeeds, parse_pod
+from tests.unit.kinds.pod.nodes_builders import decoded_pod
 
 
 def parsed(spec: dict[str, Any], **metadata: Any) -> PodNeeds:
-    pod = msgspec.convert({"metadata": {"name": "a", "namespace": "ns"} | metadata, "spec": spec}, Pod)
+    pod = decoded_pod({"metadata": {"name": "a", "namespace": "ns"} | metadata, "spec": spec})
     return parse_pod(pod.spec or PodSpec(), pod.metadata)
 
 
@@ -160,6 +161,33 @@ def test_a_malformed_spec_is_named(spec: dict[str, Any], want_reason: str, want_
     assert fault is not None
     assert (fault.reason, fault.path) == (want_reason, want_path)
     assert fault.message.startswith(want_path)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        pytest.param(b"1e999", id="a large float"),
+        pytest.param(b"9" * 10_000, id="a long integer"),
+        pytest.param(b'"\xff"', id="no UTF-8"),
+    ],
+)
+@pytest.mark.parametrize(
+    ("spec", "status"),
+    [
+        pytest.param({"tolerations": "VALUE"}, {}, id="tolerations"),
+        pytest.param({"containers": [{"resources": "VALUE"}]}, {}, id="resources"),
+        pytest.param({"initContainers": [{"ports": "VALUE"}]}, {}, id="ports"),
+        pytest.param({}, {"containerStatuses": [{"allocatedResources": "VALUE"}]}, id="status"),
+    ],
+)
+def test_a_field_that_cannot_be_decoded_is_a_fault(spec, status, value) -> None:
+    """These fields stay JSON until they are parsed. The Pod keeps its scheduler, which reports the fault."""
+    whole = {"metadata": {"name": "a"}, "spec": spec | {"nodeName": "n", "schedulerName": "berth"}, "status": status}
+    pod = msgspec.json.decode(msgspec.json.encode(whole).replace(b'"VALUE"', value), type=Pod)
+
+    needs = parse_pod(pod.spec, pod.metadata, pod.status)
+
+    assert (needs.fault.reason, needs.scheduler_name) == ("InvalidSpec", "berth")
 
 
 @pytest.mark.parametrize(

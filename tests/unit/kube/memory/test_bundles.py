@@ -217,6 +217,26 @@ def test_one_object_in_two_files(load, one, other, want, noted):
     assert notes == [note] * bool(noted)
 
 
+@pytest.mark.parametrize(
+    "layout",
+    [
+        pytest.param(json.dumps, id="compact"),
+        pytest.param(lambda value: json.dumps(value, indent=2, sort_keys=True), id="sorted"),
+        pytest.param(yaml.safe_dump, id="yaml"),
+    ],
+)
+@pytest.mark.parametrize(
+    ("kind", "fields"),
+    [
+        pytest.param("Pod", {"spec": {"tolerations": [{"key": "a", "effect": "NoSchedule"}]}}, id="Pod"),
+        pytest.param("Run", {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}, id="Run"),
+    ],
+)
+def test_one_object_in_two_layouts_is_one_version(load, kind, fields, layout):
+    one = listed(kind, thing("a") | fields)
+    assert load({"a": one, "b": layout(one)}, "a", "b")[1] == []
+
+
 def test_one_object_listed_twice(load):
     """`kubectl get all,pods` prints each Pod twice."""
     assert titles(load({"a": listed("Pod", *[thing("p", uid="u")] * 2)}, "a")[0]) == ["Pod/p"]

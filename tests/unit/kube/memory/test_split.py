@@ -3,6 +3,7 @@
 import io
 import json
 
+import msgspec
 import pytest
 import yaml
 
@@ -59,7 +60,9 @@ async def content(cluster):
     store.load(cluster.objects)
     resources = [one for kind in SCHEME.followed async for page in store.list(kind) for one in page.resources]
     refs = (ObjectRef(each.kind, each.metadata.namespace, each.metadata.name) for each in resources)
-    return cluster.as_of, cluster.as_of_origin, len(cluster.objects), resources, [store.get(each) for each in refs]
+    # A Pod keeps some fields as JSON, in the file's layout.
+    values = [json.loads(msgspec.json.encode(each)) if each.kind == "Pod" else each for each in resources]
+    return cluster.as_of, cluster.as_of_origin, len(cluster.objects), values, [store.get(each) for each in refs]
 
 
 @pytest.mark.parametrize("name", TEXTS | UNUSUAL)

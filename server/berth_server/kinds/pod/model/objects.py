@@ -109,7 +109,7 @@ _SOURCES: Final = attrgetter("persistent_volume_claim", "ephemeral", "image", *I
 _NO_SOURCES: Final = _SOURCES(Volume())
 
 
-class PodSpec(resources.BasePodSpec, frozen=True, rename="camel"):
+class PodSpec(resources.BasePodSpec, frozen=True, rename="camel", omit_defaults=True):
     """The unvalidated `spec` of a Pod."""
 
     scheduler_name: str | None = None
@@ -136,7 +136,7 @@ class PodSpec(resources.BasePodSpec, frozen=True, rename="camel"):
     volumes: list[Volume] | None = None
 
 
-class ContainerStatus(msgspec.Struct, frozen=True, gc=False, rename="camel"):
+class ContainerStatus(msgspec.Struct, frozen=True, gc=False, rename="camel", omit_defaults=True):
     """The resources that the kubelet reports for a container. They differ from the spec during a resize."""
 
     name: Any = None
@@ -166,7 +166,7 @@ class ClaimStatus(msgspec.Struct, frozen=True, rename="camel"):
     resource_claim_name: str | None = None
 
 
-class PodStatus(resources.BasePodStatus, frozen=True, rename="camel"):
+class PodStatus(resources.BasePodStatus, frozen=True, rename="camel", omit_defaults=True):
     """The fields that Berth reads from the `status` of a Pod."""
 
     conditions: list[PodCondition] | None = None  # type: ignore[assignment]  # PodCondition extends Condition
@@ -206,12 +206,37 @@ RESIZE_PENDING: Final = "PodResizePending"
 _NO_RESOURCES: Final = PodStatus()
 
 
+# The Pods of one template repeat their largest fields. Those stay JSON, which `parse_pod` decodes once for all of them.
+
+_NULL: Final = msgspec.Raw(b"null")
+
+
+class _RawContainer(Container, frozen=True, rename="camel"):
+    resources: msgspec.Raw = _NULL
+    ports: msgspec.Raw = _NULL
+
+
+class _RawPodSpec(PodSpec, frozen=True, rename="camel"):
+    tolerations: msgspec.Raw = _NULL
+    containers: list[_RawContainer] | None = None  # type: ignore[assignment]  # a list of a subclass
+    init_containers: list[_RawContainer] | None = None  # type: ignore[assignment]
+
+
+class _RawContainerStatus(ContainerStatus, frozen=True, rename="camel"):
+    allocated_resources: msgspec.Raw = _NULL
+    resources: msgspec.Raw = _NULL
+
+
+class _RawPodStatus(PodStatus, frozen=True, rename="camel"):
+    container_statuses: list[_RawContainerStatus] | None = None  # type: ignore[assignment]
+
+
 class Pod(resources.BasePod, frozen=True, rename="camel"):
-    """A Pod, with all fields that affect placement."""
+    """A Pod, with all fields that affect placement. It refers to its input buffer, so keep only its translation."""
 
     metadata: PodMeta
-    spec: PodSpec | None = None
-    status: PodStatus | None = None
+    spec: _RawPodSpec | None = None
+    status: _RawPodStatus | None = None
 
     @override
     def raw_conditions(self) -> bytes:

@@ -177,13 +177,19 @@ def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None)
         metadata.controller(),
     )
     data = msgspec.json.encode(manifest)
-    return _shared(_parse(manifest)) if len(data) > _MAX_KEPT else _parse_template(data)
+    try:
+        return _parse_template(data) if len(data) <= _MAX_KEPT else _parse_template.__wrapped__(data)
+    except (msgspec.DecodeError, UnicodeError) as error:  # in a field that stayed JSON, such as a number out of range
+        faults = Faults()
+        faults.invalid(INVALID_SPEC, "spec", str(error))
+        readable = PodSpec(scheduler_name=spec.scheduler_name, priority=spec.priority)
+        return _parse(msgspec.structs.replace(manifest, spec=readable, kubelet=None), faults)
 
 
 @lru_cache(maxsize=8192)  # each Pod of a DaemonSet has its own, and is seen again once it is bound
 def _parse_template(data: bytes) -> PodNeeds:
     """Parse an encoded manifest. The result is cached, because thousands of Pods often share a few templates."""
-    return _shared(_parse(_manifests.decode(data)))
+    return _shared(_parse(_manifests.decode(data), Faults()))
 
 
 @lru_cache(maxsize=4096)
@@ -192,8 +198,7 @@ def _shared(needs: PodNeeds) -> PodNeeds:
     return needs
 
 
-def _parse(manifest: _Manifest) -> PodNeeds:
-    faults = Faults()
+def _parse(manifest: _Manifest, faults: Faults) -> PodNeeds:
     spec, owner = manifest.spec, TermOwner(manifest.namespace, manifest.labels)
     containers = (*(spec.init_containers or ()), *(spec.containers or ()))
     if len(containers) > _MAX_CONTAINERS:

@@ -11,19 +11,20 @@ from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.selectors import UNKNOWN_FUNCTION, limitation, verdict
 from berth_server.kinds.pod.model.node import candidate_of
-from berth_server.kinds.pod.model.objects import Node, Pod
+from berth_server.kinds.pod.model.objects import Node
 from berth_server.kinds.pod.model.pod import item_of
 from berth_server.objects.decode import Decoder
 from berth_server.state.cluster import ClusterState
 from testkit.devices import RECORDED, recorded
 from testkit.pods import node_json, pod_json
+from tests.unit.kinds.pod.nodes_builders import decoded_pod
 
 VECTORS = Path(__file__).parents[4] / "vectors"
 SELECTORS = json.loads((VECTORS / "selectors.json").read_text())
 DECODER = Decoder([stored.ResourceSlice, stored.DeviceClass, stored.DeviceTaintRule, stored.ResourceClaim])
 STATE = ClusterState()
 STATE.put_candidate(candidate_of(msgspec.convert(node_json(), Node)), monotonic=0, wall=0)
-VIEW = STATE.view(item_of(msgspec.convert(pod_json(), Pod)))
+VIEW = STATE.view(item_of(decoded_pod(pod_json())))
 
 
 def related(manifests):
