@@ -25,14 +25,13 @@ def candidate_of(pod: BasePod) -> Candidate | None:
     runtime = (metadata.labels or {}).get(RUNTIME_LABEL)
     if not runtime:
         return None
-    status = pod.status or BasePodStatus()
-    conditions = {condition.type: condition for condition in status.conditions or ()}
-    runtimed = conditions.get(RUNTIMED_READY, _UNKNOWN)
-    up = (status.phase, conditions.get("Ready", _UNKNOWN).status, runtimed.status) == ("Running", "True", "True")
+    is_ready, stamp = _health(pod.status or BasePodStatus())
     capacity = _capacity(
         *[pair for pair in (metadata.annotations or {}).items() if pair[0].startswith(CAPACITY_PREFIX)]
     )
-    down = _down(terminating=metadata.deletion_timestamp is not None, ready=up)
+    down = None if is_ready else Availability.NOT_READY
+    if metadata.deletion_timestamp is not None:
+        down = Availability.TERMINATING
     return Candidate(
         uid=metadata.uid,
         kind=pod.kind,
@@ -41,7 +40,7 @@ def candidate_of(pod: BasePod) -> Candidate | None:
         version=metadata.version,
         capacity=capacity,
         unavailable=down or (Availability.INVALID_CAPACITY if capacity is None else Availability.AVAILABLE),
-        stamp=micros(runtimed.last_probe_time),
+        stamp=stamp,
         # Terminating and NotReady take precedence over heartbeat problems, which take precedence over invalid capacity.
         silent=(down, down) if down else _HEARD,
         # Each Runtime Pod is its own topology domain, under the key that kruntimes uses for affinity.
@@ -50,10 +49,15 @@ def candidate_of(pod: BasePod) -> Candidate | None:
     )
 
 
-def _down(*, terminating: bool, ready: bool) -> Availability:
-    if terminating:
-        return Availability.TERMINATING
-    return Availability.AVAILABLE if ready else Availability.NOT_READY
+def _health(status: BasePodStatus) -> tuple[bool, int | None]:
+    """Return whether the Pod and its runtimed are ready, and the time of the last heartbeat."""
+    ready = runtimed = _UNKNOWN
+    for condition in status.conditions or ():
+        if condition.type == RUNTIMED_READY:
+            runtimed = condition
+        elif condition.type == "Ready":
+            ready = condition
+    return status.phase == "Running" and ready.status == runtimed.status == "True", micros(runtimed.last_probe_time)
 
 
 @lru_cache(maxsize=256)  # every heartbeat repeats the annotations
