@@ -5,7 +5,7 @@ from itertools import cycle
 from typing import Any
 
 from benchmarks.choosing import cold, reserved, seen
-from benchmarks.measure import Figure, rates
+from benchmarks.measure import Figure, in_turns
 from benchmarks.node_decisions import node_decisions
 from benchmarks.worlds import POOL, item, state_of
 from berth_server.framework.engine import Engine
@@ -42,8 +42,7 @@ def decisions() -> Iterator[Figure]:
         "decision, preferred affinity, cold, 5,000 candidates": _cold(cached, affinity=PREFERRED),
         "decision, preferred affinity, class seen, 5,000 candidates": _seen(cached, affinity=PREFERRED),
     }
-    for name, speed in zip(works, rates(*works.values()), strict=True):
-        yield Figure(name, speed, f"{speed:,.0f}/s")
+    yield from in_turns(works)
     yield from node_decisions()
 
 

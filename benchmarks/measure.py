@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -37,9 +37,19 @@ def rate(work: Callable[[], object], *, rounds: int = ROUNDS, seconds: float = R
 
 
 def rates(*works: Callable[[], object]) -> list[float]:
-    """Return the `rate` of each function. They take turns, so that a change in the machine's speed affects all."""
-    turns = [[rate(work, rounds=1, seconds=TURN_SECONDS) for work in works] for _ in range(TURNS)]
-    return [max(of_one) for of_one in zip(*turns, strict=True)]
+    """Return the `rate` of each function, such that their ratios do not depend on changes in the machine's speed.
+
+    The functions take turns. The first has its best rate, and each other its median ratio to the first within a turn.
+    """
+    turns = np.array([[rate(work, rounds=1, seconds=TURN_SECONDS) for work in works] for _ in range(TURNS)])
+    first = turns[:, :1]
+    return [float(ratio * first.max()) for ratio in np.median(turns / first, axis=0)]
+
+
+def in_turns(works: Mapping[str, Callable[[], object]]) -> Iterator[Figure]:
+    """Yield the `rates` of the functions as figures with their names."""
+    for name, speed in zip(works, rates(*works.values()), strict=True):
+        yield Figure(name, speed, f"{speed:,.0f}/s")
 
 
 def fixed_work() -> int:

@@ -6,7 +6,7 @@ from itertools import cycle
 from typing import Any, Final, TypeVar
 
 from benchmarks.choosing import cold, reserved, seen
-from benchmarks.measure import Figure, rate
+from benchmarks.measure import Figure, in_turns
 from benchmarks.node_worlds import HOST, KINDS, SCHEME, ZONE, node, pod
 from benchmarks.worlds import Json
 from berth_server.framework.engine import Engine
@@ -34,19 +34,20 @@ AWAY: Final = {
 
 def node_decisions() -> Iterator[Figure]:
     """Yield all figures of this module."""
-    state = node_state()
-    yield _figure("Pod decision, cold, 5,000 Nodes", _cold(state))
-    yield _figure("Pod decision, class seen, 5,000 Nodes", _seen(state))
-    yield _figure("Pod decision and reservation, class seen, 5,000 Nodes", _reserved(state))
-    yield _figure("Pod decision, spread over zones, 5,000 Nodes", _reserved(state, topologySpreadConstraints=SPREAD))
-    yield _figure("Pod decision, preferred anti-affinity, 5,000 Nodes", _reserved(state, affinity=AWAY))
-    add_services(state)
-    yield _figure("Pod decision, default spreading, 5,000 Nodes, 2,000 Services", _reserved(state))
-
-
-def _figure(name: str, work: Callable[[], object]) -> Figure:
-    value = rate(work)
-    return Figure(name, value, f"{value:,.0f}/s")
+    state, with_services = node_state(), node_state()
+    add_services(with_services)
+    yield from in_turns(
+        {"Pod decision, cold, 5,000 Nodes": _cold(state), "Pod decision, class seen, 5,000 Nodes": _seen(state)}
+    )
+    # These leave reservations in the state, so they come last.
+    yield from in_turns(
+        {
+            "Pod decision and reservation, class seen, 5,000 Nodes": _reserved(state),
+            "Pod decision, spread over zones, 5,000 Nodes": _reserved(state, topologySpreadConstraints=SPREAD),
+            "Pod decision, preferred anti-affinity, 5,000 Nodes": _reserved(state, affinity=AWAY),
+            "Pod decision, default spreading, 5,000 Nodes, 2,000 Services": _reserved(with_services),
+        }
+    )
 
 
 def pod_item(name: str, **spec: Any) -> Item:

@@ -146,7 +146,7 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
         for spread, counts in zip(spreads, prepared.counts, strict=True):
             domains = _scored_domains(view, spread.topology_key)
             if spread.topology_key == HOSTNAME:
-                penalties = counts[known] * math.log(len(known) + 2)
+                penalties = counts.take(known) * math.log(len(known) + 2)
                 penalties += spread.max_skew - 1
             else:
                 counted = _included(spread, prepared.needs, view)
@@ -273,9 +273,10 @@ def _by_domain(
     """Return the penalty of each row's domain, from the Pods on the `counted` Nodes."""
     occupied = ((counts != 0) & counted).nonzero()[0]
     sums = np.bincount(domains.codes[occupied], counts[occupied], domains.size)
-    here = domains.codes[rows]
-    weight = math.log(np.count_nonzero(np.bincount(here)) + 2)
-    return (sums * weight + (spread.max_skew - 1))[here]
+    here, is_scored = domains.codes.take(rows), np.zeros(domains.size, np.bool_)
+    is_scored[here] = True
+    weight = math.log(np.count_nonzero(is_scored) + 2)
+    return (sums * weight + (spread.max_skew - 1)).take(here)
 
 
 def _configured(raw: object) -> tuple[tuple[Spread, ...], tuple[Spread, ...]]:
