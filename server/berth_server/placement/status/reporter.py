@@ -31,6 +31,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.slots import WriteSlots
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.queue.backoff import backoff
+from berth_server.queue.key import KeyState
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservations import Reservations
@@ -105,7 +106,15 @@ class Reporter:
         """Queue a message for the pending members of a tree. There may be thousands, so they are handled in batches."""
         members = list(self._members(uid))
         waiting = _Waiting(message, reason, decision_id, awaits_termination(self._reader.state, members))
+        if not self._has_unreported and self._others_are_ready(uid):
+            # They go first. Their binds would otherwise wait for a write to each member.
+            self._look_at = self._reader.clock.monotonic() + _LOOK_PAUSE
         self._unreported.update((item.uid, waiting) for item in members)
+
+    def _others_are_ready(self, uid: str) -> bool:
+        """Whether the attempt of this tree is ending while another key is being placed, or is about to be."""
+        counts, is_in_flight = self._queue.counts(), self._queue.state_of(uid) is KeyState.IN_FLIGHT
+        return is_in_flight and counts[KeyState.ACTIVE] + counts[KeyState.IN_FLIGHT] > 1
 
     def paused(self, items: Iterable[Item], message: str) -> None:
         """Queue a message for items that are not tried, because the binds of their workload are failing."""

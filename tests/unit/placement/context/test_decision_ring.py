@@ -93,7 +93,7 @@ async def test_events_and_the_log_have_the_id(monkeypatch: pytest.MonkeyPatch) -
     )
     logging = asyncio.create_task(log_decisions(harness.service, harness.log))
     await harness.drive()
-    await harness.rest()
+    await harness.advance(0.1)
     logging.cancel()
     names = {each.id: each.name for each in harness.service.decisions}
     assert [names[events[name]] for name in ("a", "b", "g1", "h1")] == ["a", "b", "g", "h"]

@@ -11,7 +11,7 @@ from berth_server.placement.queueing.group_keys import RELEASE_SECONDS, REPORT_S
 from testkit.builders import NOW, ago
 from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.members import KINDS, Pods
-from testkit.pods import condition_of, node_json
+from testkit.pods import condition_of, node_json, pod_json
 
 kinds = pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)
 
@@ -228,6 +228,21 @@ async def test_every_waiting_member_is_told_the_cause(kind, groups, seats, want)
     await settle(harness, REPORT_SECONDS)
     assert want in message(harness, kind, "a")
     assert kind.kind == "Run" or condition_of(harness, "a")["reason"] != "Unschedulable"  # no Node would help
+
+
+@pytest.mark.parametrize("behind", [pytest.param("", id="alone"), pytest.param("z", id="with a Pod behind it")])
+async def test_the_messages_of_a_gang_do_not_delay_the_next_bind(behind):
+    harness = await stage(pod_group(minimum=2), member_pod("a", cpu="9"), member_pod("b", cpu="9"), node_json(cpu="9"))
+    for name in behind:
+        harness.put(pod_json(name))
+    harness.pump()
+    await harness.drive()
+    await harness.advance(0.01)
+    assert "".join(name for name, node in Pods().placed(harness).items() if node) == behind
+    assert bool(condition_of(harness, "a")) == (not behind)
+
+    await harness.advance(0.05)
+    assert [condition_of(harness, name)["reason"] for name in "ab"] == ["Unschedulable"] * 2
 
 
 async def test_members_that_arrive_one_by_one_get_no_message():
