@@ -37,7 +37,7 @@ def decisions() -> Iterator[Figure]:
         "decision, cold, 5,000 candidates": _cold(small),
         "decision, class seen, 5,000 candidates": _seen(small),
         "decision, class seen, 50,000 candidates": _seen(large),
-        "decision and reservation, class seen, 5,000 candidates": _reserved(state_of(5_000)),
+        "decision and reservation, class seen, 5,000 candidates": reserving(),
         "decision, cold, 5,000 candidates, no common denominator": _cold(state_of(5_000, odd=True)),
         "decision, preferred affinity, cold, 5,000 candidates": _cold(cached, affinity=PREFERRED),
         "decision, preferred affinity, class seen, 5,000 candidates": _seen(cached, affinity=PREFERRED),
@@ -60,6 +60,7 @@ def _seen(state: ClusterState, **spec: Any) -> Callable[[], int]:
     return seen(_engine(), state, item("asked", REQUESTS, **spec), names, uses)
 
 
-def _reserved(state: ClusterState) -> Callable[[], int]:
+def reserving() -> Callable[[], int]:
+    """Return a function that decides and reserves among 5,000 candidates."""
     takers = cycle([item(f"held-{number}", REQUESTS) for number in range(8)])
-    return reserved(_engine(), state, item("asked", REQUESTS), takers)
+    return reserved(_engine(), state_of(5_000), item("asked", REQUESTS), takers)

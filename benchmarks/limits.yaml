@@ -79,7 +79,7 @@
 - name: PlanBatch of 64, plans
   limit: {at_least: 2.0, of: "Plan with reserve, unary, 32 callers"}
 - name: plans on a stream, 64 a message
-  limit: {at_least: 0.28, of: "decision and reservation, class seen, 5,000 candidates"}
+  limit: {at_least: 0.28}
 - name: one placement, with its history
 - name: the history of one placement
   limit: {at_most: 0.03, of: "one placement, with its history"}

@@ -1,4 +1,8 @@
-"""Plans on one stream of QueueService.Drive, in prebuilt messages, against a real server process on loopback."""
+"""Plans on one stream of QueueService.Drive, in prebuilt messages, against a real server process on loopback.
+
+The figure is their rate as a share of that of decisions and reservations in process. The two alternate, because machine
+speed drifts, and the median round is reported.
+"""
 
 import asyncio
 import tempfile
@@ -6,19 +10,21 @@ import time
 from collections.abc import Iterator, Sequence
 from itertools import count
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 import grpc.aio
 
-from benchmarks.measure import Figure
+from benchmarks.decisions import reserving
+from benchmarks.measure import Figure, rate
 from benchmarks.serving import BATCH, HOLD, PODS, run, server
 from benchmarks.worlds import write_manifests
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import queue_service_pb2 as queue_pb
 from berth.v1.queue_service_pb2_grpc import QueueServiceStub
 
-ROUNDS = 3
-MESSAGES = 60
+ROUNDS = 9
+MESSAGES = 20
 RUNS = ROUNDS * MESSAGES * BATCH
 
 
@@ -32,10 +38,12 @@ async def _measure() -> list[Figure]:
         path = Path(folder) / "cluster.json"
         write_manifests(path, PODS, RUNS, runs_a_pod=-(-RUNS // PODS))
         async with server(path) as target:
-            numbers = count()
+            numbers, in_process = count(), reserving()
             async with grpc.aio.insecure_channel(target) as channel:
-                ready = max([await _messages(channel, numbers) for _ in range(ROUNDS)])
-    return [Figure(f"plans on a stream, {BATCH} a message", ready, f"{ready:,.0f}/s")]
+                rounds = [(await _messages(channel, numbers), rate(in_process, rounds=1)) for _ in range(ROUNDS)]
+    share = median(streamed / direct for streamed, direct in rounds)
+    speed = median(streamed for streamed, _ in rounds)
+    return [Figure(f"plans on a stream, {BATCH} a message", share, f"{speed:,.0f}/s")]
 
 
 async def _messages(channel: grpc.aio.Channel, numbers: Iterator[int]) -> float:
