@@ -181,13 +181,16 @@ def test_a_malformed_spec_is_named(spec: dict[str, Any], want_reason: str, want_
     ],
 )
 def test_a_field_that_cannot_be_decoded_is_a_fault(spec, status, value) -> None:
-    """These fields stay JSON until they are parsed. The Pod keeps its scheduler, which reports the fault."""
+    """These fields stay JSON until they are parsed. The Pod keeps its scheduler, and what else it holds on its Node."""
+    readable = {"resources": {"requests": {"cpu": "3"}}, "ports": [{"hostPort": 80}]}
+    spec = spec | {"containers": [readable, *spec.get("containers", ())]}
     whole = {"metadata": {"name": "a"}, "spec": spec | {"nodeName": "n", "schedulerName": "berth"}, "status": status}
     pod = msgspec.json.decode(msgspec.json.encode(whole).replace(b'"VALUE"', value), type=Pod)
 
     needs = parse_pod(pod.spec, pod.metadata, pod.status)
 
     assert (needs.fault.reason, needs.scheduler_name) == ("InvalidSpec", "berth")
+    assert (dict(needs.requests).get("cpu"), [each.port for each in needs.host_ports]) == (3000, [80])
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,9 @@ Parsing never raises. A malformed field becomes the Pod's `fault`, with a path a
 cannot evaluate becomes a caveat. This module does not read Nodes.
 """
 
+import json
 from collections.abc import Hashable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any, Final
 
@@ -41,6 +42,7 @@ VOLUME_BINDING: Final = "VolumeBinding"
 
 _MAX_CONTAINERS: Final = 512
 _MAX_PORT: Final = 65535
+_MAX_DIGITS: Final = 20
 _ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 -- the API's wildcard address; no socket is bound here
 _MAX_KEPT: Final = 8 * 1024
 """The largest manifest to cache, in bytes. Larger ones are parsed each time, which bounds the cache's memory."""
@@ -182,14 +184,23 @@ def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None)
     except (msgspec.DecodeError, UnicodeError) as error:  # in a field that stayed JSON, such as a number out of range
         faults = Faults()
         faults.invalid(INVALID_SPEC, "spec", str(error))
-        readable = PodSpec(scheduler_name=spec.scheduler_name, priority=spec.priority)
-        return _parse(msgspec.structs.replace(manifest, spec=readable, kubelet=None), faults)
+        return replace(_parse(_decoded_leniently(data)), fault=faults.first())
+
+
+def _decoded_leniently(data: bytes) -> _Manifest:
+    """Decode numbers that may be out of range as text, so that a bound Pod still holds its other requests."""
+    value = json.loads(
+        data.decode(errors="replace"),
+        parse_float=str,
+        parse_int=lambda text: text if len(text) > _MAX_DIGITS else int(text),
+    )
+    return msgspec.convert(value, _Manifest)
 
 
 @lru_cache(maxsize=8192)  # each Pod of a DaemonSet has its own, and is seen again once it is bound
 def _parse_template(data: bytes) -> PodNeeds:
     """Parse an encoded manifest. The result is cached, because thousands of Pods often share a few templates."""
-    return _shared(_parse(_manifests.decode(data), Faults()))
+    return _shared(_parse(_manifests.decode(data)))
 
 
 @lru_cache(maxsize=4096)
@@ -198,7 +209,8 @@ def _shared(needs: PodNeeds) -> PodNeeds:
     return needs
 
 
-def _parse(manifest: _Manifest, faults: Faults) -> PodNeeds:
+def _parse(manifest: _Manifest) -> PodNeeds:
+    faults = Faults()
     spec, owner = manifest.spec, TermOwner(manifest.namespace, manifest.labels)
     containers = (*(spec.init_containers or ()), *(spec.containers or ()))
     if len(containers) > _MAX_CONTAINERS:
