@@ -20,7 +20,8 @@ from testkit.cluster.processes import Cluster
 from testkit.cluster.rate import RUNS, TENANTS, create_pods, create_runs
 from testkit.e2e.process import process
 
-ROUNDS: Final = 3
+ROUNDS: Final = 7
+"""The API server's CPU time for the same writes differs by up to 40 % between two turns."""
 
 
 def remote_driving() -> Iterator[Figure]:
