@@ -1,5 +1,6 @@
 """Shared setup for the benchmarks on a real API server: the server, and a Berth process connected to it."""
 
+import asyncio
 import sys
 import tempfile
 from collections.abc import Callable, Coroutine, Iterator
@@ -10,6 +11,7 @@ from typing import Any
 import uvloop
 
 from benchmarks.measure import Figure
+from berth_server.observability.logging import log_loop_error
 from testkit.cluster.binaries import MISSING, find
 from testkit.cluster.processes import CRDS, Cluster, running
 from testkit.e2e.process import ANY_PORT, process
@@ -22,7 +24,13 @@ def on_api_server(measure: Callable[[Cluster], Coroutine[Any, Any, list[Figure]]
         print(MISSING, file=sys.stderr)
         return []
     with tempfile.TemporaryDirectory() as folder, running(binaries, Path(folder), CRDS, flags=flags) as cluster:
-        return uvloop.run(measure(cluster))
+        return uvloop.run(_quietly(measure(cluster)))
+
+
+async def _quietly(measuring: Coroutine[Any, Any, list[Figure]]) -> list[Figure]:
+    """Keep uvloop's tracebacks for closed connections out of the table, as the server keeps them out of its log."""
+    asyncio.get_running_loop().set_exception_handler(log_loop_error)
+    return await measuring
 
 
 @contextmanager

@@ -2,8 +2,6 @@
 
 from dataclasses import dataclass
 
-import structlog
-
 from berth_server.app.wiring import Parts
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.settings import Settings
@@ -20,7 +18,7 @@ from berth_server.kinds.pod.plugins.node_volumes import NodeVolumes
 from berth_server.kinds.pod.plugins.standing import NodeStandingReservations
 from berth_server.kinds.pod.plugins.volume_binding import VolumeBinding
 from berth_server.observability.exposition import Pair
-from berth_server.observability.logging import Log
+from berth_server.observability.logging import Log, audit_log
 from berth_server.placement.extender.guard import GuardFilters
 from berth_server.placement.extender.service import ExtenderService
 from berth_server.placement.service import PlacementService
@@ -56,7 +54,7 @@ def build_extension(settings: Settings, parts: Parts, limits: CallLimits, log: L
         return "" if replica.leader or replica.extender == own_url else replica.extender
 
     authenticator, authorizer = parts.access or (None, None)
-    verbs = Verbs(service, authorizer, structlog.get_logger().bind())
+    verbs = Verbs(service, authorizer, audit_log())
     handler = Handler(verbs, limits, authenticator, leader_url, parts.metrics, parts.service.clock, log)
     tls = settings.extender_tls
     files = None if tls is None else Pair(tls.certificate, tls.key, tls.client_ca)

@@ -10,13 +10,14 @@ import os
 import sys
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import Any, Literal, Protocol, TextIO
+from typing import Any, Final, Literal, Protocol, TextIO
 
 import msgspec
 import structlog
 from structlog.typing import EventDict, Processor, WrappedLogger
 
 LogFormat = Literal["json", "text"]
+_AUDIT: Final = "audit"
 
 
 class Log(Protocol):
@@ -55,7 +56,7 @@ def configure_logging(
     structlog.configure(
         processors=[*shared, *tail],
         wrapper_class=structlog.make_filtering_bound_logger(threshold),
-        logger_factory=structlog.WriteLoggerFactory(stream),
+        logger_factory=lambda name="": _BatchWriter(stream) if name == _AUDIT else structlog.WriteLogger(stream),
         cache_logger_on_first_use=False,  # loggers of modules are made before this call
     )
     handler = logging.StreamHandler(stream)
@@ -71,13 +72,36 @@ def configure_logging(
     root.setLevel(max(threshold, logging.WARNING))
 
 
+def audit_log() -> Log:
+    """Return the log for audit lines, as configured now. Use only its `info`, and only in the event loop."""
+    log: Log = structlog.get_logger(_AUDIT).bind()  # bound: a lazy logger is built anew for each line
+    return log
+
+
+class _BatchWriter:
+    """Writes the lines of one event loop step together, right after it. A write costs more than rendering a line."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self._writer = structlog.WriteLogger(stream)
+        self._lines: list[str] = []
+
+    def info(self, line: str) -> None:
+        if not self._lines:
+            asyncio.get_running_loop().call_soon(self._write)
+        self._lines.append(line)
+
+    def _write(self) -> None:
+        lines, self._lines = self._lines, []
+        self._writer.msg("\n".join(lines))
+
+
 def log_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     """Log what the event loop reports, unless a connection has closed during a write.
 
     uvloop reports that as a fatal error of TLS. The request on that connection fails, and its caller handles that.
     """
-    transport = context.get("transport")
-    if not (isinstance(context.get("exception"), RuntimeError) and transport is not None and transport.is_closing()):
+    # Match the text, because `is_closing` is false for the closed transport of a cancelled connection attempt.
+    if not ("transport" in context and str(context.get("exception")).endswith("the handler is closed")):
         loop.default_exception_handler(context)
 
 

@@ -7,7 +7,6 @@ from typing import Final, cast
 
 import grpc
 import grpc.aio
-import structlog
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from berth.v1 import group_service_pb2, inspection_service_pb2, placement_service_pb2, queue_service_pb2
@@ -20,7 +19,7 @@ from berth_server.auth.access import AccessControl
 from berth_server.auth.audit import AuditedService
 from berth_server.auth.authorizing import AuthorizingInspection, AuthorizingService
 from berth_server.config.addresses import ListenAddress, TcpAddress
-from berth_server.observability.logging import Log
+from berth_server.observability.logging import Log, audit_log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc.admission import DEFAULT_LIMIT, CallLimiter
@@ -179,7 +178,7 @@ def build_server(
     if access is not None:
         service = AuthorizingService(service, access.authorizer)
         inspection = AuthorizingInspection(inspection, access.authorizer)
-    audit = audit or structlog.get_logger(__name__).bind()  # bound: a lazy logger is built anew for each line
+    audit = audit or audit_log()
     service = AuditedService(service, audit)
     rules = StreamRules(admission, guard.pace, guard.turns, metrics, deadlines)
     # The guard can replace the server here, because generated code only calls its methods that add handlers.

@@ -1,8 +1,11 @@
 """Log lines have the same keys in JSON and in text."""
 
+import asyncio
 import io
 import json
 import logging
+import re
+import socket
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -11,8 +14,9 @@ from unittest.mock import Mock
 
 import pytest
 import structlog
+import uvloop
 
-from berth_server.observability.logging import LogFormat, configure_logging, log_loop_error
+from berth_server.observability.logging import LogFormat, audit_log, configure_logging, log_loop_error
 
 
 class _Terminal(io.StringIO):
@@ -177,16 +181,61 @@ def test_a_line_names_the_trace_that_goes_on(log_format: LogFormat) -> None:
         assert list(_lines(stream)[1]) == ["ts", "level", "msg", "run_uid", "trace_id"]
 
 
+@pytest.mark.parametrize("log_format", ["json", "text"])
+async def test_the_audit_lines_of_one_step_share_one_write(log_format):
+    stream = Mock(wraps=io.StringIO())
+    configure_logging(log_format, stream=stream)
+    log, steps = audit_log(), [["first", "second", "third"], [], ["fourth"]]
+    for verbs in steps:
+        for verb in verbs:
+            log.info("call", verb=verb)
+        await asyncio.sleep(0)
+    written = [call.args[0] for call in stream.write.call_args_list]
+    assert [re.findall(r"verb\W+(\w+).*\n", text) for text in written] == [verbs for verbs in steps if verbs]
+    assert stream.flush.call_count == len(written)
+
+
+def test_the_audit_line_of_the_last_step_is_written():
+    stream = io.StringIO()
+    configure_logging("json", stream=stream)
+
+    async def last_step():
+        audit_log().info("call", verb="bind")
+
+    uvloop.run(last_step())
+    assert [line["verb"] for line in _lines(stream)] == ["bind"]
+
+
+async def _write_after_close(*, cancelled):
+    """Return the context of uvloop's own error for a write to a closed transport."""
+    loop, (ours, theirs), made = asyncio.get_running_loop(), socket.socketpair(), []
+
+    class Protocol(asyncio.Protocol):
+        def connection_made(self, transport):
+            made.append(transport)
+            if cancelled:
+                connecting.cancel()
+
+    with theirs:
+        connecting = asyncio.create_task(loop.create_connection(Protocol, sock=ours))
+        await asyncio.wait([connecting])
+        made[0].abort()
+        await asyncio.sleep(0)
+        with pytest.raises(RuntimeError) as raised:
+            made[0].write(b"late")
+    return {"exception": raised.value, "transport": made[0]}
+
+
+@pytest.mark.parametrize("cancelled", [pytest.param(False, id="aborted"), pytest.param(True, id="cancelled")])
 @pytest.mark.parametrize(
-    ("context", "want_logged"),
+    ("change", "want_logged"),
     [
-        pytest.param({"exception": RuntimeError(), "transport": Mock(is_closing=lambda: True)}, False, id="closed"),
-        pytest.param({"exception": RuntimeError(), "transport": Mock(is_closing=lambda: False)}, True, id="open"),
-        pytest.param({"exception": KeyError(), "transport": Mock(is_closing=lambda: True)}, True, id="a bug"),
-        pytest.param({"exception": RuntimeError()}, True, id="no connection"),
+        pytest.param(lambda context: context, False, id="closed"),
+        pytest.param(lambda context: {**context, "exception": RuntimeError("other")}, True, id="a bug"),
+        pytest.param(lambda context: {"exception": context["exception"]}, True, id="no connection"),
     ],
 )
-def test_a_write_to_a_closed_connection_is_no_error(context, want_logged):
+def test_a_write_to_a_closed_connection_is_no_error(cancelled, change, want_logged):
     loop = Mock()
-    log_loop_error(loop, context)
+    log_loop_error(loop, change(uvloop.run(_write_after_close(cancelled=cancelled))))
     assert loop.default_exception_handler.called is want_logged
