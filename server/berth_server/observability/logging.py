@@ -17,7 +17,7 @@ import structlog
 from structlog.typing import EventDict, Processor, WrappedLogger
 
 LogFormat = Literal["json", "text"]
-_AUDIT: Final = "audit"
+_AUDIT: Final = "berth_server.audit"
 
 
 class Log(Protocol):
@@ -56,7 +56,7 @@ def configure_logging(
     structlog.configure(
         processors=[*shared, *tail],
         wrapper_class=structlog.make_filtering_bound_logger(threshold),
-        logger_factory=lambda name="": _BatchWriter(stream) if name == _AUDIT else structlog.WriteLogger(stream),
+        logger_factory=lambda *names: _BatchWriter(stream) if _AUDIT in names else structlog.WriteLogger(stream),
         cache_logger_on_first_use=False,  # loggers of modules are made before this call
     )
     handler = logging.StreamHandler(stream)

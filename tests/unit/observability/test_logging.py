@@ -206,6 +206,14 @@ def test_the_audit_line_of_the_last_step_is_written():
     assert [line["verb"] for line in _lines(stream)] == ["bind"]
 
 
+@pytest.mark.parametrize("names", [(), ("audit",), ("my", "plugin")], ids=["no name", "audit", "two arguments"])
+def test_the_logger_of_a_plugin_writes_at_once(names):
+    stream = io.StringIO()
+    configure_logging("json", stream=stream)
+    structlog.get_logger(*names).warning("slow")
+    assert [line["msg"] for line in _lines(stream)] == ["slow"]
+
+
 async def _write_after_close(*, cancelled):
     """Return the context of uvloop's own error for a write to a closed transport."""
     loop, (ours, theirs), made = asyncio.get_running_loop(), socket.socketpair(), []
