@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -37,13 +37,18 @@ def rate(work: Callable[[], object], *, rounds: int = ROUNDS, seconds: float = R
 
 
 def rates(*works: Callable[[], object]) -> list[float]:
-    """Return the `rate` of each function, such that their ratios do not depend on changes in the machine's speed.
+    """Return the `rate` of each function. The functions take turns."""
+    return without_drift([[rate(work, rounds=1, seconds=TURN_SECONDS) for work in works] for _ in range(TURNS)])
 
-    The functions take turns. The first has its best rate, and each other its median ratio to the first within a turn.
+
+def without_drift(turns: Sequence[Sequence[float]]) -> list[float]:
+    """Combine the rates of several turns, such that their ratios do not depend on changes in the machine's speed.
+
+    The first column has its best rate, and each other its median ratio to the first within a turn.
     """
-    turns = np.array([[rate(work, rounds=1, seconds=TURN_SECONDS) for work in works] for _ in range(TURNS)])
-    first = turns[:, :1]
-    return [float(ratio * first.max()) for ratio in np.median(turns / first, axis=0)]
+    table = np.array(turns)
+    first = table[:, :1]
+    return [float(ratio * first.max()) for ratio in np.median(table / first, axis=0)]
 
 
 def in_turns(works: Mapping[str, Callable[[], object]]) -> Iterator[Figure]:

@@ -7,17 +7,16 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
-from functools import partial
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from benchmarks.measure import Figure
+from benchmarks.measure import Figure, without_drift
 from benchmarks.starting import COMMAND
 from testkit import large_dump
 
 NODES: Final = int(os.environ.get("BERTH_DUMP_NODES") or 2000)
-ROUNDS: Final = 3
+TURNS: Final = 5
 LOAD: Final = "import json, sys; json.load(open(sys.argv[1]))"
 # A child inherits the peak memory of the process that forked it, so a small process in between starts and measures it.
 MEASURE: Final = """import resource, subprocess, sys
@@ -26,24 +25,33 @@ used = resource.getrusage(resource.RUSAGE_CHILDREN)
 print(used.ru_utime + used.ru_stime, used.ru_maxrss)"""
 
 
+class _Usage(NamedTuple):
+    seconds: float
+    mebibytes: float
+
+
 def reading() -> Iterator[Figure]:
     """Yield the CPU time and the peak memory of each way to read the dump."""
     with tempfile.TemporaryDirectory() as folder:
         whole, tenth = Path(folder, "whole.json"), Path(folder, "tenth.json")
         for path, nodes in ((whole, NODES), (tenth, NODES // 10)):
             large_dump.write(path, nodes)
-        # The first round compiles the bytecode, as pip does on installation.
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("BERTH_", "PYTHON"))}
-        figures = partial(_figures, {**kept, "PYTHONPYCACHEPREFIX": folder, "HOME": folder})
+        environment = {**kept, "PYTHONPYCACHEPREFIX": folder, "HOME": folder}
         why = (COMMAND, "why", f"pod/{large_dump.PENDING}", "-n", "default", "--cluster")
-        yield from figures("large dump, json.load", LOAD, whole)
-        yield from figures("large dump, berth why", *why, whole)
-        yield from figures("large dump, berth why, a tenth", *why, tenth)
+        _run((*why, tenth), environment)  # compiles the bytecode, as pip does on installation
+        ways: dict[str, Sequence[str | Path]] = {
+            "json.load": (LOAD, whole),
+            "berth why": (*why, whole),
+            "berth why, a tenth": (*why, tenth),
+        }
+        turns = [[_run(words, environment) for words in ways.values()] for _ in range(TURNS)]
+    speeds = without_drift([[1 / usage.seconds for usage in turn] for turn in turns])
+    for name, speed, usage in zip(ways, speeds, turns[-1], strict=True):
+        yield Figure(f"large dump, {name}: CPU", 1 / speed, f"{1 / speed:.2f} s")
+        yield Figure(f"large dump, {name}: memory", usage.mebibytes, f"{usage.mebibytes:,.0f} MiB")
 
 
-def _figures(environment: dict[str, str], name: str, *words: str | Path) -> Iterator[Figure]:
-    command = [sys.executable, "-c", MEASURE, *words]
-    rounds = (subprocess.check_output(command, text=True, env=environment).split() for _ in range(ROUNDS))  # noqa: S603 - ours
-    seconds, kibibytes = min((float(cpu), int(memory)) for cpu, memory in rounds)
-    yield Figure(f"{name}: CPU", seconds, f"{seconds:.2f} s")
-    yield Figure(f"{name}: memory", kibibytes / 1024, f"{kibibytes / 1024:,.0f} MiB")
+def _run(words: Sequence[str | Path], environment: dict[str, str]) -> _Usage:
+    seconds, kibibytes = subprocess.check_output([sys.executable, "-c", MEASURE, *words], env=environment).split()  # noqa: S603 - ours
+    return _Usage(float(seconds), int(kibibytes) / 1024)
