@@ -4,30 +4,19 @@ BERTH_DUMP_NODES sets another size. The figures are CPU seconds and peak memory.
 """
 
 import os
-import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from benchmarks.measure import Figure, without_drift
 from benchmarks.starting import COMMAND
+from benchmarks.usage import usage_of
 from testkit import large_dump
 
 NODES: Final = int(os.environ.get("BERTH_DUMP_NODES") or 2000)
 TURNS: Final = 5
 LOAD: Final = "import json, sys; json.load(open(sys.argv[1]))"
-# A child inherits the peak memory of the process that forked it, so a small process in between starts and measures it.
-MEASURE: Final = """import resource, subprocess, sys
-subprocess.run([sys.executable, "-c", *sys.argv[1:]], check=True, stdout=subprocess.DEVNULL)
-used = resource.getrusage(resource.RUSAGE_CHILDREN)
-print(used.ru_utime + used.ru_stime, used.ru_maxrss)"""
-
-
-class _Usage(NamedTuple):
-    seconds: float
-    mebibytes: float
 
 
 def reading() -> Iterator[Figure]:
@@ -39,19 +28,14 @@ def reading() -> Iterator[Figure]:
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("BERTH_", "PYTHON"))}
         environment = {**kept, "PYTHONPYCACHEPREFIX": folder, "HOME": folder}
         why = (COMMAND, "why", f"pod/{large_dump.PENDING}", "-n", "default", "--cluster")
-        _run((*why, tenth), environment)  # compiles the bytecode, as pip does on installation
+        usage_of((*why, tenth), environment)  # compiles the bytecode, as pip does on installation
         ways: dict[str, Sequence[str | Path]] = {
             "json.load": (LOAD, whole),
             "berth why": (*why, whole),
             "berth why, a tenth": (*why, tenth),
         }
-        turns = [[_run(words, environment) for words in ways.values()] for _ in range(TURNS)]
+        turns = [[usage_of(words, environment) for words in ways.values()] for _ in range(TURNS)]
     speeds = without_drift([[1 / usage.seconds for usage in turn] for turn in turns])
     for name, speed, usage in zip(ways, speeds, turns[-1], strict=True):
         yield Figure(f"large dump, {name}: CPU", 1 / speed, f"{1 / speed:.2f} s")
         yield Figure(f"large dump, {name}: memory", usage.mebibytes, f"{usage.mebibytes:,.0f} MiB")
-
-
-def _run(words: Sequence[str | Path], environment: dict[str, str]) -> _Usage:
-    seconds, kibibytes = subprocess.check_output([sys.executable, "-c", MEASURE, *words], env=environment).split()  # noqa: S603 - ours
-    return _Usage(float(seconds), int(kibibytes) / 1024)

@@ -7,8 +7,6 @@ rate is measured until the last binding, and the CPU until the last Event `Sched
 """
 
 import asyncio
-import subprocess
-import sys
 import time
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -20,8 +18,8 @@ import msgspec
 
 from benchmarks.peers.case import NAMESPACE, Case, World, nodes, pod, priority_class
 from benchmarks.peers.schedulers import Scheduler, cpu_seconds, fail_on_exit, peak_bytes
-from benchmarks.reading import MEASURE
 from benchmarks.starting import COMMAND
+from benchmarks.usage import usage_of
 from berth_server.api.ports import ThrottledError
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH
 from testkit.cluster.api import JSON, Api, admin
@@ -111,8 +109,8 @@ def ask_why(cluster: Cluster) -> Result:
     cluster.call("POST", PODS, pod("asked", 0, {"cpu": "1000"}))
     words = ("why", "pod/asked-0", f"--namespace={NAMESPACE}", f"--kubeconfig={cluster.kubeconfig()}")
     began = time.monotonic()
-    cpu, kibibytes = subprocess.check_output([sys.executable, "-c", MEASURE, COMMAND, *words]).split()  # noqa: S603 - ours
-    return Result(1 / (time.monotonic() - began), float(cpu), 1024 * int(kibibytes), events=0)
+    usage = usage_of((COMMAND, *words))
+    return Result(1 / (time.monotonic() - began), usage.seconds, usage.mebibytes * 2**20, events=0)
 
 
 async def bare_rate(cluster: Cluster, world: World) -> float:
