@@ -56,15 +56,26 @@ async def add_pod(api: Api, namespace: str, name: str, capacity: Mapping[str, in
     return await api.patch("Pod", namespace, name, {"status": alive()})
 
 
-async def in_parallel(work: Iterable[Any], at_once: int = 32) -> list[Any]:
-    """Await all of `work`, at most `at_once` at a time."""
-    room = asyncio.Semaphore(at_once)
+async def in_parallel(work: Iterable[Awaitable[Any]], at_once: int = 32) -> list[Any]:
+    """Await all of `work`, at most `at_once` at a time. The first failure cancels the rest.
 
-    async def one(each: Any) -> Any:
-        async with room:
-            return await each
+    Pass a generator: each coroutine is then created when its turn comes, so a cancellation leaves none unawaited.
+    """
+    numbered = enumerate(work)
+    results: dict[int, Any] = {}
 
-    return list(await asyncio.gather(*(one(each) for each in work)))
+    async def take_turns() -> None:
+        for number, each in numbered:
+            results[number] = await each
+
+    workers = [asyncio.create_task(take_turns()) for _ in range(at_once)]
+    try:
+        await asyncio.gather(*workers)
+    finally:
+        for worker in workers:
+            worker.cancel()
+        await asyncio.wait(workers)
+    return [results[number] for number in sorted(results)]
 
 
 async def _report_alive(api: Api, namespace: str, name: str) -> None:
