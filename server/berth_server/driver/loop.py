@@ -10,7 +10,6 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
-from itertools import islice
 from typing import Final
 
 from berth_server.api.errors import POSTPONED, PlacementError, Reason
@@ -28,8 +27,6 @@ MAX_STALLED: Final = 512
 MAX_STALLED_PIPELINED: Final = 160
 """With MAX_BINDS and a BATCH, this fills the 256 calls that a stream may have in progress."""
 WAIT_SECONDS: Final = 20.0
-PIPELINED_TURN: Final = 8
-"""How many Plan calls a pipelined driver sends in one message."""
 TURN_SECONDS: Final = 0.015
 """How long the in-process driver plans a batch before it lets other tasks run.
 
@@ -129,10 +126,9 @@ class Driver:
     async def step(self, *, wait: float) -> int:
         """Pop one batch of keys, start placing them, and return their number."""
         popped = await self._service.pop(max_items=BATCH, wait=wait)
-        items = iter(popped)
-        while turn := list(islice(items, PIPELINED_TURN if self._pipelined else BATCH)):
+        if popped:
             self._turn_ends = self._monotonic() + TURN_SECONDS
-            for item in turn:
+            for item in popped:
                 self._placing.add(asyncio.create_task(self._place(item), name=f"drive {item.item.name}"))
             await asyncio.sleep(0)
         return len(popped)
