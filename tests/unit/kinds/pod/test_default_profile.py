@@ -1,7 +1,9 @@
 """Default spreading, declared features, and values that only a stored Pod can have."""
 
+import math
 from collections import Counter
 from dataclasses import replace
+from itertools import combinations
 
 import msgspec
 import numpy as np
@@ -19,6 +21,7 @@ from berth_server.kinds.pod.model.pod import item_of
 from berth_server.kinds.pod.model.pod_selectors import ReplicaSet, ReplicationController, ServiceResource, StatefulSet
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.plugins.default_spread import spread_caveats
+from berth_server.kinds.pod.plugins.pod_topology_spread import PodTopologySpread
 from berth_server.objects.item import Stage
 from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.state.trial import Trial
@@ -89,6 +92,19 @@ def placed(objects, reference=None, **arguments):
 )
 def test_default_spreading(objects, reference, want):
     assert placed(objects, reference) == want
+
+
+@pytest.mark.parametrize("zones", ["xxx", "xyz", "xxyyy", "xxxyyzz"])
+def test_the_spread_weight_counts_only_zones_with_a_feasible_node(zones):
+    nodes = [node(f"n{row}", labels={ZONE: zone}) for row, zone in enumerate(zones)]
+    running = [replace(replica(f"web-{number}"), stage=Stage.ACTIVE, assigned_name="n0") for number in range(10)]
+    item, plugin = replica("asked"), PodTopologySpread([SOFT])
+    view = state_of(*nodes, *running, selecting(ServiceResource, WEB)).view(item)
+    for size in range(len(zones)):
+        for others in combinations(range(1, len(zones)), size):
+            rows = np.array([0, *others])
+            weight = math.log(len({zones[row] for row in rows}) + 2)
+            assert plugin.score(plugin.prepare(item, view), view, rows)[0] == round(len(running) * weight), rows
 
 
 @pytest.mark.parametrize(

@@ -25,6 +25,7 @@ from berth_server.kinds.pod.plugins.hints import SELECTORS, TARGETS
 from berth_server.kinds.pod.plugins.nodes import Mask, selected, tolerated
 from berth_server.objects.faults import Faults
 from berth_server.objects.item import Item
+from berth_server.objects.selectors import Selector
 from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -42,7 +43,7 @@ class _Spreading:
     """The filter results of the DoNotSchedule constraints."""
     needs: PodNeeds
     soft: tuple[Spread, ...]
-    """The ScheduleAnyway constraints: the Pod's own, or the defaults."""
+    """The ScheduleAnyway constraints: the Pod's own, or the defaults, whose selectors are placeholders."""
     needs_every_key: bool
     """Whether a Node that lacks a topology key scores 0. The built-in defaults skip only the missing key."""
     counts: tuple[Int64s, ...]
@@ -68,6 +69,18 @@ class _ScoredDomains:
     size: int
     present: Mask | None
     """The Nodes that have the label, or None if all have it."""
+    count: int
+    """The number of domains that have a Node."""
+    smallest: int
+    """The number of Nodes in the smallest of them."""
+
+    def count_among(self, codes: Rows) -> int:
+        """Return how many domains occur in the codes of some distinct Nodes."""
+        if len(self.codes) - len(codes) < self.smallest:
+            return self.count  # too few Nodes are left out to empty a domain
+        occurs = np.zeros(self.size, np.bool_)
+        occurs[codes] = True
+        return int(np.count_nonzero(occurs))
 
 
 class PodTopologySpread(Flat, Configurable, Skippable, Score):
@@ -98,16 +111,16 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
         """Count the matching Pods of every constraint."""
         needs = needs_of(item)
         if needs.spreads or needs.preferred_spreads:
-            counts = tuple(_count(spread, item, view) for spread in needs.preferred_spreads)
+            counts = tuple(_count(spread.selector, item, view) for spread in needs.preferred_spreads)
             return _Spreading(_filter_codes(needs, item, view), needs, needs.preferred_spreads, True, counts)
         selector = default_selector(item, view) if self._hard or self._soft else None
         if selector is None:
             return None
-        soft = tuple(replace(spread, selector=selector) for spread in self._soft)
         if self._hard:
             needs = replace(needs, spreads=tuple(replace(spread, selector=selector) for spread in self._hard))
-        counts = (_count(soft[0], item, view),) * len(soft) if soft else ()
-        return _Spreading(_filter_codes(needs, item, view), needs, soft, self._soft is not SYSTEM_DEFAULTS, counts)
+        soft = self._soft
+        counts = (_count(selector, item, view),) * len(soft) if soft else ()
+        return _Spreading(_filter_codes(needs, item, view), needs, soft, soft is not SYSTEM_DEFAULTS, counts)
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -187,7 +200,8 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score):
 def domain_counts(spread: Spread, item: Item, view: View) -> dict[str, int]:
     """Return the number of matching Pods in each domain that a DoNotSchedule constraint counts."""
     domains, scope = view.domains(spread.topology_key), _scope(spread, needs_of(item), view)
-    sums, counted = domains.sums(_count(spread, item, view), scope.included).tolist(), set(scope.domains.tolist())
+    sums = domains.sums(_count(spread.selector, item, view), scope.included).tolist()
+    counted = set(scope.domains.tolist())
     return {value: int(sums[code]) for value, code in domains.values.items() if code in counted}
 
 
@@ -196,7 +210,7 @@ def _filter_codes(needs: PodNeeds, item: Item, view: View) -> Codes:
     # Iterate in reverse, so that the Pod's first failing constraint sets the reason.
     for spread in reversed(needs.spreads):
         domains, scope = view.domains(spread.topology_key), _scope(spread, needs, view)
-        sums = domains.sums(_count(spread, item, view), scope.included)
+        sums = domains.sums(_count(spread.selector, item, view), scope.included)
         has_enough = len(scope.domains) >= spread.min_domains
         least = _least(sums, scope) if has_enough else 0
         counts = domains.spread(sums)
@@ -235,8 +249,8 @@ def _held(spread: Spread, item: Item, view: View) -> Mapping[int, int]:
     return Counter(rows) if rows else {}
 
 
-def _count(spread: Spread, item: Item, view: View) -> Int64s:
-    return view.counts(spread.selector, item.namespace, leaving=False)
+def _count(selector: Selector, item: Item, view: View) -> Int64s:
+    return view.counts(selector, item.namespace, leaving=False)
 
 
 def _labelled(spreads: Sequence[Spread], view: View) -> Mask:
@@ -249,9 +263,7 @@ def _labelled(spreads: Sequence[Spread], view: View) -> Mask:
 
 def _included(spread: Spread, needs: PodNeeds, view: View) -> Mask:
     """Return the Nodes whose Pods are counted under the constraint's node inclusion policies."""
-    mask = np.ones(len(view.columns), np.bool_)
-    if spread.honors_affinity:
-        mask &= selected(view, needs)
+    mask = selected(view, needs) if spread.honors_affinity else np.ones(len(view.columns), np.bool_)
     if spread.honors_taints:
         mask &= tolerated(view, (*needs.tolerations, IGNORES_PREEMPTING))
     return mask
@@ -262,7 +274,8 @@ def _scored_domains(view: View, key: str) -> _ScoredDomains:
         domains = view.domains(key)
         present, size = domains.present, len(domains.values)
         codes = np.where(present, domains.codes, domains.values.get("", size)).astype(np.intp)
-        return _ScoredDomains(codes, size + 1, None if present.all() else present)
+        nodes = np.unique(codes, return_counts=True)[1].tolist()
+        return _ScoredDomains(codes, size + 1, None if present.all() else present, len(nodes), min(nodes, default=0))
 
     return view.facet(("scored domains", key), compute)
 
@@ -273,9 +286,8 @@ def _by_domain(
     """Return the penalty of each row's domain, from the Pods on the `counted` Nodes."""
     occupied = ((counts != 0) & counted).nonzero()[0]
     sums = np.bincount(domains.codes[occupied], counts[occupied], domains.size)
-    here, is_scored = domains.codes.take(rows), np.zeros(domains.size, np.bool_)
-    is_scored[here] = True
-    weight = math.log(np.count_nonzero(is_scored) + 2)
+    here = domains.codes.take(rows)
+    weight = math.log(domains.count_among(here) + 2)
     return (sums * weight + (spread.max_skew - 1)).take(here)
 
 
