@@ -157,6 +157,7 @@ class Informer:
                 await self._discover()
                 if self._is_unreadable:
                     absent = Absence.OTHER_VERSION
+                    self._log_absence(absent)
                     yield Listing(self._kind, 0, (), absent=absent, older=self._older)
                 else:
                     async with aclosing(pages_of(self._page)) as pages:
@@ -168,6 +169,7 @@ class Informer:
                 if absent is None:
                     self._fail(error)
                     continue
+                self._log_absence(absent)  # before the page takes effect, because the caller may pause after it
                 yield Listing(self._kind, 0, (), absent=absent)
             self._reconnect.listed()
             self._succeed()
