@@ -9,7 +9,7 @@ from typing import Any, Final
 from unittest.mock import patch
 
 from berth_server.objects.clock import SECOND
-from berth_server.placement.context.steps import ShortSteps
+from berth_server.objects.steps import ShortSteps
 from testkit.builders import MONOTONIC, NOW, Json, ago, pod
 from testkit.fakes.clock import FakeClock
 from testkit.machine.client import Client

@@ -12,7 +12,7 @@ import pytest
 
 from berth_server.app.dump_records import RECORDS
 from berth_server.inspection.replay.dump import read
-from berth_server.placement.context import steps
+from berth_server.objects import steps
 from testkit.harness import Harness
 from testkit.members import KINDS
 from testkit.oracle.pods import random_pods

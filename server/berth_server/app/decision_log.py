@@ -2,8 +2,8 @@
 
 from berth_server.api.decisions import DecisionsRequest
 from berth_server.inspection.watch import HEARTBEAT_SECONDS
+from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.service import PlacementService
 
 

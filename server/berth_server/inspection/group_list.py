@@ -14,9 +14,9 @@ from berth_server.groups.status.conditions import INITIALLY_SCHEDULED, MIN_COUNT
 from berth_server.objects.clock import SECOND
 from berth_server.objects.conditions import FALSE, TRUE, OwnCondition, read_conditions, transition_time
 from berth_server.objects.group import POD_GROUP, Group
+from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.groups.trees import Trees
 
 _NO_CONDITION: Final = OwnCondition("", "", "")

@@ -32,9 +32,9 @@ from berth_server.inspection.standing import standing_rows
 from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import format_time, instant, micros
 from berth_server.placement.context.rivals import Sharing
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.planner import PreemptionPlanner

@@ -19,7 +19,7 @@ from typing import Final
 import pytest
 
 from berth.embedded import serving
-from berth_server.placement.context import steps
+from berth_server.objects import steps
 from testkit import markdown
 from testkit.markdown import ROOT
 from testkit.sampling import sampled

@@ -11,8 +11,8 @@ from berth.v1 import preemption_pb2 as pb
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.simulation_pb2 import SimulateRequest, SimulateResponse
 from berth_server.auth.authorizing import AuthorizingInspection
+from berth_server.objects import steps
 from berth_server.objects.access import Right
-from berth_server.placement.context import steps
 from berth_server.rpc.codec.preemption import preview_request
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_question

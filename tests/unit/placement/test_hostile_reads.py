@@ -14,7 +14,7 @@ from berth_server.api.explanation import ExplainRequest
 from berth_server.api.paging import ListQuery
 from berth_server.api.requests import HypotheticalItem, PlanRequest
 from berth_server.inspection.simulate import tree_placer
-from berth_server.placement.context import steps
+from berth_server.objects import steps
 from berth_server.placement.groups import describer, inline_group
 from berth_server.rpc.codec.decode_groups import plan_group_question
 from testkit.builders import pod, run

@@ -11,7 +11,7 @@ from berth.v1 import queue_service_pb2 as pb
 from berth.v1.placement_service_pb2 import BindRequest, ScoreRequest
 from berth.v1.resources_pb2 import Item, ObjectKey
 from berth_server.api.results import PlanResult
-from berth_server.placement.context.steps import STEP_SECONDS
+from berth_server.objects.steps import STEP_SECONDS
 from berth_server.rpc.deadlines import CallDeadlines
 from testkit.fakes.clock import FakeClock, rest
 from testkit.fakes.placement_service import make_snapshot

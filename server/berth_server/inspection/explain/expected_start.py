@@ -16,9 +16,9 @@ from berth_server.api.explanation import ExpectedStart
 from berth_server.framework.cycle import Cycle
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.standing.forecast import declared_end
 from berth_server.queue.key import QueueKey
 from berth_server.state.view import Rows

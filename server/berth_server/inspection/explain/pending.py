@@ -27,7 +27,7 @@ from berth_server.inspection.simulate.simulator import Simulator
 from berth_server.objects.advice import Cause
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.selectors import EVERYTHING, Selector
-from berth_server.placement.context.steps import ShortSteps
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.service import PlacementService
 
 MAX_CAUSES: Final = 50

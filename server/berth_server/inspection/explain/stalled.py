@@ -8,8 +8,8 @@ from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.objects.advice import REFUSED, MissingReplicas
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 
 
 class AllStalled(NamedTuple):

@@ -26,8 +26,8 @@ from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.simulated import additions, apply
 from berth_server.inspection.simulate.simulator import Simulator
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.groups.verdict import if_unjudged
 from berth_server.state.trial import Trial

@@ -6,7 +6,7 @@ from typing import Final
 from berth_server.api.simulation import MAX_PLACED
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.objects.clock import Clock
-from berth_server.placement.context.steps import ShortSteps
+from berth_server.objects.steps import ShortSteps
 
 LIMIT_REACHED: Final = "LimitReached"
 

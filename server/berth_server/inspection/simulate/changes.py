@@ -17,7 +17,7 @@ from berth_server.objects.faults import shown
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.placement.context.steps import ShortSteps
+from berth_server.objects.steps import ShortSteps
 from berth_server.state.fork import Fork
 
 

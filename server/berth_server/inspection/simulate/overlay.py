@@ -13,8 +13,8 @@ from berth_server.framework.kind import Kind
 from berth_server.objects.admission import APPLIED, Admitted
 from berth_server.objects.followed import Role
 from berth_server.objects.related import Related
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.admission import Admission
 
 

@@ -31,8 +31,8 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.followed import Role
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.state.fork import Fork

@@ -13,9 +13,9 @@ from typing import Any, TypeVar
 from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.groups.algorithm.context import Pause
 from berth_server.objects.clock import Clock
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.notifier import Notifier
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.timers import Deadlines, Timers
 from berth_server.queue.pending import PendingQueue
 

@@ -29,9 +29,9 @@ from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.item import Item
 from berth_server.objects.resources import Resource
+from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.ingest import Ingest
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 

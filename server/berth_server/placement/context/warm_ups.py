@@ -13,12 +13,12 @@ from typing import Any, Final
 
 from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.objects.item import Item
+from berth_server.objects.steps import STEP_SECONDS
 from berth_server.objects.tasks import Tasks
 from berth_server.observability.logging import Log
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import STEP_SECONDS
 from berth_server.queue.pending import PendingQueue
 
 _BURST_SECONDS: Final = 0.2

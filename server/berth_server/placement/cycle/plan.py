@@ -23,6 +23,7 @@ from berth_server.framework.eligibility import (
 from berth_server.framework.recheck import unjudged
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
@@ -30,7 +31,6 @@ from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.rivals import Rivals
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.warm_ups import WarmUps
 from berth_server.placement.cycle.admission import Admission

@@ -16,12 +16,12 @@ from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.objects.changes import FREEING, ChangeKind
 from berth_server.objects.clock import sleep
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.objects.writes import PatchObject
 from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.extender.checks import SIGNATURE, Checks

@@ -16,11 +16,11 @@ from berth_server.groups.algorithm.recheck import is_same, placed_leaves, still_
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome, Placed, Region
 from berth_server.groups.model.tree import leaves
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.quota import check_quota
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import End, MemberAssignment, Reservation, Reservations, Terms

@@ -15,8 +15,8 @@ from berth_server.groups.model.headcount import headcount
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.reserve import invalidity
 from berth_server.placement.groups.trees import Trees

@@ -22,8 +22,8 @@ from berth_server.objects.admission import Admitted
 from berth_server.objects.declarations import FOREIGN_KINDS, Declaration, ForeignGroup, declaration_of_group
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.state.cluster import ClusterState
 from berth_server.state.groups import Groups
 

@@ -24,13 +24,13 @@ from berth_server.groups.model.assembly import IncompleteTree, ReadyTree
 from berth_server.groups.model.outcome import Outcome, OutcomeCode
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.group import Group
+from berth_server.objects.steps import ShortSteps
 from berth_server.observability.tracing import Tracer
 from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.rivals import Rivals
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.warm_ups import WarmUps
 from berth_server.placement.cycle.descriptions import not_eligible, reservation_info
 from berth_server.placement.groups.commit import GroupCommitter, GroupDecision

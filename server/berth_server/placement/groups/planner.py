@@ -16,8 +16,8 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import leaves
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.groups.describer import GroupDescriber, outcome_of
 from berth_server.placement.groups.inline_group import Draft, check_size

@@ -17,9 +17,9 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption.departures import BudgetCharge, Departures

@@ -22,9 +22,9 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.rivals import Rivals, has_extender
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.preemption.contest import ROUNDS, Contest
 from berth_server.placement.preemption.search.choice import ClusterChangedError, choose
 from berth_server.placement.preemption.search.resize import choose_for_resize

@@ -20,7 +20,7 @@ from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, Read
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.item import Item
-from berth_server.placement.context.steps import ShortSteps
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.cycle.admission import Admission, refusal_message
 from berth_server.placement.cycle.evaluation import ASSIGNED, Evaluation
 from berth_server.placement.groups.inline_group import check_size

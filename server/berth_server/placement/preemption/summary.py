@@ -6,7 +6,7 @@ from typing import Final
 
 from berth_server.api.preemption import BrokenBudget, Evictions, PreviewOutcome, PreviewResult, Victim
 from berth_server.objects.item import Item
-from berth_server.placement.context.steps import ShortSteps
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.preemption.search.result import BudgetUse, NoPreemption, Preemption
 from berth_server.state.cluster import ClusterState
 

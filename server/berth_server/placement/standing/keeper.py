@@ -21,11 +21,11 @@ from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.retries import Retries
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.standing.forecast import Blockers, Blocks, Forecast, OutdatedError, prospect

@@ -29,10 +29,10 @@ from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.steps import STEP_SECONDS
 from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.steps import STEP_SECONDS
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timed
 from berth_server.placement.status.group_conditions import GroupConditions, ref_of

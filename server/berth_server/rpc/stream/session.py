@@ -15,9 +15,9 @@ from berth.v1 import queue_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import Service
 from berth_server.auth.rate_limiter import RateLimiter
+from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.observability.metrics import Metrics, ObserveCall
-from berth_server.placement.context.steps import ShortSteps
 from berth_server.rpc.admission import CallLimiter
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.read_throttle import ReadThrottle

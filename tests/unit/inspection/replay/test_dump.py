@@ -13,8 +13,8 @@ from berth_server.api.requests import GroupRef, ReserveGroupRequest
 from berth_server.app.dump_records import RECORDS
 from berth_server.inspection.replay.dump import read
 from berth_server.inspection.replay.encoding import Encoder, decode
+from berth_server.objects import steps
 from berth_server.objects.faults import InvalidSpec
-from berth_server.placement.context import steps
 from berth_server.state.journal import Journal
 from testkit.builders import ago, pod, run
 from testkit.group_objects import member_run, pod_group, stage

@@ -13,7 +13,7 @@ from berth.v1 import simulation_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.inspection.simulate import budget
 from berth_server.inspection.simulate.simulator import AT_ONCE
-from berth_server.placement.context.steps import STEP_SECONDS
+from berth_server.objects.steps import STEP_SECONDS
 from berth_server.rpc.codec.simulation import simulate_question
 from berth_server.state.fork import Fork
 from testkit.builders import Json, pod, run
@@ -99,7 +99,7 @@ async def test_limits_give_a_lower_bound(what: Any, monkeypatch: pytest.MonkeyPa
 
 async def test_the_cluster_moves_on_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
     """The event loop runs between any two copies, but the result reflects a single snapshot."""
-    monkeypatch.setattr("berth_server.placement.context.steps.STEP_SECONDS", -STEP_SECONDS)
+    monkeypatch.setattr("berth_server.objects.steps.STEP_SECONDS", -STEP_SECONDS)
     harness = await stage(ROOMY, *(run(f"r{number}", on=ROOMY) for number in range(10)))
     running, turns = asyncio.create_task(simulate(harness, RUNS)), 0
     await asyncio.sleep(0)
@@ -126,7 +126,7 @@ def open_forks() -> list[Fork]:
 
 async def test_forks_are_few_and_freed_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Forks are freed without the garbage collector, including those of cancelled calls."""
-    monkeypatch.setattr("berth_server.placement.context.steps.STEP_SECONDS", -STEP_SECONDS)
+    monkeypatch.setattr("berth_server.objects.steps.STEP_SECONDS", -STEP_SECONDS)
     harness = await stage(ROOMY)
     gc.collect()  # the tracebacks of earlier tests
     calls = [asyncio.create_task(simulate(harness, RUNS)) for _ in range(AT_ONCE + 3)]

@@ -167,7 +167,7 @@ async def test_a_hold_keeps_other_owners_out(ending: Step) -> None:
 @pytest.mark.parametrize("second", [ME, "user:other"])
 async def test_two_calls_at_once_make_one_hold(second: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """At whichever step of the first call the second one arrives, it renews that hold or is refused."""
-    monkeypatch.setattr("berth_server.placement.context.steps.STEP_SECONDS", 0)
+    monkeypatch.setattr("berth_server.objects.steps.STEP_SECONDS", 0)
     monkeypatch.setattr("berth_server.groups.algorithm.context.CHUNK", 1)
     harness = await stage(pod_group(minimum=3), *gang(3), room(3))
     for steps in count(1):

@@ -10,7 +10,7 @@ from berth_server.api.group_results import GroupOutcome, GroupResult, MemberResu
 from berth_server.api.requests import ExistingItem, GroupRef, PlanGroupRequest
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.objects.candidate import CandidateRef
-from berth_server.placement.context.steps import STEP_SECONDS, ShortSteps
+from berth_server.objects.steps import STEP_SECONDS, ShortSteps
 from testkit.builders import NOW, Json, node, pod
 from testkit.fakes.clock import FakeClock
 from testkit.group_objects import RACK, composite, member_pod, member_run, pod_group, stage

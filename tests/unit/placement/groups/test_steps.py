@@ -9,7 +9,7 @@ import pytest
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.requests import BindGroupRequest, ReserveGroupRequest
-from berth_server.placement.context.steps import ShortSteps
+from berth_server.objects.steps import ShortSteps
 from testkit.builders import run
 from testkit.group_objects import RACK, member_run, pod_group, stage
 from testkit.harness import Harness
