@@ -26,6 +26,8 @@ HEALTHY: Final = {
     'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le="0.25"}': "0+60x60",
     'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le="+Inf"}': "0+60x60",
     'berth_preemptions_total{result="scheduled"}': "0+1x60",
+    'berth_event_loop_lag_seconds_bucket{le="2.5"}': "0+240x60",
+    'berth_event_loop_lag_seconds_bucket{le="+Inf"}': "0+240x60",
     "berth_overcommitted_candidates": "0x60",
     'berth_undecodable_objects{resource="runs"}': "0x60",
 }
@@ -94,6 +96,14 @@ SLOW: Final = 'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le=
             {'berth_preemptions_limited_total{limit="rate"}': "0x55 1x5"}, {"BerthEvictsAtItsLimit"}, id="rate"
         ),
         pytest.param({'berth_preemptions_total{result="failed"}': "0x55 1x5"}, {"BerthCannotEvict"}, id="refused"),
+        pytest.param(
+            {'berth_event_loop_lag_seconds_bucket{le="2.5"}': "0+240x49 11999+240x10"},
+            {"BerthEventLoopStalls"},
+            id="one stall",
+        ),
+        pytest.param(
+            {'berth_event_loop_lag_seconds_bucket{le="2.5"}': "0+240x9 2399+240x50"}, set(), id="an old stall"
+        ),
         pytest.param({SLOW: "0+50x60"}, {"BerthDecidesSlowly"}, id="slow decisions"),
         pytest.param({"berth_overcommitted_candidates": "1x60"}, {"BerthCandidatesAreOvercommitted"}, id="too full"),
         pytest.param(

@@ -58,6 +58,14 @@ groups:
         annotations:
           summary: The 99th percentile of Berth's scheduling decisions exceeds 0.1 s.
           description: Berth has too little CPU for this cluster. Raise the container's CPU request and remove any CPU limit.
+      - alert: BerthEventLoopStalls
+        expr: >-
+          sum(increase(berth_event_loop_lag_seconds_bucket{le="+Inf",job="berth-metrics",namespace="berth"}[15m]))
+          - sum(increase(berth_event_loop_lag_seconds_bucket{le="2.5",job="berth-metrics",namespace="berth"}[15m])) > 0.5
+        labels: {severity: warning}
+        annotations:
+          summary: Berth's event loop was blocked for more than 2.5 s.
+          description: A leader that is blocked until its renew deadline exits. Remove any CPU limit, and check custom plugins.
       - alert: BerthCandidatesAreOvercommitted
         expr: max(berth_overcommitted_candidates{job="berth-metrics",namespace="berth"}) > 0
         for: 5m

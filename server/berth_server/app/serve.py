@@ -19,6 +19,7 @@ from berth_server.app.demo.console import Console
 from berth_server.app.demo.welcome import welcome
 from berth_server.app.extender import ExtenderParts, build_extension
 from berth_server.app.leadership import Candidacy, Lead, drive, keep_health
+from berth_server.app.loop_lag import measure_lag
 from berth_server.app.stopping import Stopping, listen_for_signals
 from berth_server.app.wiring import EVENTS, Parts, StartError, build_parts
 from berth_server.config.addresses import TcpAddress
@@ -143,6 +144,7 @@ async def _run_until(
     ended_last = [started.pop(EVENTS)] if EVENTS in started else []
     background = list(started.values())
     background.append(supervised("collector", Collector(service.clock.monotonic, log).run()))
+    background.append(supervised("loop lag", measure_lag(service.clock, service.metrics)))
     driver = Driver(parts.service, log) if settings.driver == "in-process" else None
     ended_first = [supervised("health", keep_health(service, lambda writer: server.set_writer(writer=writer)))]
 

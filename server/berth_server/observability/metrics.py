@@ -202,6 +202,11 @@ class Metrics:
             "buffer",
             ("decisions", "journal"),
         )
+        self.loop_lag = self._histogram(
+            "berth_event_loop_lag_seconds",
+            "How late the event loop ran a periodic timer, in seconds. Binds, calls and Lease renewals wait as long.",
+            CALL_BUCKETS,
+        )
         self.leader = self._gauge("berth_leader", "1 if this replica is the leader, otherwise 0.")
         self.overcommitted_candidates = self._gauge(
             "berth_overcommitted_candidates", "Runtime Pods and Nodes whose use exceeds their capacity."
