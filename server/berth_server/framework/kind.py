@@ -209,6 +209,10 @@ class KindEligibility(Protocol):
         """Return the caveats that keep Berth from placing the item."""
         return ()
 
+    def build_indexes(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
+        """Like `warm_up`, and before it, for the caches that items share. Their cost is not this item's doing."""
+        return ()
+
     def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
         """Fill the caches that the item's cycle would take long to fill. The caller may await between two steps."""
         return ()

@@ -1,6 +1,6 @@
 """Indexes over related objects that plugins define, such as the free volumes of each StorageClass."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import ClassVar, Protocol, TypeVar, cast
 
 from berth_server.objects.related import Related, RelatedKey
@@ -22,24 +22,36 @@ T = TypeVar("T", bound=RelatedIndex)
 class Indexes:
     """Builds each index when it is first used, and keeps it up to date from then on."""
 
-    __slots__ = ("_built", "_related")
+    __slots__ = ("_backlogs", "_built", "_related")
 
     def __init__(self, related: Mapping[RelatedKey, Related]) -> None:
         self._related = related
         self._built: dict[type[RelatedIndex], RelatedIndex] = {}
+        self._backlogs: dict[type[RelatedIndex], dict[RelatedKey, Related]] = {}
+        """For each index that is being built, the objects that it does not have yet."""
 
     def get(self, index_type: type[T]) -> T:
-        """Return the index of that type."""
-        if index_type not in self._built:
-            index = index_type()
-            for thing in self._related.values():
-                if thing.kind in index.KINDS:
-                    index.apply(None, thing)
-            self._built[index_type] = index
+        """Return the complete index of that type."""
+        if index_type not in self._built or index_type in self._backlogs:
+            for _ in self.build(index_type):
+                pass
         return cast("T", self._built[index_type])
+
+    def build(self, index_type: type[RelatedIndex]) -> Iterator[None]:
+        """Complete an index, and yield after each object. Anything may change, or use the index, at each yield."""
+        if index_type not in self._built:
+            self._built[index_type] = index_type()
+            every = reversed(list(self._related.items()))  # `popitem` takes the last one first
+            self._backlogs[index_type] = {key: thing for key, thing in every if thing.kind in index_type.KINDS}
+        while backlog := self._backlogs.get(index_type):
+            self._built[index_type].apply(None, backlog.popitem()[1])
+            yield
+        self._backlogs.pop(index_type, None)
 
     def changed(self, kind: str, before: Related | None, after: Related | None) -> None:
         """Apply a change of one object to the indexes that follow its kind."""
-        for index in self._built.values():
+        for index_type, index in self._built.items():
             if kind in index.KINDS:
+                if before is not None and self._backlogs.get(index_type, {}).pop(before.key, None):
+                    index.apply(None, before)
                 index.apply(before, after)

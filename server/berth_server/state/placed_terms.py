@@ -4,7 +4,7 @@
 """
 
 from collections import Counter
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -28,27 +28,47 @@ class PlacedTerms:
     own: Sequence[Mapping[str, Target]]
     """The entries of the item that is being placed, by candidate UID."""
 
-    def at_most(self, types: tuple[type, ...]) -> Int64s:
-        """Return for each row an upper bound on the number of terms that have one of these types."""
-        kind = self.pool.key.kind
-        counts = np.zeros(len(self.pool.columns()), np.int64)
-        for namespace, targets in self.occupancy.bearing.get(kind, {}).items():
-            counts += row_counts(self.pool, targets, OfTypes(types), (namespace, 0))
-        for (of, namespace), targets in self.added.items():
-            if of == kind:
-                counts += row_counts(self.pool, targets, OfTypes(types), (namespace, 1))
+    def in_state(self, row: int) -> Iterator[Hashable]:
+        """Yield the terms that the state has on a row, the item's own included. A trial does not change them."""
+        uid, occupancy = self.pool.columns().uids[row], self.occupancy
+        return (term for item in occupancy.ledger.items_on(uid) for term in occupancy.where(item)[uid].target.terms)
+
+    def added_by_row(self, types: tuple[type, ...]) -> Int64s:
+        """Count the terms of these types that a trial adds to each row."""
+        return self._by_row(self.added, OfTypes(types), "added")
+
+    def left_out_by_row(self, types: tuple[type, ...]) -> Int64s:
+        """Count the terms of these types that a trial removes from each row, or that are the item's own."""
+        query, row_of = OfTypes(types), self.pool.columns().row_of_uid
+        counts = self._by_row(self.removed, query, "removed")
+        for placed in self.own:
+            for uid in placed.keys() & row_of.keys():
+                counts[row_of[uid]] += query.weight(placed[uid])
         return counts
 
-    def on(self, row: int) -> list[Hashable]:
-        """Return the terms of the other items on a row. A term occurs once for each item that has it."""
-        uid, occupancy = self.pool.columns().uids[row], self.occupancy
-        counts = Counter(
-            term for item in occupancy.ledger.items_on(uid) for term in occupancy.where(item)[uid].target.terms
-        )
+    def on(self, rows: Sequence[int]) -> dict[int, list[Hashable]]:
+        """Return the terms of the other items on these rows. A term occurs once for each item that has it."""
+        if not rows:
+            return {}
+        uids = self.pool.columns().uids
+        counts = {uids[row]: Counter(self.in_state(row)) for row in rows}
+        for uid, term, change in self._changes():
+            if uid in counts:
+                counts[uid][term] += change
+        return {row: list(counts[uids[row]].elements()) for row in rows}
+
+    def _changes(self) -> Iterator[tuple[str, Hashable, int]]:
+        """Yield how the view differs from the state, as (candidate UID, term, change of its count)."""
         for sign, layer in ((1, self.added), (-1, self.removed)):
             for targets in layer.values():
                 for term in targets.terms():
-                    if count := targets.having(term).get(uid):
-                        counts[term] += sign * count
-        counts.subtract(term for placed in self.own if uid in placed for term in placed[uid].terms)
-        return list(counts.elements())
+                    yield from ((uid, term, sign * count) for uid, count in targets.having(term).items())
+        for placed in self.own:
+            yield from ((uid, term, -1) for uid, target in placed.items() for term in target.terms)
+
+    def _by_row(self, layer: Mapping[Place, Targets], query: OfTypes, name: str) -> Int64s:
+        counts = np.zeros(len(self.pool.columns()), np.int64)
+        for (kind, namespace), targets in layer.items():
+            if kind == self.pool.key.kind:
+                counts += row_counts(self.pool, targets, query, (namespace, name))
+        return counts

@@ -290,6 +290,10 @@ class View:
         """Return the state's index of that type, which is built on first use."""
         return self._around.indexes.get(index_type)
 
+    def build_index(self, index_type: type[RelatedIndex]) -> Iterator[None]:
+        """Return the steps that build an index ahead of its first use. They stay valid across an await."""
+        return self._around.indexes.build(index_type)
+
     def selecting(self, kind: str, namespace: str, labels: Mapping[str, str]) -> list[Selector]:
         """Return the selectors of the related objects of this kind that select `labels`. See SelectorIndex."""
         return list(self._around.selectors.matching((self.pool.key.kind, kind, namespace), labels))

@@ -79,10 +79,13 @@ class PlacementContext:
         if await self._pause() and generation != self._state.generation:
             self._rows.clear()
 
-    async def warm_up(self, members: Sequence[Item]) -> None:
-        """Run `KindEligibility.warm_up` for the members, with pauses."""
+    async def warm_up(self, members: Sequence[Item], *, indexes_only: bool = False) -> None:
+        """Run the kind's `build_indexes` and `warm_up` for the members, with pauses."""
         for number, item in enumerate(members, 1):
-            for _ in self.kinds.of(item).eligibility.warm_up(item, partial(self._state.view, item)):
+            eligibility, current_view = self.kinds.of(item).eligibility, partial(self._state.view, item)
+            for _ in eligibility.build_indexes(item, current_view):
+                await self.pause()
+            for _ in () if indexes_only else eligibility.warm_up(item, current_view):
                 await self.pause()
             if not number % CHUNK:
                 await self.pause()

@@ -24,13 +24,14 @@ from berth_server.framework.kind import KindEligibility, Share
 from berth_server.framework.profile import Profile
 from berth_server.kinds.pod.caveats import blockers, caveats
 from berth_server.kinds.pod.devices.conflicts import conflicts
-from berth_server.kinds.pod.devices.warm_up import warm_up
+from berth_server.kinds.pod.devices.warm_up import index_devices, warm_up
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.pod import claim_names, routing_of
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.default_spread import spread_caveats
 from berth_server.kinds.pod.preemption import preemption_caveats
+from berth_server.kinds.pod.volumes.taken_slots import index_volumes
 from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField, shown
 from berth_server.objects.item import Item, Stage
@@ -203,6 +204,14 @@ class PodEligibility(KindEligibility):
     @override
     def blockers(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
         return blockers(profile.with_defaults(item, view), view)
+
+    @override
+    def build_indexes(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
+        needs = needs_of(item)
+        if needs.claims or needs.disks or needs.claim_templates:
+            yield from index_volumes(current_view)
+        if needs.resource_claims or needs.extended:
+            yield from index_devices(current_view)
 
     @override
     def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:

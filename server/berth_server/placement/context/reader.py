@@ -91,15 +91,18 @@ class Reader:
         await self.wait_for(ref.kind, ref.min_version, read)
         return self.find(ref)
 
-    async def locate_for_cycle(self, ref: ItemRef, read: ReadOptions) -> Item:
+    async def locate_for_cycle(self, ref: ItemRef, read: ReadOptions, *, indexes_only: bool = False) -> Item:
         """Like `locate`, for a caller that evaluates the item on its whole pool next."""
         item = await self.locate(ref, read)
-        return await self.locate(ref, read) if await self.warm_up(item) else item
+        return await self.locate(ref, read) if await self.warm_up(item, indexes_only=indexes_only) else item
 
-    async def warm_up(self, item: Item) -> bool:
-        """Run `KindEligibility.warm_up` in short steps. Return whether other tasks ran meanwhile."""
+    async def warm_up(self, item: Item, *, indexes_only: bool = False) -> bool:
+        """Run the kind's `build_indexes` and `warm_up` in short steps. Return whether other tasks ran meanwhile."""
         pause, has_yielded = ShortSteps(self.clock), False
-        for _ in self.kind(item).eligibility.warm_up(item, partial(self.state.view, item)):
+        eligibility, current_view = self.kind(item).eligibility, partial(self.state.view, item)
+        for _ in eligibility.build_indexes(item, current_view):
+            has_yielded |= await pause()
+        for _ in () if indexes_only else eligibility.warm_up(item, current_view):
             has_yielded |= await pause()
         return has_yielded
 

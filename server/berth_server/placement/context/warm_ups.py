@@ -56,7 +56,7 @@ class WarmUps:
         steps = self._steps(items)
         if not list(islice(steps, 1)):
             return True  # nearly every item has nothing to do
-        # What comes before the first step, such as indexing the cluster's devices, is not the namespace's doing.
+        # What comes before the first step, such as laying out the cluster's devices, is not the namespace's doing.
         began = self._reader.clock.monotonic()
         repaid_at = max(self._repaid_at.get(namespace, began), began)
         seconds_left = _BURST_SECONDS - (repaid_at - began) * _SHARE

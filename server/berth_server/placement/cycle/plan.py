@@ -83,8 +83,8 @@ class Planner:
         if request.dry_run:
             return await self._dry_run(request, batch)
         existing(request.item)
-        locate = reader.locate if request.attempt_id else reader.locate_for_cycle
-        item = await locate(request.item, request.read)
+        # An attempt keeps its turn while the cluster is indexed. `WarmUps` limits the time for the item's own work.
+        item = await reader.locate_for_cycle(request.item, request.read, indexes_only=bool(request.attempt_id))
         with self._telemetry.tracer.span("scheduling_cycle", run_uid=item.uid) as trace:
             attempt = self._attempts.planning(request.attempt_id, item.uid, trace)
             postponed = None if attempt is None else self._warm_ups.postponed(item.uid, item.namespace, [item])

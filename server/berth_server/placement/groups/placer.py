@@ -115,11 +115,12 @@ class GroupPlacer:
 
         # 3. Filter and Score the members, on a trial.
         members = [item for leaf in leaves(ready.tree) for item in leaf.pending]
+        profile, planner = request.read.profile, self._planner
+        context = self._trees.context(profile, pause)
+        await context.warm_up(members, indexes_only=True)
         if attempt and members and (postponed := self._warm_ups.postponed(attempt.uid, members[0].namespace, members)):
             return postponed
         rejections = Rejections(reader.kinds, self._planner.explain if request.explained else None)
-        profile, planner = request.read.profile, self._planner
-        context = self._trees.context(profile, pause)
         outcome = await evaluate(context, ready.tree, rejections, skip=not request.explained)
         if unjudged := await if_unjudged(reader, outcome.placed, profile, pause):
             return self._not_judged(ready, unjudged.message)

@@ -1,6 +1,6 @@
 """An incremental index of the pools, classes and claims of a cluster."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, ClassVar, Final
 
 import msgspec
@@ -74,11 +74,20 @@ class DeviceIndex:
     def layout(self, view: View) -> Layout:
         """Return the devices of the view's Nodes."""
         if self._laid_out is not view.pool.facets:
-            for name in self._slices.keys() - self._pools.keys():
-                self._pools[name] = build_pool(name, self._slices[name], self._rules.values(), self.kept.get(name, {}))
+            for _ in self.build_pools():
+                pass
             self._layout.rebuild(self._pools.values(), view)
             self._laid_out = view.pool.facets
         return self._layout
+
+    def build_pools(self) -> Iterator[None]:
+        """Build the pools that have changed, and yield after each. The index may change at each yield."""
+        if len(self._pools) == len(self._slices):
+            return
+        for name in self._slices.keys() - self._pools.keys():
+            if name in self._slices and name not in self._pools:
+                self._pools[name] = build_pool(name, self._slices[name], self._rules.values(), self.kept.get(name, {}))
+                yield
 
     def linked(self, uid: str) -> list[Claim]:
         """Return the claims that an object controls or is a consumer of, by name."""

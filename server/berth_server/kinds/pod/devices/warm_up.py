@@ -27,6 +27,12 @@ _FEW_DEVICES: Final = 64
 """A Site with more is evaluated whole, which is cheaper than finding its first free devices after each allocation."""
 
 
+def index_devices(current_view: Callable[[], View]) -> Iterator[None]:
+    """Index the slices and claims, and build the pools. The cluster may change at each yield."""
+    yield from current_view().build_index(DeviceIndex)
+    yield from current_view().index(DeviceIndex).build_pools()
+
+
 def warm_up(item: Item, current_view: Callable[[], View]) -> Iterator[None]:
     """Yield before each piece of work. The cluster may change at each yield."""
     view = current_view()

@@ -21,8 +21,9 @@ from berth_server.kinds.pod.plugins.hints import VOLUMES
 from berth_server.kinds.pod.plugins.nodes import Mask, conflicting
 from berth_server.kinds.pod.volumes.claims import UNBOUND_IMMEDIATE, VolumeRefusal, refusal
 from berth_server.kinds.pod.volumes.facts import NodeDrivers, VolumeFacts, claim_of, volume_of
-from berth_server.kinds.pod.volumes.limits import by_csi_node, crowded, missing_drivers, planned_slots, slots_of
+from berth_server.kinds.pod.volumes.limits import by_csi_node, crowded, missing_drivers
 from berth_server.kinds.pod.volumes.sites import reaching
+from berth_server.kinds.pod.volumes.slots import planned_slots, slots_of
 from berth_server.kinds.pod.volumes.templates import existing_claims
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
@@ -120,7 +121,7 @@ class NodeVolumes(Flat, Configurable, Filter):
             reject("VolumeNodeAffinity", ~_reachable(view, volume), f"claim {use.name}")
         wanted = slots_of(view, (*uses, *needs.disks)) | planned_slots(item, view)
         if "NodeVolumeLimits" not in self.disabled_checks:
-            codes[list(crowded(view, wanted))] = _CODES["TooManyVolumes"]
+            codes[crowded(view, wanted)] = _CODES["TooManyVolumes"]
         for driver, rows in missing_drivers(view, wanted).items():
             reject("DriverNotInstalled", rows, driver)
         for use in uses:

@@ -14,14 +14,13 @@ from berth_server.kinds.pod.volumes.facts import (
     CLAIM,
     CSI_NODE,
     VOLUME,
-    Attachment,
     CapacityReport,
     ClaimFacts,
     ClassFacts,
     Storage,
     VolumeFacts,
 )
-from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity, StorageClass, VolumeAttachment
+from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity, StorageClass
 from berth_server.objects.related import Related
 
 if TYPE_CHECKING:
@@ -75,9 +74,7 @@ def serves(offer: Storage, request: Storage) -> bool:
 class StorageIndex:
     """Follows the related objects of `KINDS`. Its attributes may be read, but only `apply` changes them."""
 
-    KINDS: ClassVar[frozenset[str]] = frozenset(
-        {CLAIM, VOLUME, CSI_NODE, StorageClass.kind, CSIStorageCapacity.kind, VolumeAttachment.kind}
-    )
+    KINDS: ClassVar[frozenset[str]] = frozenset({CLAIM, VOLUME, CSI_NODE, StorageClass.kind, CSIStorageCapacity.kind})
 
     def __init__(self) -> None:
         self.classes: dict[str, ClassFacts] = {}
@@ -89,8 +86,6 @@ class StorageIndex:
         """The volumes that a capacity report may not include yet, by class and name."""
         self.reports: dict[str, dict[tuple[str, str], CapacityReport]] = {}
         """By class, then by the report's namespace and name."""
-        self.attachments = Counter[str]()
-        """The number of VolumeAttachments, by Node name."""
         self.changes = Counter[str]()
         """How often the objects of each kind have changed, for caches."""
         self._free: dict[str, dict[str, VolumeFacts]] = {}
@@ -128,8 +123,6 @@ class StorageIndex:
                 self.reports.setdefault(value.storage_class, {})[related.namespace, related.name] = value
             case ClassFacts():
                 self.classes[related.name] = value
-            case Attachment():
-                self.attachments[value.target] += 1
 
     def _remove(self, related: Related) -> None:
         match value := related.value:
@@ -149,10 +142,6 @@ class StorageIndex:
                 _discard(self.reports, value.storage_class, (related.namespace, related.name))
             case ClassFacts():
                 del self.classes[related.name]
-            case Attachment():
-                self.attachments[value.target] -= 1
-                if not self.attachments[value.target]:
-                    del self.attachments[value.target]
 
 
 def _discard(table: dict[Any, dict[Any, Any]], outer: Hashable, inner: Hashable) -> None:

@@ -1,53 +1,30 @@
-"""Counts the CSI volumes on each Node as kube-scheduler's NodeVolumeLimits does. A row is the index of a Node."""
+"""Checks attach limits and drivers as kube-scheduler's NodeVolumeLimits does. A row is the index of a Node."""
 
-from collections.abc import Callable, Hashable, Iterable, Iterator
-from itertools import repeat
-from typing import Final, NamedTuple
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterator
+from typing import Final
 
 import numpy as np
 
-from berth_server.kinds.pod.model.disks import DRIVER_OF_PLUGIN, InlineDisk
 from berth_server.kinds.pod.model.node_masks import Mask
-from berth_server.kinds.pod.model.spec import ClaimUse, NewClaim, needs_of
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.volumes.facts import (
     CSI_NODE,
-    VOLUME,
-    ClaimFacts,
     NodeDrivers,
-    claim_of,
-    class_of,
     driver_named,
     drivers_on,
-    volume_of,
 )
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIDriver, VolumeAttachment
 from berth_server.kinds.pod.volumes.sites import cached
-from berth_server.kinds.pod.volumes.templates import new_claim, planned_claims
+from berth_server.kinds.pod.volumes.slots import Slot, attached_slots, slots_of
+from berth_server.kinds.pod.volumes.taken_slots import VOLUME_TERMS, TakenSlots
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
 _PLUGIN: Final = "NodeVolumeLimits"
 _NO_LIMIT: Final = 2**62
-
-
-class Slot(NamedTuple):
-    """One volume that counts against the attach limit of a driver."""
-
-    driver: str
-    handle: str
-
-
-def slots_of(view: View, terms: Iterable[Hashable]) -> dict[Slot, bool]:
-    """Return the volumes of the claims and inline disks among `terms`, each with whether it is an in-tree volume."""
-    return dict(filter(None, (_slot(view, term, index) for index, term in enumerate(terms))))
-
-
-def planned_slots(item: Item, view: View) -> dict[Slot, bool]:
-    """Like `slots_of`, for the claims that would be created for a Pod."""
-    planned = planned_claims(item, view).items()
-    return dict(filter(None, (_future_slot(view, f"template {name}", claim) for name, claim in planned)))
 
 
 def missing_drivers(view: View, wanted: dict[Slot, bool]) -> dict[str, Mask]:
@@ -61,32 +38,47 @@ def missing_drivers(view: View, wanted: dict[Slot, bool]) -> dict[str, Mask]:
     return by_driver
 
 
-def crowded(view: View, wanted: dict[Slot, bool]) -> Iterator[int]:
-    """Yield the rows on which the volumes would exceed a driver's attach limit.
+def crowded(view: View, wanted: dict[Slot, bool]) -> Mask:
+    """Return the rows on which the volumes would exceed a driver's attach limit.
 
-    An upper bound on each row's volumes rules out most rows. Only the others are counted exactly.
+    `TakenSlots` has the state's count of each row. A row is counted again only if it is near a limit, and this view
+    differs from the state there.
     """
-    limits = {slot.driver: by_csi_node(view, _limit, slot.driver, default=_NO_LIMIT) for slot in wanted}
-    if not limits or (lowest := np.minimum.reduce(list(limits.values()))).min(initial=_NO_LIMIT) == _NO_LIMIT:
-        return
-    placed, names = view.placed_terms(), view.columns.names
+    needed = Counter(slot.driver for slot in wanted)
+    limits = {driver: by_csi_node(view, _limit, driver, default=_NO_LIMIT) for driver in needed}
+    exceeds = np.zeros(len(view.columns), np.bool_)
+    if all(limit.min(initial=_NO_LIMIT) == _NO_LIMIT for limit in limits.values()):
+        return exceeds
+
+    # 1. Assume the worst: each term that a trial or a hold adds is another volume, and nothing is released.
+    taken, placed = view.index(TakenSlots), view.placed_terms()
+    added = placed.added_by_row(VOLUME_TERMS)
     held: dict[int, list[Hashable]] = {}
-    most = placed.at_most((ClaimUse, NewClaim, InlineDisk)) + _attachments(view) + len(wanted)
     for row, other in view.holds:
         held.setdefault(row, []).extend(other.terms)
-        most[row] += len(other.terms)
-    near_limit = np.flatnonzero(most > lowest).tolist()
-    released = _terms_of_removed(view) if near_limit else {}
-    for row in near_limit:
-        used = slots_of(view, (*placed.on(row), *held.get(row, ()))).keys()
-        if new := [slot.driver for slot in wanted if slot not in used]:
-            # A removed Pod's volumes are detached, unless another Pod uses them.
-            attached = set(_attached(view, names[row]) if view.departed is None else ())
-            attached.difference_update(slots_of(view, released.get(names[row], ())))
-            # As in kube-scheduler, a new volume takes a slot even if a VolumeAttachment already holds one for it.
-            taken = [*new, *(slot.driver for slot in attached.union(used))]
-            if any(taken.count(driver) > limits[driver][row] for driver in new):
-                yield row
+        added[row] += len(other.terms)
+    for driver, count in needed.items():
+        exceeds |= taken.by_row(view, driver) + added + count > limits[driver]
+    if not exceeds.any():
+        return exceeds
+
+    # 2. Find the rows on which that may be too much.
+    released, row_of = _terms_of_removed(view), view.columns.row_of_name
+    differs = (added > 0) | (placed.left_out_by_row(VOLUME_TERMS) > 0) | (view.departed is not None)
+    differs[[row_of[node] for node in (*released, *taken.nodes_using(wanted)) if node in row_of]] = True
+
+    # 3. Count those exactly.
+    for row, terms in placed.on(np.flatnonzero(exceeds & differs).tolist()).items():
+        node = view.columns.names[row]
+        used = slots_of(view, (*terms, *held.get(row, ()))).keys()
+        new = [slot.driver for slot in wanted if slot not in used]
+        # A removed Pod's volumes are detached, unless another Pod uses them.
+        attached = set(attached_slots(view, node) if view.departed is None else ())
+        attached.difference_update(slots_of(view, released.get(node, ())))
+        # As in kube-scheduler, a new volume takes a slot even if a VolumeAttachment already holds one for it.
+        total = Counter([*new, *(slot.driver for slot in attached.union(used))])
+        exceeds[row] = any(total[driver] > limits[driver][row] for driver in new)
+    return exceeds
 
 
 def by_csi_node(view: View, value: Callable[[NodeDrivers, str], int], name: str, *, default: int) -> Int64s:
@@ -122,45 +114,9 @@ def _terms_of_removed(view: View) -> dict[str, list[Hashable]]:
     return terms
 
 
-def _slot(view: View, term: Hashable, index: int) -> tuple[Slot, bool] | None:
-    if isinstance(term, NewClaim):
-        return _future_slot(view, f"new {index}", new_claim(view, term))
-    if isinstance(term, InlineDisk):
-        return (Slot(term.driver, term.handle), True) if term.driver else None
-    if not isinstance(term, ClaimUse) or (claim := claim_of(view, term)) is None:
-        return None
-    if (volume := volume_of(view, claim)) is not None:
-        return (Slot(volume.driver, volume.handle), bool(volume.plugin)) if volume.driver else None
-    return _future_slot(view, f"claim {term.namespace}/{term.name}", claim)
-
-
-def _future_slot(view: View, handle: str, claim: ClaimFacts) -> tuple[Slot, bool] | None:
-    if (storage_class := class_of(view, claim)) is None:
-        return None
-    driver = DRIVER_OF_PLUGIN.get(storage_class.provisioner, storage_class.provisioner)
-    return Slot(driver, handle), driver != storage_class.provisioner
-
-
 def _lacks(drivers: NodeDrivers, driver: str) -> bool:
     return driver not in drivers.installed
 
 
 def _limit(drivers: NodeDrivers, driver: str) -> int:
     return drivers.limits.get(driver, _NO_LIMIT)
-
-
-def _attachments(view: View) -> Int64s:
-    """Return the number of VolumeAttachments on each row."""
-    index, names = view.index(StorageIndex), view.columns.names
-    stamp = index, index.changes[VolumeAttachment.kind]
-    return cached(
-        view, "attachments", stamp, lambda: np.fromiter(map(index.attachments.get, names, repeat(0)), np.int64)
-    )
-
-
-def _attached(view: View, node: str) -> Iterator[Slot]:
-    """Yield the volumes of a Node's VolumeAttachments. kube-scheduler skips those of in-tree volumes."""
-    for attachment in view.referring(VolumeAttachment.kind, node):
-        volume = view.related(VOLUME, "", attachment.volume)
-        if volume is not None and volume.driver and not volume.plugin:
-            yield Slot(attachment.driver, volume.handle)

@@ -1,0 +1,139 @@
+"""Keeps the number of volumes on each Node, so that a decision counts only the Nodes that have changed."""
+
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from typing import ClassVar, Final, NamedTuple
+
+import numpy as np
+
+from berth_server.kinds.pod.model.disks import InlineDisk
+from berth_server.kinds.pod.model.spec import ClaimUse, NewClaim
+from berth_server.kinds.pod.volumes.facts import CLAIM, VOLUME, claim_of
+from berth_server.kinds.pod.volumes.index import StorageIndex
+from berth_server.kinds.pod.volumes.objects import StorageClass, VolumeAttachment
+from berth_server.kinds.pod.volumes.slots import Slot, attached_slots, slots_of
+from berth_server.objects.related import Related
+from berth_server.state.pool import Columns, Int64s
+from berth_server.state.view import View
+
+VOLUME_TERMS: Final = (ClaimUse, NewClaim, InlineDisk)
+
+
+class _Count(NamedTuple):
+    """The count of one Node."""
+
+    terms: list[Hashable]
+    by_driver: Counter[str]
+    keys: tuple[Hashable, ...]
+    """Its entries in `TakenSlots._nodes`."""
+
+
+class TakenSlots:
+    """Counts the volumes that the state's Pods use or that are attached. A volume that is both counts once."""
+
+    KINDS: ClassVar[frozenset[str]] = frozenset({CLAIM, VOLUME, StorageClass.kind, VolumeAttachment.kind})
+
+    def __init__(self) -> None:
+        self._counts: dict[str, _Count] = {}
+        self._nodes: dict[Hashable, list[str]] = {}
+        """The Nodes whose Pods use a Slot, and those whose count has read an object, by (kind, namespace, name)."""
+        self._by_row: dict[str, Int64s] = {}
+        self._stale: set[str] = set()
+        """The Nodes whose entries in `_by_row` may be wrong."""
+        self._columns: Columns | None = None
+        self._position = 0
+
+    def apply(self, before: Related | None, after: Related | None) -> None:
+        """Forget the counts that depend on an object."""
+        if not self._counts or (before is not None and after is not None and before.value == after.value):
+            return
+        for changed in filter(None, (before, after)):
+            if changed.kind == StorageClass.kind:
+                nodes = list(self._counts)
+            elif changed.kind == VolumeAttachment.kind:
+                nodes = [changed.value.target]
+            else:
+                nodes = list(self._nodes.get((changed.kind, changed.namespace, changed.name), ()))
+            for node in nodes:
+                self._forget(node)
+
+    def by_row(self, view: View, driver: str) -> Int64s | int:
+        """Return the number of a driver's volumes on each row. The caller must neither change nor keep the array."""
+        for _ in self.refresh(lambda: view):
+            pass
+        return self._by_row.get(driver, 0)
+
+    def nodes_using(self, slots: Iterable[Slot]) -> list[str]:
+        """Return the Nodes on which a Pod uses one of these volumes, as of the last `by_row`."""
+        return [node for slot in slots for node in self._nodes.get(slot, ())]
+
+    def refresh(self, current_view: Callable[[], View]) -> Iterator[None]:
+        """Count the Nodes that have changed, and yield after each. The cluster may change at each yield."""
+        self._follow_pool(current_view())
+        for node in list(self._stale):
+            view = current_view()
+            self._follow_pool(view)
+            if node in self._stale:
+                self._refresh(view, node)
+                self._stale.discard(node)
+                yield
+
+    def _follow_pool(self, view: View) -> None:
+        """Mark the Nodes whose Pods or whose row may have changed."""
+        columns = view.columns
+        changed = view.pool.changed_since(self._position) if columns is self._columns else None
+        if changed is None:
+            for node in self._counts.keys() - columns.names:
+                self._forget(node)
+            self._by_row, self._stale = {}, set(columns.names)
+        else:
+            self._stale.update(columns.names[row] for row in changed)
+        self._columns, self._position = columns, view.pool.position()
+
+    def _refresh(self, view: View, node: str) -> None:
+        row = view.columns.row_of_name[node]
+        terms: list[Hashable] = [term for term in view.placed_terms().in_state(row) if isinstance(term, VOLUME_TERMS)]
+        if node not in self._counts or self._counts[node].terms != terms:
+            self._forget(node)
+            self._counts[node] = _count(view, node, terms)
+            for key in self._counts[node].keys:
+                self._nodes.setdefault(key, []).append(node)
+        by_driver = self._counts[node].by_driver
+        for driver in by_driver.keys() - self._by_row.keys():
+            self._by_row[driver] = np.zeros(len(view.columns), np.int64)
+        for driver, counts in self._by_row.items():
+            counts[row] = by_driver[driver]
+
+    def _forget(self, node: str) -> None:
+        if node in self._counts:
+            self._stale.add(node)
+            for key in self._counts.pop(node).keys:
+                self._nodes[key].remove(node)
+                if not self._nodes[key]:
+                    del self._nodes[key]
+
+
+def index_volumes(current_view: Callable[[], View]) -> Iterator[None]:
+    """Index the storage objects, and count the volumes of each Node. The cluster may change at each yield."""
+    view = current_view()
+    yield from view.build_index(StorageIndex)
+    yield from view.build_index(TakenSlots)
+    yield from view.index(TakenSlots).refresh(current_view)
+
+
+def _count(view: View, node: str, terms: list[Hashable]) -> _Count:
+    used = slots_of(view, terms).keys()
+    by_driver = Counter(slot.driver for slot in used | set(attached_slots(view, node)))
+    return _Count(terms, by_driver, (*used, *set(_objects_read(view, node, terms))))
+
+
+def _objects_read(view: View, node: str, terms: Iterable[Hashable]) -> Iterator[tuple[str, str, str]]:
+    """Yield the claims and volumes that a Node's count depends on, whether they exist or not."""
+    for term in terms:
+        use = term.like if isinstance(term, NewClaim) else term
+        if isinstance(use, ClaimUse):
+            yield CLAIM, use.namespace, use.name
+            if (claim := claim_of(view, use)) and claim.volume:
+                yield VOLUME, "", claim.volume
+    for attachment in view.referring(VolumeAttachment.kind, node):
+        yield VOLUME, "", attachment.volume
