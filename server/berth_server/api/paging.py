@@ -1,14 +1,11 @@
 """The query of a list call, and stateless, opaque page tokens. A token's scope ties it to its list."""
 
-import asyncio
 import base64
 import re
-from bisect import bisect_right
-from collections.abc import Callable, Collection, Mapping, Sequence
+from bisect import bisect_right, insort
+from collections.abc import AsyncIterable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
-from heapq import nsmallest
-from itertools import islice
 from operator import itemgetter
 from typing import Final, TypeVar
 
@@ -16,8 +13,6 @@ from berth_server.api.errors import FieldViolation, PlacementError, Reason
 from berth_server.objects.selectors import EVERYTHING, Selector
 
 _SEPARATOR = "\x1f"
-STEP: Final = 2000
-"""The number of objects to scan in one step, which takes a few milliseconds."""
 T = TypeVar("T")
 DEFAULT_ROWS: Final = 100
 
@@ -97,20 +92,17 @@ def _no_token() -> PlacementError:
 
 
 async def smallest(
-    things: Collection[T], key: Callable[[T], str], wants: Callable[[T], bool], query: ListQuery, listing: str
+    things: AsyncIterable[T], key: Callable[[T], str], wants: Callable[[T], bool], query: ListQuery, listing: str
 ) -> tuple[list[T], str]:
-    """Return one page of the `things` that match `wants`, sorted by their unique `key`, and the next page's token.
-
-    The scan yields to the event loop, so the page may show outdated objects.
-    """
+    """Return one page of the `things` that match `wants`, sorted by their unique `key`, and the next page's token."""
     size, scope = query.page_size, query.scope(listing)
     after = decode(query.page_token, scope)
+    # One row more than fits tells whether another page follows.
     best: list[tuple[str, T]] = []
-    every = iter(list(things))
-    while chunk := list(islice(every, STEP)):
-        matching = [(name, thing) for thing in chunk if wants(thing) and (name := key(thing)) > after]
-        best = nsmallest(size + 1, [*best, *matching], key=itemgetter(0))
-        await asyncio.sleep(0)
+    async for thing in things:
+        if wants(thing) and (name := key(thing)) > after and (len(best) <= size or name < best[-1][0]):
+            insort(best, (name, thing), key=itemgetter(0))
+            del best[size + 1 :]
     page_of, rest = best[:size], best[size:]
     return [thing for _, thing in page_of], encode(scope, page_of[-1][0]) if rest else ""
 

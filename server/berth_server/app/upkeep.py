@@ -32,6 +32,6 @@ async def upkeep(
             service.rescuer.check()
         count += 1
         if count % rounds == 0:
-            service.sweeper.sweep()
+            await service.sweeper.sweep()
             await service.group_sweeper.sweep()
         await sleep(gauges.PERIOD_SECONDS)

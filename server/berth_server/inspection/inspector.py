@@ -1,11 +1,11 @@
 """Implements the read-only API: lists, server information, Explain, Simulate and dumps."""
 
-import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime
 from importlib.metadata import version as version_of
+from typing import TypeVar
 
 from typing_extensions import override
 
@@ -43,6 +43,8 @@ from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.placement.service import PlacementService
 from berth_server.queue.key import Rank
 from berth_server.state.reservations import Reservation, State
+
+T = TypeVar("T")
 
 
 class Inspector(Inspection):
@@ -103,14 +105,15 @@ class Inspector(Inspection):
             in_phase = not phases or (item.phase or "Pending") in phases
             return item.kind == query.kind and in_phase and query.selects(item.namespace, item.name, item.labels)
 
-        items, following = await paging.smallest(self._service.state.items.values(), _by_name, wants, query, "items")
-        return results.Page([self._item(item) for item in items], following)
+        every = self._scan(self._service.state.items.values())
+        items, following = await paging.smallest(every, _by_name, wants, query, "items")
+        return results.Page([self._item(item) async for item in self._scan(items)], following)
 
     @override
     async def list_groups(self, query: ListQuery) -> results.Page[group_results.GroupSummary]:
         Trees(self._service.reader).check_followed()
         groups, following = await paging.smallest(
-            list(self._service.state.groups),
+            self._scan(self._service.state.groups),
             # Sort by kind too, because a PodGroup and a CompositePodGroup may share a name. The separator is a space,
             # which sorts before every character of a name.
             lambda group: f"{group.namespace}/{group.name} {group.kind}",
@@ -129,10 +132,12 @@ class Inspector(Inspection):
             in_pool = candidate.pool.kind == query.kind and query.pool in ("", candidate.pool.name)
             return in_pool and query.selects(candidate.namespace, candidate.name, candidate.labels)
 
-        scanned, following = await paging.smallest(candidates.values(), _by_name, wants, query, "candidates")
+        scanned, following = await paging.smallest(
+            self._scan(candidates.values()), _by_name, wants, query, "candidates"
+        )
         # A candidate may have been deleted during the scan.
-        current = [candidates[candidate.uid] for candidate in scanned if candidate.uid in candidates]
-        return results.Page([self._candidate(candidate, query) for candidate in current], following)
+        current = (candidates[uid] async for uid in self._scan(row.uid for row in scanned) if uid in candidates)
+        return results.Page([self._candidate(candidate, query) async for candidate in current], following)
 
     @override
     async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:
@@ -149,7 +154,7 @@ class Inspector(Inspection):
 
         standing = standing_rows(service.state, query.namespace, query.selector)
         every: list[Reservation | results.ReservationInfo] = [*service.reservations, *standing]
-        page, following = await paging.smallest(every, order, wants, query, "reservations")
+        page, following = await paging.smallest(self._scan(every), order, wants, query, "reservations")
         rows = [reservation_info(service.clock, row) if isinstance(row, Reservation) else row for row in page]
         return results.Page(rows, following)
 
@@ -161,9 +166,10 @@ class Inspector(Inspection):
         start = paging.offset(query.page_token, scope)
         shown: list[results.PendingItem] = []
         selected = 0
-        for listed in queue.listed():
+        pause = ShortSteps(self._service.clock)
+        for listed in queue.listed(pause.is_used_up):
             if listed is None:
-                await asyncio.sleep(0)
+                await pause()
                 continue
             entry, position, pool_position = listed
             uid = entry.key.uid
@@ -232,17 +238,21 @@ class Inspector(Inspection):
         as_of = None if self._as_of is None else micros(format_time(self._as_of))
         return dump.write(await dump.take(self._service, self._config, as_of, redact=redact), self._dump_records)
 
+    def _scan(self, things: Iterable[T]) -> AsyncIterator[T]:
+        """Iterate over a copy in short steps. An object may be outdated when its turn comes."""
+        return ShortSteps(self._service.clock).each(list(things))
+
     async def _counts(self) -> dict[str, int]:
         service = self._service
         state = service.state
         by_kind, uncompiled, sharing = Counter[str](), 0, Sharing(service.reader)
-        async for item in ShortSteps(service.clock).each(list(state.items.values())):
+        async for item in self._scan(state.items.values()):
             by_kind[item.kind] += 1
             sharing.add(item)
             if state.occupancy.where(item.uid):
                 uncompiled += service.reader.kind(item).eligibility.uncompiled(item)
         partly_bound, preemption = 0, service.preemption_planner.config
-        async for group in ShortSteps(service.clock).each(list(state.groups)):
+        async for group in self._scan(state.groups):
             partly_bound += rank_of(state, service.kinds, group) is not Rank.FRESH
         by_state = dict.fromkeys((f"reservations_{phase.value.lower()}" for phase in State), 0)
         for reservation in service.reservations:

@@ -1,4 +1,7 @@
-"""Splits long computations into short steps, so that they do not block the event loop."""
+"""Splits long computations into short steps, so that they do not block the event loop.
+
+A step ends by elapsed time and not after a number of objects, because users decide what one object costs.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
@@ -20,28 +23,32 @@ class ShortSteps:
         self._clock = clock
         self._until = clock.monotonic() + STEP_SECONDS
 
+    def is_used_up(self) -> bool:
+        """Whether the current step has taken its time. Code that cannot await returns early if so."""
+        return self._clock.monotonic() >= self._until
+
     async def __call__(self) -> bool:
         """Yield to the event loop if the current step is used up. Return whether it yielded."""
-        if self._clock.monotonic() < self._until:
+        if not self.is_used_up():
             return False
         await asyncio.sleep(0)
         self._until = self._clock.monotonic() + STEP_SECONDS
         return True
 
     async def each(self, values: Iterable[T]) -> AsyncIterator[T]:
-        """Iterate over `values`, yielding to the event loop at intervals.
-
-        Each value must take only microseconds to process, and `values` must not change during the iteration.
-        """
-        for number, value in enumerate(values):
-            if not number % 64:
+        """Iterate over `values` in short steps. They must not change during the iteration."""
+        for value in values:
+            if self.is_used_up():
                 await self()
             yield value
 
     async def filtered(self, values: Sequence[T], wants: Callable[[T], object]) -> list[T]:
-        """Return the wanted values. This is several times faster than `each`, for a test that takes a microsecond."""
+        """Return the wanted values. This is faster than `each`."""
         wanted: list[T] = []
-        for start in range(0, len(values), 1024):
-            await self()
-            wanted += filter(wants, values[start : start + 1024])
+        now = self._clock.monotonic
+        for value in values:
+            if now() >= self._until:
+                await self()
+            if wants(value):
+                wanted.append(value)
         return wanted

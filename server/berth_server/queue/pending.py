@@ -27,10 +27,12 @@ from berth_server.queue.outcomes import DidNotFit, Forget, Postponed, Requeue
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NO_HINTS, Signature
 
-_PASSED_A_CALL: Final = 500
-"""The most keys that one `pop` parks or adds to their classes. This limits the call to a few milliseconds."""
 _PARK_SECONDS: Final = 60.0
 """A parked key that is not resumed is looked at again after this long, so that no key is lost."""
+
+
+def _never() -> bool:
+    return False
 
 
 class PendingQueue:
@@ -133,24 +135,30 @@ class PendingQueue:
         self._places.log.append(event)
         return sum(self._turns.clear(known, now) for known in self._places.waiting.woken_by(event))
 
-    def pop(self, now: float, limit: int = 1, parks: Callable[[QueueKey], str] | None = None) -> list[Popped]:
+    def pop(
+        self,
+        now: float,
+        limit: int = 1,
+        parks: Callable[[QueueKey], str] | None = None,
+        must_pause: Callable[[], bool] = _never,
+    ) -> list[Popped]:
         """Start attempts on the next keys, at most `limit`.
 
         A key for which `parks` returns a message is not returned, but backs off until `resume` is called. If no key
         is active, the key whose backoff ends first is taken early, with the exceptions of `SubQueues.take_next`.
 
-        If a key's class is waiting for an event, the key joins that class and is not returned. After many such keys the
-        call returns early, even if `ready` is still true.
+        If a key's class is waiting for an event, the key joins that class and is not returned. If `must_pause()` after
+        such a key, the call returns early, even if `ready` is still true.
         """
         self.pass_time(now)
         popped: list[Popped] = []
-        passed = 0
-        while len(popped) < limit and passed < _PASSED_A_CALL:
+        while len(popped) < limit:
             entry = self._places.take_next(now)
             if entry is None:
                 break
             if self._turns.joins_its_class(entry, now) or (parks and self._park(entry, parks(entry.key), now)):
-                passed += 1
+                if must_pause():
+                    break
                 continue
             entry.own_turn, entry.started = False, now
             self._places.enter(entry, KeyState.IN_FLIGHT)
@@ -299,18 +307,18 @@ class PendingQueue:
 
     def rows(self) -> Iterator[PendingRow]:
         """Yield a row for every key, ordered by state: active, in flight, backoff, retry delay, unschedulable."""
-        return (self._places.row(*listed) for listed in self._places.listed() if listed is not None)
+        return (self._places.row(*listed) for listed in self._places.listed(_never) if listed is not None)
 
     def row(self, entry: Entry, position: int, pool_position: int) -> PendingRow:
         """Return the listing row of an entry."""
         return self._places.row(entry, position, pool_position)
 
-    def listed(self) -> Iterator[tuple[Entry, int, int] | None]:
+    def listed(self, must_pause: Callable[[], bool]) -> Iterator[tuple[Entry, int, int] | None]:
         """Yield (entry, position in its state, position in its pool) in the order of `rows`, but more cheaply.
 
-        A None marks a point where the caller may yield to the event loop. The queue may change at those points.
+        Whenever `must_pause()`, a None lets the caller yield to the event loop. The queue may change at those points.
         """
-        return self._places.listed()
+        return self._places.listed(must_pause)
 
     # --- moves ----------------------------------------------------------------------------------------------------
 

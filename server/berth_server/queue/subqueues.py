@@ -5,7 +5,7 @@ equal filter inputs wait together as a class.
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from heapq import heapify, heappop
 from math import inf
 from typing import TYPE_CHECKING, Any
@@ -25,8 +25,6 @@ if TYPE_CHECKING:
 _Timers = LazyHeap[str, tuple[float, int, int, str]]
 """Ordered by the end of the timer, then by queue order."""
 _WOKEN = (KeyState.ACTIVE, KeyState.BACKOFF)
-_STEP = 500
-"""The number of entries that a listing handles between two pauses. They take a few milliseconds."""
 _ROWS_AFTER_ACTIVE = (
     KeyState.IN_FLIGHT,
     KeyState.BACKOFF,
@@ -173,10 +171,10 @@ class SubQueues:
             not_before=entry.not_before,
         )
 
-    def listed(self) -> Iterator[tuple[Entry, int, int] | None]:
+    def listed(self, must_pause: Callable[[], bool]) -> Iterator[tuple[Entry, int, int] | None]:
         """Yield (entry, position in its state, position in its pool) for every entry, starting with the next to pop.
 
-        A None is yielded every few milliseconds, so that the caller can yield to the event loop. An entry that changes
+        A None is yielded whenever `must_pause()`, so that the caller can yield to the event loop. An entry that changes
         meanwhile may appear in its old or its new state. A full listing costs O(n log n); stopping early costs less.
         """
         others = [entry for entry in self.entries.values() if entry.state is not KeyState.ACTIVE]
@@ -186,13 +184,13 @@ class SubQueues:
             if entry is not None:
                 in_pool[entry.key.pool] += 1
                 yield entry, position, in_pool[entry.key.pool]
-            if position % _STEP == 0:
+            if must_pause():
                 yield None
         groups: dict[KeyState, list[tuple[Any, int, Entry]]] = {state: [] for state in _ROWS_AFTER_ACTIVE}
         for number, entry in enumerate(others, 1):
             if entry.state in groups:
                 groups[entry.state].append((entry.order, number, entry))
-            if number % _STEP == 0:
+            if must_pause():
                 yield None
         for group in groups.values():
             heapify(group)
@@ -201,7 +199,7 @@ class SubQueues:
                 entry = heappop(group)[2]
                 in_pool[entry.key.pool] += 1
                 yield entry, position, in_pool[entry.key.pool]
-                if position % _STEP == 0:
+                if must_pause():
                     yield None
 
     def counts(self) -> dict[KeyState, int]:

@@ -65,9 +65,10 @@ async def test_only_what_is_named() -> None:
 
 
 @pytest.mark.parametrize("listing", [_runs, _pending])
-async def test_others_go_on_meanwhile(listing: Listing) -> None:
+async def test_others_go_on_meanwhile(listing: Listing, monkeypatch: pytest.MonkeyPatch) -> None:
     """A long list takes several turns of the event loop, and tolerates changes between them."""
     harness = await Harness(*(run(f"r{number:04}", runtime="none") for number in range(MANY))).start()
+    monkeypatch.setattr("berth_server.objects.steps.STEP_SECONDS", 0)
     task = asyncio.create_task(listing(harness, ""))
     await asyncio.sleep(0)
     assert not task.done()

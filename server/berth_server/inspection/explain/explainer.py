@@ -3,7 +3,6 @@
 The placement in the answer is a dry run of Plan, so Explain and Plan always agree.
 """
 
-import asyncio
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -28,6 +27,7 @@ from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import format_time, instant, micros
 from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.reader import Reader
@@ -128,9 +128,10 @@ class Explainer:
         if not self._reader.replica.leader or uid not in self._queue:
             return None
         mine, of, pool_of = None, 0, 0
-        for listed in self._queue.listed():
+        pause = ShortSteps(self._reader.clock)
+        for listed in self._queue.listed(pause.is_used_up):
             if listed is None:
-                await asyncio.sleep(0)
+                await pause()
                 continue
             entry, position, pool_position = listed
             if mine is not None and entry.state is not mine[0].state:

@@ -26,6 +26,7 @@ from berth_server.objects.faults import shown
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.service import PlacementService
 from berth_server.queue.key import PendingRow
 from berth_server.state.journal import Table, Undo
@@ -130,9 +131,10 @@ async def take(service: PlacementService, config: Config, as_of: int | None, *, 
         decisions=list(service.decisions),
         assumed=list(state.assumed.by_holder.items()),
     )
-    for listed in service.queue.listed():
+    pause = ShortSteps(service.clock)
+    for listed in service.queue.listed(pause.is_used_up):
         if listed is None:
-            await asyncio.sleep(0)
+            await pause()
         else:
             queue.append(service.queue.row(*listed))
     return dump

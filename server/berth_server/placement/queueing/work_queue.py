@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from berth_server.api import results
 from berth_server.api.ports import LEASE_SECONDS
 from berth_server.api.requests import ExistingItem
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.notifier import Notifier
@@ -56,7 +57,8 @@ class WorkQueue:
         """Pop up to `max_items` keys without waiting."""
         now = self._reader.clock.monotonic()
         parks = None if self._breaker.is_idle else self._parks
-        begun = [self._begin(popped, now, lease) for popped in self._queue.pop(now, max_items, parks)]
+        keys = self._queue.pop(now, max_items, parks, ShortSteps(self._reader.clock).is_used_up)
+        begun = [self._begin(popped, now, lease) for popped in keys]
         self._reporter.schedule_messages()
         self.popped += len(begun)
         return begun

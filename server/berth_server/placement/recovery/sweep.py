@@ -10,6 +10,7 @@ from typing import Final
 from berth_server.api.verdict import VerdictCode
 from berth_server.framework.contracts import PluginError
 from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.warm_ups import WarmUps
@@ -33,14 +34,16 @@ class Sweeper:
         self._keys = keys
         self._left: list[str] = []
 
-    def sweep(self) -> int:
+    async def sweep(self) -> int:
         """Check the next batch of keys, activate those that would fit, and return their number."""
         if not self._left:
             self._left = self._queue.unschedulable()
         looked, self._left = self._left[: self._keys], self._left[self._keys :]
         rescued = 0
-        for uid in looked:
+        async for uid in ShortSteps(self._reader.clock).each(looked):
             item = self._reader.state.items.get(uid)
+            if item is not None and await self._reader.warm_up(item, indexes_only=True):
+                item = self._reader.state.items.get(uid)
             if item is not None and self._queue.waits_for_event(uid) and self._fits(item):
                 rescued += 1
                 self._queue.activate(item.uid, self._reader.clock.monotonic())

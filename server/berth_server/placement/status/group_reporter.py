@@ -41,8 +41,6 @@ GATHER_SECONDS: Final = 0.5
 """Members arrive and are bound one at a time, so changes within this period are handled together."""
 ELSEWHERE_SECONDS: Final = 5.0
 """How often a standby replica checks whether it has become the leader."""
-LOOKS: Final = 20
-"""The maximum number of trees to reconcile in one step."""
 _LOOK_PAUSE: Final = 0.01
 
 
@@ -146,14 +144,12 @@ class GroupReporter(Timed):
     @override
     def pass_time(self, now: float) -> None:
         """Reconciles the trees that are due, within the write budget."""
-        left = LOOKS
         while self._due(now) <= now:
             if not self._reader.replica.leader:
                 self._not_before = now + ELSEWHERE_SECONDS
-            elif not left or self._reader.clock.monotonic() > now + STEP_SECONDS:
+            elif self._reader.clock.monotonic() > now + STEP_SECONDS:
                 self._not_before = self._reader.clock.monotonic() + _LOOK_PAUSE
             else:
-                left -= 1
                 uid = self._looks.pop()
                 group = None if uid is None else self._reader.state.groups.get(uid)
                 if group is not None and self._is_ours(group):

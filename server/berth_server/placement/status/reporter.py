@@ -24,6 +24,7 @@ from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.conditions import SCHEDULER_ERROR, without_counts
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.objects.writes import StatusPatch
 from berth_server.placement.context.api_client import ApiClient, outgoing
@@ -38,8 +39,6 @@ from berth_server.state.reservations import Reservations
 from berth_server.state.trial import Trial
 
 NOTE_PAUSE_SECONDS: Final = 60.0
-LOOKS: Final = 500
-"""The maximum number of items to fetch messages for in one step, which takes a few milliseconds."""
 _WRITES_IN_FLIGHT: Final = 32
 _LOOK_PAUSE: Final = 0.05
 _URGENT_PAUSE_SECONDS: Final = 1.0
@@ -181,15 +180,14 @@ class Reporter:
 
     def pass_time(self, now: float) -> None:
         """Write the messages that are due, within the budget."""
-        budget, looks = self._api.budget, 0
+        budget, step = self._api.budget, ShortSteps(self._reader.clock)
         while budget.free_at(now) <= now:
             if _first_due(self._urgent) <= now:
                 self._write_first(self._urgent, now)
             elif self._has_unreported and self._look_at <= now:
                 # A message that has not been fetched yet may be urgent.
                 self._report_next_shared()
-                looks += 1
-                self._look_at = now + _LOOK_PAUSE if looks == LOOKS else now
+                self._look_at = self._reader.clock.monotonic() + _LOOK_PAUSE if step.is_used_up() else now
             elif _first_due(self._routine) <= now:
                 self._write_first(self._routine, now)
             else:

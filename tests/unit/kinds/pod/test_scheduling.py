@@ -114,7 +114,7 @@ async def test_what_is_not_judged_is_no_lost_wake_up() -> None:
     harness = await stage(node_json(), pod_json(volumes=volumes), unsubmitted_claim("data"))
     await harness.drive()
     await harness.advance(60)
-    assert harness.service.sweeper.sweep() == 0
+    assert await harness.service.sweeper.sweep() == 0
     assert harness.metric("berth_queue_activations_total", cause="sweep") == 0
 
 

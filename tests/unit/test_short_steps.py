@@ -1,0 +1,138 @@
+"""A loop over objects yields by elapsed time.
+
+Each case makes one function slow on the virtual clock. However few objects there are, one step of the event loop must
+then call it only a few times.
+"""
+
+import asyncio
+from pkgutil import resolve_name
+
+import pytest
+
+from berth_server.api.explanation import ExplainPendingRequest
+from berth_server.api.paging import ListQuery
+from berth_server.api.requests import ExistingItem, PlanRequest
+from berth_server.objects.steps import STEP_SECONDS
+from testkit.lived_in.cluster import LivedIn
+from testkit.pods import pod_json, stage
+
+SIZE = 24
+FEW = 3
+
+
+async def drive(harness):
+    await harness.drive()
+
+
+async def add_equal_pods(harness):
+    harness.put(pod_json("first", cpu="100"))
+    await harness.drive()
+    for number in range(SIZE):
+        harness.put(pod_json(f"equal-{number}", cpu="100"))
+
+
+async def report(harness):
+    await harness.drive()
+    await harness.advance(5)
+
+
+async def sweep(harness):
+    await harness.service.sweeper.sweep()
+
+
+async def dry_runs(harness):
+    for item in list(harness.service.state.items.values()):
+        if not item.assigned:
+            ref = ExistingItem("Pod", item.namespace, item.name, item.uid)
+            await harness.service.plan(PlanRequest(ref, "me", dry_run=True))
+
+
+async def dump(harness):
+    assert [chunk async for chunk in await harness.inspector.dump(redact=False)]
+
+
+async def list_pods(harness):
+    await harness.inspector.list_items(ListQuery(kind="Pod"))
+
+
+async def list_nodes(harness):
+    await harness.inspector.list_candidates(ListQuery(kind="Pod"))
+
+
+async def list_pending(harness):
+    await harness.inspector.list_pending(ListQuery())
+
+
+async def explain_pending(harness):
+    await harness.inspector.explain_pending(ExplainPendingRequest())
+
+
+async def server_info(harness):
+    await harness.inspector.server_info()
+
+
+async def calls_in_each_step(harness, work, slow, monkeypatch):
+    original, calls = resolve_name(slow), [0]
+
+    def slowly(*arguments, **keywords):
+        calls[-1] += 1
+        harness.clock.advance(1.1 * STEP_SECONDS)
+        return original(*arguments, **keywords)
+
+    monkeypatch.setattr(slow, slowly)
+    task = asyncio.create_task(work(harness))
+    while not task.done():
+        await asyncio.sleep(0)
+        calls.append(0)
+    await task
+    return calls
+
+
+@pytest.mark.parametrize(
+    ("before", "work", "slow"),
+    [
+        pytest.param(drive, sweep, "placement.recovery.sweep.Evaluation", id="the sweep"),
+        pytest.param(None, drive, "kinds.pod.devices.index.build_pool", id="device pools for the driver"),
+        pytest.param(None, dry_runs, "kinds.pod.devices.index.build_pool", id="device pools for a caller"),
+        pytest.param(None, drive, "kinds.pod.volumes.index.StorageIndex.apply", id="an index on first use"),
+        pytest.param(None, drive, "kinds.pod.volumes.taken_slots.attached_slots", id="attached volumes"),
+        pytest.param(add_equal_pods, drive, "queue.class_probe.ClassProbe.joins_its_class", id="joining a class"),
+        pytest.param(add_equal_pods, report, "placement.status.reporter.Reporter._report", id="shared messages"),
+        pytest.param(None, list_pods, "api.paging.ListQuery.selects", id="selecting Pods"),
+        pytest.param(None, list_pods, "inspection.inspector.Inspector._item", id="a page of Pods"),
+        pytest.param(None, list_nodes, "inspection.inspector.Inspector._candidate", id="a page of Nodes"),
+        pytest.param(None, list_pending, "api.paging.ListQuery.selects", id="active keys"),
+        pytest.param(drive, list_pending, "api.paging.ListQuery.selects", id="unschedulable keys"),
+        pytest.param(drive, explain_pending, "inspection.explain.pending._is_pending", id="finding pending Pods"),
+        pytest.param(None, server_info, "placement.context.rivals.Sharing.add", id="counting Pods"),
+        pytest.param(drive, dump, "queue.pending.PendingQueue.row", id="the queue in a dump"),
+    ],
+)
+async def test_a_slow_loop_yields(before, work, slow, monkeypatch) -> None:
+    world = LivedIn(2 * SIZE, pods_per_node=4)
+    too_large = [world.workload(kind="StatefulSet", replicas=1, cpu=100_000, gpus=1) for _ in range(SIZE)]
+    harness = await stage(*world.objects, *(thing for workload in too_large for thing in workload.pending()))
+    if before is not None:
+        await before(harness)
+    calls = await calls_in_each_step(harness, work, f"berth_server.{slow}", monkeypatch)
+    assert sum(calls) >= SIZE / 2
+    assert max(calls) <= FEW
+
+
+@pytest.mark.parametrize(
+    ("needs", "slow"),
+    [
+        pytest.param({"gpus": 1}, "kinds.pod.devices.index.build_pool", id="devices"),
+        pytest.param({"disks": 1}, "kinds.pod.volumes.taken_slots.attached_slots", id="volumes"),
+    ],
+)
+async def test_a_pod_keeps_its_turn_while_the_cluster_is_indexed(needs, slow, monkeypatch) -> None:
+    world = LivedIn(120, pods_per_node=0)
+    first = world.workload(kind="Job", replicas=1, priority="urgent", **needs)
+    second = world.workload(kind="Job", replicas=1)
+    harness = await stage(*world.objects, *first.pending(), *second.pending())
+
+    calls = await calls_in_each_step(harness, drive, f"berth_server.{slow}", monkeypatch)
+    assert sum(calls) >= 30
+    assert [decision.name for decision in harness.service.decisions] == [f"{first.name}-0", f"{second.name}-0"]
+    await harness.service.stop()
