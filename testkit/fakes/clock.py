@@ -9,6 +9,7 @@ from itertools import count
 from typing import Final
 
 from berth_server.objects.clock import SECOND
+from berth_server.objects.steps import ShortSteps
 
 _TURNS: Final = 16
 """Event loop iterations after which woken tasks are idle again: more than the longest chain of awaits."""
@@ -97,3 +98,8 @@ class FakeClock:
             if call is not None:
                 return call
         return None
+
+
+def no_pause() -> ShortSteps:
+    """Return steps on a clock that stands still, so that they never yield."""
+    return ShortSteps(FakeClock())

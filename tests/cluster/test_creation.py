@@ -20,6 +20,7 @@ from testkit.cluster.processes import running
 from testkit.cluster.realistic.creation import KINDS, POLICIES, placement_fields, workload
 from testkit.cluster.realistic.objects import Objects, eventually
 from testkit.cluster.realistic.worlds import WORKLOAD
+from testkit.fakes.clock import no_pause
 from testkit.oracle.pods.worlds import world
 from testkit.pods import stage
 from tests.conftest import base_seed
@@ -67,7 +68,7 @@ def _sorted(pods, *, is_daemon):
 
 async def _predicted(harness, manifest):
     """Return as many Pods as a simulation requests, from the Creator that a simulation uses."""
-    request = simulate_question(pb.SimulateRequest(steps=[whatif.step(manifest)]), deadline=None)
+    request = await simulate_question(pb.SimulateRequest(steps=[whatif.step(manifest)]), no_pause(), deadline=None)
     (result,) = encoded(SimulateResponse, await harness.inspector.simulate(request)).results
     creator = Creator(harness.service.reader)
     made = [creator.item(request.steps[0].what, "step").admitted for _ in range(result.requested)]

@@ -17,6 +17,7 @@ from testkit.cluster.api import admin
 from testkit.cluster.gates import admission_flags
 from testkit.cluster.processes import running
 from testkit.cluster.realistic.objects import Objects, eventually
+from testkit.fakes.clock import no_pause
 from testkit.pods import node_json, stage
 from tests.conftest import base_seed
 
@@ -72,5 +73,5 @@ async def _predicted(harness, manifest):
     request = pb.SimulateRequest(steps=[whatif.step(manifest if is_pod else refusals.pod("default"))])
     if not is_pod:
         request.objects.add().update(manifest)
-    verdict = (await harness.inspector.simulate(simulate_question(request, deadline=None))).verdict
+    verdict = (await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))).verdict
     return verdict.message if verdict.code in (VerdictCode.REFUSED, VerdictCode.INVALID) else ""

@@ -17,6 +17,7 @@ from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.kubelet import fake_kubelet
 from testkit.cluster.processes import running
 from testkit.cluster.realistic.objects import Objects, eventually
+from testkit.fakes.clock import no_pause
 from testkit.pods import stage
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(600)]
@@ -110,7 +111,9 @@ async def test_predicted_rollouts(binaries, tmp_path_factory):
     harness, predicted = await stage(*things), {}
     for name, (_, new) in releases.items():
         request = pb.SimulateRequest(steps=[whatif.step(new)], update=True)
-        (result,) = (await harness.inspector.simulate(simulate_question(request, deadline=None))).results
+        (result,) = (
+            await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))
+        ).results
         predicted[name] = result.rollout.completes
     await harness.service.stop()
     assert predicted == real, [name for name in real if predicted[name] != real[name]]

@@ -14,6 +14,14 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import CandidateRef
 
+MAX_VALUES: Final = 10_000
+"""The most values in one manifest, counting lists and objects too. A large Deployment has about 400.
+
+A manifest is decoded, admitted and evaluated without a pause, so this bounds a step of the event loop.
+"""
+MAX_CLAIM_TEMPLATES: Final = 64
+"""The most volume claims that are created for one Pod. Each is a whole object, although its template may be tiny."""
+
 
 class Consistency(Enum):
     """Which replica may answer."""

@@ -5,6 +5,7 @@ from typing_extensions import override
 from berth.v1 import group_service_pb2 as pb
 from berth.v1.group_service_pb2_grpc import GroupServiceServicer
 from berth_server.api.ports import Service
+from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.callers import Context, caller_of
 from berth_server.rpc.codec import decode_groups
 from berth_server.rpc.codec.responses import encoded
@@ -20,8 +21,9 @@ class GroupServicer(GroupServiceServicer):
 
     @override
     async def PlanGroup(self, request: pb.PlanGroupRequest, context: Context) -> pb.PlanGroupResponse:
-        decoded = decode_groups.plan_group_question(request, deadline=self._deadlines.until(context))
-        return encoded(pb.PlanGroupResponse, await self._service.plan_group(decoded))
+        pause = ShortSteps(self._deadlines.clock)
+        decoded = await decode_groups.plan_group_question(request, pause, deadline=self._deadlines.until(context))
+        return await encoded.in_steps(pb.PlanGroupResponse, await self._service.plan_group(decoded), pause)
 
     @override
     async def ReserveGroup(self, request: pb.ReserveGroupRequest, context: Context) -> pb.ReserveGroupResponse:

@@ -15,6 +15,7 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.ports import Inspection
 from berth_server.auth.audit import audited_caller
 from berth_server.inspection.watch import watch
+from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.rpc.admission import CallLimiter
 from berth_server.rpc.callers import Context
@@ -40,8 +41,9 @@ class InspectionServicer(InspectionServiceServicer):
 
     @override
     async def Explain(self, request: pb.ExplainRequest, context: Context) -> pb.ExplainResponse:
+        pause = ShortSteps(self._deadlines.clock)
         decoded = decode_inspection.explain_question(request, deadline=self._deadlines.until(context))
-        return encoded(pb.ExplainResponse, await self._inspection.explain(decoded))
+        return await encoded.in_steps(pb.ExplainResponse, await self._inspection.explain(decoded), pause)
 
     @override
     async def ExplainPending(self, request: pb.ExplainPendingRequest, context: Context) -> pb.ExplainPendingResponse:
@@ -50,13 +52,16 @@ class InspectionServicer(InspectionServiceServicer):
 
     @override
     async def Simulate(self, request: SimulateRequest, context: Context) -> SimulateResponse:
-        decoded = simulation.simulate_question(request, deadline=self._deadlines.until(context))
-        return encoded(SimulateResponse, await self._inspection.simulate(decoded))
+        pause = ShortSteps(self._deadlines.clock)
+        decoded = await simulation.simulate_question(request, pause, deadline=self._deadlines.until(context))
+        return await encoded.in_steps(SimulateResponse, await self._inspection.simulate(decoded), pause)
 
     @override
     async def PreviewPreemption(self, request: PreviewPreemptionRequest, context: Context) -> PreviewPreemptionResponse:
-        decoded = preemption.preview_request(request, deadline=self._deadlines.until(context))
-        return encoded(PreviewPreemptionResponse, await self._inspection.preview_preemption(decoded))
+        pause = ShortSteps(self._deadlines.clock)
+        decoded = await preemption.preview_request(request, pause, deadline=self._deadlines.until(context))
+        preview = await self._inspection.preview_preemption(decoded)
+        return await encoded.in_steps(PreviewPreemptionResponse, preview, pause)
 
     @override
     async def ListRuns(self, request: pb.ListRunsRequest, context: Context) -> pb.ListRunsResponse:

@@ -5,17 +5,21 @@ from typing_extensions import override
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1.placement_service_pb2_grpc import PlacementServiceServicer
 from berth_server.api.ports import Service
+from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.callers import Context, caller_of
 from berth_server.rpc.codec import decode, encode
+from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.deadlines import CallDeadlines
+from berth_server.rpc.read_throttle import ReadThrottle
 
 
 class PlacementServicer(PlacementServiceServicer):
     """Serves placement RPCs from a `Service`. `CallGuard` converts the service's exceptions to statuses."""
 
-    def __init__(self, service: Service, deadlines: CallDeadlines) -> None:
+    def __init__(self, service: Service, deadlines: CallDeadlines, turns: ReadThrottle) -> None:
         self._service = service
         self._deadlines = deadlines
+        self._turns = turns
 
     @override
     async def Filter(self, request: pb.FilterRequest, context: Context) -> pb.FilterResponse:
@@ -29,14 +33,19 @@ class PlacementServicer(PlacementServiceServicer):
 
     @override
     async def Plan(self, request: pb.PlanRequest, context: Context) -> pb.PlanResponse:
+        if request.item.HasField("manifest"):
+            await self._turns.take()  # the guard cannot tell this read from a Plan that reserves
         decoded = decode.plan_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         return encode.plan_response(await self._service.plan(decoded))
 
     @override
     async def PlanBatch(self, request: pb.PlanBatchRequest, context: Context) -> pb.PlanBatchResponse:
-        batch = decode.plan_batch(request, identity=caller_of(context), deadline=self._deadlines.until(context))
+        pause = ShortSteps(self._deadlines.clock)
+        batch = await decode.plan_batch(
+            request, pause, identity=caller_of(context), deadline=self._deadlines.until(context)
+        )
         results = await self._service.plan_batch(batch, independent=request.independent)
-        return encode.plan_batch_response(results)
+        return await encoded.in_steps(pb.PlanBatchResponse, results, pause)
 
     @override
     async def Reserve(self, request: pb.ReserveRequest, context: Context) -> pb.ReserveResponse:

@@ -23,6 +23,7 @@ from berth_server.observability.logging import Log, audit_log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc.admission import DEFAULT_LIMIT, CallLimiter
+from berth_server.rpc.codec.by_name import MAX_RESPONSE_BYTES
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.group_servicer import GroupServicer
 from berth_server.rpc.guard import CallGuard
@@ -37,7 +38,6 @@ from berth_server.rpc.tls import Certificates
 
 MAX_REQUEST_BYTES: Final = 4 * 2**20
 MAX_CONNECTIONS: Final = 4096
-MAX_RESPONSE_BYTES: Final = 16 * 2**20
 PLACEMENT: Final = placement_service_pb2.DESCRIPTOR.services_by_name["PlacementService"].full_name
 GROUPS: Final = group_service_pb2.DESCRIPTOR.services_by_name["GroupService"].full_name
 INSPECTION: Final = inspection_service_pb2.DESCRIPTOR.services_by_name["InspectionService"].full_name
@@ -183,7 +183,7 @@ def build_server(
     rules = StreamRules(admission, guard.pace, guard.turns, metrics, deadlines)
     # The guard can replace the server here, because generated code only calls its methods that add handlers.
     registrar = cast("grpc.aio.Server", guard)
-    add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines), registrar)
+    add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines, guard.turns), registrar)
     add_GroupServiceServicer_to_server(GroupServicer(service, deadlines), registrar)
     add_InspectionServiceServicer_to_server(InspectionServicer(inspection, deadlines, audit), registrar)
     add_QueueServiceServicer_to_server(QueueServicer(service, inspection, deadlines, rules), registrar)

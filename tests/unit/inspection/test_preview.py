@@ -18,6 +18,7 @@ from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_question
 from testkit.builders import metadata, run
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
+from testkit.fakes.clock import no_pause
 from testkit.group_objects import member_pod, pod_group, stage
 from testkit.pods import budget_json, claim_json, node_json, pod_json, storage_json
 from testkit.simulating import observable
@@ -53,13 +54,16 @@ async def preview(inspection, what):
     step = whatif.step(what)
     request = pb.PreviewPreemptionRequest(**{(field := step.WhichOneof("what")): getattr(step, field)})
     return encoded(
-        PreviewPreemptionResponse, await inspection.preview_preemption(preview_request(request, deadline=None))
+        PreviewPreemptionResponse,
+        await inspection.preview_preemption(await preview_request(request, no_pause(), deadline=None)),
     )
 
 
 async def simulate(inspection, *what, **more):
     request = SimulateRequest(steps=what, preempt=True, **more)
-    return encoded(SimulateResponse, await inspection.simulate(simulate_question(request, deadline=None)))
+    return encoded(
+        SimulateResponse, await inspection.simulate(await simulate_question(request, no_pause(), deadline=None))
+    )
 
 
 def told(answer):

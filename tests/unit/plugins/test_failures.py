@@ -16,6 +16,7 @@ from berth_server.auth.redaction import cause as redacted
 from berth_server.auth.redaction import simulated
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.rpc.codec.simulation import simulate_question
+from testkit.fakes.clock import no_pause
 from testkit.group_objects import member_pod, pod_group
 from testkit.pods import node_json, pod_json
 from testkit.simulating import simulate
@@ -88,7 +89,7 @@ async def test_a_redacted_simulation_does_not_name_the_node(is_gang):
     if not is_gang:
         del bad["spec"]["schedulingGroup"]
     step = whatif.step(inline_group(pod_group(), (bad, 2)) if is_gang else bad)
-    question = simulate_question(SimulateRequest(steps=[step]), deadline=None)
+    question = await simulate_question(SimulateRequest(steps=[step]), no_pause(), deadline=None)
     (result,) = (await harness.inspector.simulate(question)).results
     assert WANT in result.verdict.message
     assert result.pools

@@ -3,13 +3,16 @@
 A field takes the value's attribute of the same name, unless the encoder is told another source. None leaves it unset.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain
 from operator import attrgetter
 from typing import Any, Final, TypeVar
 
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor
 from google.protobuf.message import Message
 
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.codec.times import put_instant, put_span
 
 MessageT = TypeVar("MessageT", bound=Message)
@@ -17,7 +20,12 @@ Source = str | Callable[[Any], Any]
 """Where a field's value comes from: a dotted path of attributes, or a function of the whole value."""
 Filler = Callable[[Any, Any], None]
 """Writes a value, the second argument, into a message."""
+_Part = tuple[Any, Any]
+"""A message that is still empty, and the value to fill it from."""
+_Writer = Callable[[Any, Any], Iterable[_Part] | None]
+"""Writes a value into one field of a message. A field of messages returns them as parts, to be filled next."""
 
+MAX_RESPONSE_BYTES: Final = 16 * 2**20
 _BITS: Final = {FieldDescriptor.CPPTYPE_INT32: 31, FieldDescriptor.CPPTYPE_INT64: 63}
 _TIMES: Final[Mapping[str, Filler]] = {"Timestamp": put_instant, "Duration": put_span}
 
@@ -28,12 +36,27 @@ class MessageEncoder:
     def __init__(self, sources: Mapping[str, Mapping[str, Source]], by_hand: Mapping[str, Filler]) -> None:
         self.sources = sources
         self.by_hand = {**_TIMES, **by_hand}
-        self._steps: dict[str, list[tuple[Callable[[Any], Any], Filler]]] = {}
+        self._steps: dict[str, list[tuple[Callable[[Any], Any], _Writer]]] = {}
 
     def __call__(self, message_type: type[MessageT], value: object) -> MessageT:
         """Return a new message for the value."""
         message = message_type()
-        self._fill(message, value)
+        for _ in self._fill(message, value):
+            pass
+        return message
+
+    async def in_steps(self, message_type: type[MessageT], value: object, pause: ShortSteps) -> MessageT:
+        """Like a call, for a response whose size the request decides. Raises PlacementError INVALID_FIELD.
+
+        A text that the value shares among thousands of parts is copied for each, so the size is checked on the way.
+        """
+        message, size = message_type(), 0
+        for added in self._fill(message, value):
+            size += added
+            if size > MAX_RESPONSE_BYTES:
+                problem = f"The response would be larger than the limit of {MAX_RESPONSE_BYTES >> 20} MiB"
+                raise PlacementError(Reason.INVALID_FIELD, f"{problem}: send fewer or smaller manifests.")
+            await pause()
         return message
 
     def source(self, field: FieldDescriptor) -> Source:
@@ -41,24 +64,30 @@ class MessageEncoder:
         assert field.containing_type is not None
         return self.sources.get(field.containing_type.name, {}).get(field.name, field.name)
 
-    def _fill(self, message: Any, value: object) -> None:
+    def _fill(self, message: Any, value: object) -> Iterator[int]:
+        """Fill a message and those in it. After each, yield the bytes that it takes without its parts."""
         message.SetInParent()  # a message whose fields are all zero is still present
         descriptor: Descriptor = message.DESCRIPTOR
         if fill := self.by_hand.get(descriptor.name):
             fill(message, value)
+            yield message.ByteSize()
             return
         if descriptor.name not in self._steps:
             self._steps[descriptor.name] = [(self._reader(field), self._writer(field)) for field in descriptor.fields]
+        inner: list[Iterable[_Part]] = []
         for read, write in self._steps[descriptor.name]:
-            part = read(value)
-            if part is not None:
-                write(message, part)
+            content = read(value)
+            if content is not None and (parts := write(message, content)) is not None:
+                inner.append(parts)
+        yield message.ByteSize()
+        for part, content in chain.from_iterable(inner):
+            yield from self._fill(part, content)
 
     def _reader(self, field: FieldDescriptor) -> Callable[[Any], Any]:
         source = self.source(field)
         return attrgetter(source) if isinstance(source, str) else source
 
-    def _writer(self, field: FieldDescriptor) -> Filler:
+    def _writer(self, field: FieldDescriptor) -> _Writer:
         name, inner = field.name, field.message_type
         if inner is None:
             convert = _converter(field)
@@ -66,20 +95,12 @@ class MessageEncoder:
                 return lambda message, values: getattr(message, name).extend(map(convert, values))
             return lambda message, value: setattr(message, name, convert(value))
         if not field.is_repeated:
-            return lambda message, value: self._fill(getattr(message, name), value)
+            return lambda message, value: [(getattr(message, name), value)]
         if not inner.GetOptions().map_entry:
-            return lambda message, values: self._fill_list(getattr(message, name), values)
+            return lambda message, values: ((getattr(message, name).add(), value) for value in values)
         if inner.fields_by_name["value"].message_type is not None:
-            return lambda message, values: self._fill_map(getattr(message, name), values)
+            return lambda message, values: ((getattr(message, name)[key], values[key]) for key in values)
         return lambda message, values: getattr(message, name).update(values)
-
-    def _fill_list(self, messages: Any, values: Any) -> None:
-        for value in values:
-            self._fill(messages.add(), value)
-
-    def _fill_map(self, messages: Any, values: Mapping[str, object]) -> None:
-        for key, value in values.items():
-            self._fill(messages[key], value)
 
 
 def _converter(field: FieldDescriptor) -> Callable[[Any], Any]:

@@ -20,6 +20,7 @@ from berth_server.api.requests import (
     existing,
 )
 from berth_server.api.results import Failure
+from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.violations import Violations
 
@@ -69,8 +70,8 @@ def plan_question(request: pb.PlanRequest, *, identity: str, deadline: float | N
     return question
 
 
-def plan_batch(
-    request: pb.PlanBatchRequest, *, identity: str, deadline: float | None
+async def plan_batch(
+    request: pb.PlanBatchRequest, pause: ShortSteps, *, identity: str, deadline: float | None
 ) -> Sequence[PlanRequest | Failure]:
     """Decode a PlanBatch. An invalid plan becomes a `Failure` at its position and does not affect the others."""
     if len(request.plans) > MAX_BATCH:
@@ -83,6 +84,7 @@ def plan_batch(
             batch.append(plan_question(plan, identity=identity, deadline=deadline))
         except PlacementError as error:
             batch.append(Failure(error.reason, error.message, error.metadata))
+        await pause()
     return batch
 
 

@@ -10,6 +10,7 @@ from berth_server.api.requests import (
     ReleaseGroupRequest,
     ReserveGroupRequest,
 )
+from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.inline_group import inline_group
 from berth_server.rpc.codec.violations import Violations
@@ -17,11 +18,13 @@ from berth_server.rpc.codec.violations import Violations
 _Request = pb.PlanGroupRequest | pb.ReserveGroupRequest | pb.BindGroupRequest | pb.ReleaseGroupRequest
 
 
-def plan_group_question(request: pb.PlanGroupRequest, *, deadline: float | None) -> PlanGroupRequest:
+async def plan_group_question(
+    request: pb.PlanGroupRequest, pause: ShortSteps, *, deadline: float | None
+) -> PlanGroupRequest:
     """Decode a PlanGroup."""
     check = Violations()
     inline = request.HasField("inline_group")
-    what = inline_group(request.inline_group, "inline_group", check) if inline else _what(request, check)
+    what = await inline_group(request.inline_group, "inline_group", check, pause) if inline else _what(request, check)
     question = PlanGroupRequest(what, parts.read_options(request.read, deadline, check))
     return check.passed(question)
 

@@ -60,18 +60,6 @@ def plan_response(answer: results.PlanResult) -> placement_pb.PlanResponse:
     return response
 
 
-def plan_batch_response(batch: Iterable[results.PlanResult | results.Failure]) -> placement_pb.PlanBatchResponse:
-    """Encode one result for each plan, in order."""
-    response = placement_pb.PlanBatchResponse()
-    for result in batch:
-        into = response.results.add()
-        if isinstance(result, results.PlanResult):
-            put_plan(into.response, result)
-        else:
-            put_failure(into.failure, result)
-    return response
-
-
 def reserve_response(answer: results.ReserveResult) -> placement_pb.ReserveResponse:
     """Encode a new reservation."""
     response = placement_pb.ReserveResponse()

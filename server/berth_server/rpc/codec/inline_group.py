@@ -12,6 +12,7 @@ from berth.v1 import group_service_pb2 as pb
 from berth_server.api.requests import MAX_MEMBERS, InlineGroup, InlineObject
 from berth_server.objects.declarations import FOREIGN_GROUPS, FOREIGN_KINDS
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json, as_object
 from berth_server.rpc.codec.template import JSON, TEMPLATES, at
 from berth_server.rpc.codec.violations import Violations
@@ -25,15 +26,16 @@ _KINDS: Final = (*_GROUPS, _WORKLOAD, RUN, POD, *TEMPLATES)
 _JOBS: Final = ("Job", "CronJob")
 
 
-def inline_group(inline: pb.InlineGroup, field: str, check: Violations) -> InlineGroup:
+async def inline_group(inline: pb.InlineGroup, field: str, check: Violations, pause: ShortSteps) -> InlineGroup:
     """Decode the objects of one tree, and record violations in `check`."""
     field = f"{field}.objects"
     if len(inline.objects) > MAX_OBJECTS:
         check.add(field, f"must have at most {MAX_OBJECTS} entries, not {len(inline.objects)}; use count for copies")
         return InlineGroup(DEFAULT_NAMESPACE, ())
-    objects = [
-        made for index, given in enumerate(inline.objects) for made in _objects(given, f"{field}[{index}]", check)
-    ]
+    objects: list[InlineObject] = []
+    for index, given in enumerate(inline.objects):
+        objects += _objects(given, f"{field}[{index}]", check)
+        await pause()
     return checked_tree(objects, field, check)
 
 

@@ -7,7 +7,6 @@ the spec later.
 
 import math
 import re
-from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any, Final
 
@@ -15,7 +14,8 @@ import msgspec
 from google.protobuf.struct_pb2 import Struct, Value
 
 from berth.manifests.metadata import no_texts, with_texts
-from berth_server.api.requests import HypotheticalItem
+from berth_server.api.errors import invalid_field
+from berth_server.api.requests import MAX_CLAIM_TEMPLATES, MAX_VALUES, HypotheticalItem
 from berth_server.rpc.codec import template
 from berth_server.rpc.codec.fields import MAX_NAME, MAX_NAMESPACE
 from berth_server.rpc.codec.template import TEMPLATES, pod_of
@@ -42,8 +42,8 @@ def hypothetical(manifest: Struct, field: str, check: Violations) -> Hypothetica
 
 
 def as_json(manifest: Struct, field: str, check: Violations) -> dict[str, Any]:
-    """Return a manifest of any kind as JSON values, with a name and a namespace."""
-    whole = _members(manifest.fields.items(), field, check)
+    """Return a manifest of any kind as JSON values, with a name and a namespace. Raises if it is too large."""
+    whole = _Converter(field, check).members(manifest, field)
     whole["metadata"] = _metadata(whole.get("metadata"), f"{field}.metadata", check)
     return whole
 
@@ -54,6 +54,10 @@ def as_item(whole: dict[str, Any], field: str, check: Violations) -> Hypothetica
     if kind == RUN:
         return as_object(whole, RUN)
     pod = pod_of(whole, field, check) if kind in TEMPLATES else whole
+    claims = len(template.claim_templates(pod, whole))
+    if claims > MAX_CLAIM_TEMPLATES:
+        problem = f"creates {claims:,} claims for each Pod, and the limit is {MAX_CLAIM_TEMPLATES}"
+        raise invalid_field(f"{field}.spec", f"{problem}: use fewer volumeClaimTemplates and ephemeral volumes")
     item = as_object(template.with_unmade_claims(pod, whole), POD)
     if kind not in ("CronJob", "PodTemplate"):  # the next Job of a CronJob replaces no other
         item = replace(item, source=f"{kind}/{whole['metadata']['name']}")
@@ -63,7 +67,7 @@ def as_item(whole: dict[str, Any], field: str, check: Violations) -> Hypothetica
     def numbered(index: int) -> list[HypotheticalItem]:
         return [as_object(body, body["kind"]) for body in template.numbered(pod, whole, index)]
 
-    return replace(item, numbered=numbered, has_claims=bool(template.claim_templates(pod, whole)))
+    return replace(item, numbered=numbered, has_claims=claims > 0)
 
 
 def as_object(whole: dict[str, Any], kind: str) -> HypotheticalItem:
@@ -101,29 +105,49 @@ def _metadata(metadata: Any, field: str, check: Violations) -> dict[str, Any]:
     return with_texts(metadata)
 
 
-def _members(fields: Iterable[tuple[str, Value]], path: str, check: Violations) -> dict[str, Any]:
-    return {key: _plain(value, _member_path(path, key), check) for key, value in fields}
+class _Converter:
+    """Converts the values of one manifest. Raises PlacementError INVALID_FIELD before it exceeds MAX_VALUES."""
+
+    def __init__(self, field: str, check: Violations) -> None:
+        self._check = check
+        self._values = 0
+        self._longest = 0, field
+        """The length and the path of the longest list or object so far, which is the one to shorten."""
+
+    def members(self, struct: Struct, path: str) -> dict[str, Any]:
+        fields = struct.fields
+        self._count(len(fields), path)
+        return {key: self._plain(fields[key], _member_path(path, key)) for key in fields}
+
+    def _plain(self, value: Value, path: str) -> Any:
+        # The parser's own limit on nesting (100 messages) bounds this recursion.
+        match value.WhichOneof("kind"):
+            case "string_value":
+                return value.string_value
+            case "number_value":
+                return _number(value.number_value, path, self._check)
+            case "bool_value":
+                return value.bool_value
+            case "struct_value":
+                return self.members(value.struct_value, path)
+            case "list_value":
+                elements = value.list_value.values
+                self._count(len(elements), path)
+                return [self._plain(element, f"{path}[{index}]") for index, element in enumerate(elements)]
+            case _:
+                return None
+
+    def _count(self, entries: int, path: str) -> None:
+        self._values += entries
+        self._longest = max(self._longest, (entries, path))
+        if self._values > MAX_VALUES:
+            length, field = self._longest
+            problem = f"has {length:,} entries, and the whole manifest may have at most {MAX_VALUES:,} values"
+            raise invalid_field(field, f"{problem}: leave out what does not affect placement")
 
 
 def _member_path(path: str, key: str) -> str:
     return (f"{path}.{key}" if _PLAIN_KEY.fullmatch(key) else f"{path}[{key}]")[:_MAX_PATH]
-
-
-def _plain(value: Value, path: str, check: Violations) -> Any:
-    # The parser's own limit on nesting (100 messages) bounds this recursion.
-    match value.WhichOneof("kind"):
-        case "string_value":
-            return value.string_value
-        case "number_value":
-            return _number(value.number_value, path, check)
-        case "bool_value":
-            return value.bool_value
-        case "struct_value":
-            return _members(value.struct_value.fields.items(), path, check)
-        case "list_value":
-            return [_plain(element, f"{path}[{index}]", check) for index, element in enumerate(value.list_value.values)]
-        case _:
-            return None
 
 
 def _number(number: float, path: str, check: Violations) -> int | float:

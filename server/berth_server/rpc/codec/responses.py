@@ -72,6 +72,11 @@ _GROUPS: Final[dict[str, dict[str, Source]]] = {
     },
 }
 _ANSWERS: Final[dict[str, dict[str, Source]]] = {
+    "PlanBatchResponse": {"results": _itself},
+    "PlanBatchResult": {
+        "response": lambda result: None if isinstance(result, Failure) else result,
+        "failure": lambda result: result if isinstance(result, Failure) else None,
+    },
     "ExplainResponse": {"verdict": "plan.verdict"},
     "MatrixRow": _within("scored", "candidate", "scores", "total"),
     "PreviewPreemptionResponse": {

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping
 from dataclasses import replace
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -25,6 +26,7 @@ from berth_server.api.simulation import (
     Without,
 )
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.inline_group import checked_tree, inline_group, of_template
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json, as_object
@@ -48,37 +50,27 @@ _ROLLING: Final = {
 """Kind -> the field of its strategy, the other type that it allows, and its default."""
 
 
-def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) -> SimulateRequest:
+async def simulate_question(
+    request: pb.SimulateRequest, pause: ShortSteps, *, deadline: float | None
+) -> SimulateRequest:
     """Decode a Simulate."""
     check = Violations()
-    drains = any(change.HasField("drain") for change in request.changes)
-    for field, least, most in (
-        ("steps", int(not drains), MAX_STEPS),
-        ("changes", 0, MAX_CHANGES),
-        ("objects", 0, MAX_OBJECTS),
-    ):
-        if not least <= (size := len(getattr(request, field))) <= most:
-            check.add(field, f"must have {least} to {most} entries, not {size}")
-    if not 0 <= request.copies <= MAX_PLACED or (request.copies and request.fill_copies):
-        check.add("copies", f"must be 0 to {MAX_PLACED}, and 0 with fill_copies")
-    repeats = request.copies or request.fill_copies or any(step.count or step.fill for step in request.steps)
-    if request.update and (repeats or request.preempt):
-        check.add("update", "cannot be combined with preempt, or with copies of a step or of all steps")
-    check.passed(None)
-    if sum(change.add.count for change in request.changes) > MAX_ADDED:
-        check.add("changes", f"must add at most {MAX_ADDED} candidates")
-    if (
-        len({name for change in request.changes for name in (*change.add.capacity, *change.resize.capacity)})
-        > MAX_RESOURCES
-    ):
-        check.add("changes", f"must name at most {MAX_RESOURCES} resources")
-    steps = [_step(step, f"steps[{index}]", check, updates=request.update) for index, step in enumerate(request.steps)]
-    changes = [_change(change, f"changes[{index}]", check) for index, change in enumerate(request.changes)]
+    _check_counts(request, check)
+    steps = []
+    for index, step in enumerate(request.steps):
+        steps.append(await _step(step, f"steps[{index}]", check, pause, updates=request.update))
+        await pause()
+    changes = []
+    for index, change in enumerate(request.changes):
+        changes.append(_change(change, f"changes[{index}]", check))
+        await pause()
     read = parts.read_options(request.read, deadline, check)
-    wholes = [as_json(given, f"objects[{index}]", check) for index, given in enumerate(request.objects)]
-    objects = [
-        as_object({key: whole[key] for key in whole if key != "status"}, str(whole.get("kind"))) for whole in wholes
-    ]
+    objects = []
+    for index, given in enumerate(request.objects):
+        whole = as_json(given, f"objects[{index}]", check)
+        whole.pop("status", None)
+        objects.append(as_object(whole, str(whole.get("kind"))))
+        await pause()
     valid = [change for change in changes if change is not None]
     return check.passed(
         SimulateRequest(
@@ -95,7 +87,32 @@ def simulate_question(request: pb.SimulateRequest, *, deadline: float | None) ->
     )
 
 
-def _step(step: pb.SimulationStep, field: str, check: Violations, *, updates: bool) -> Step:
+def _check_counts(request: pb.SimulateRequest, check: Violations) -> None:
+    """Raise if a list is too long. No list is read past its limit, because it can have two million entries."""
+    changes = request.changes[:MAX_CHANGES]
+    drains = any(change.HasField("drain") for change in changes)
+    for field, least, most in (
+        ("steps", int(not drains), MAX_STEPS),
+        ("changes", 0, MAX_CHANGES),
+        ("objects", 0, MAX_OBJECTS),
+    ):
+        if not least <= (size := len(getattr(request, field))) <= most:
+            check.add(field, f"must have {least} to {most} entries, not {size}")
+    if not 0 <= request.copies <= MAX_PLACED or (request.copies and request.fill_copies):
+        check.add("copies", f"must be 0 to {MAX_PLACED}, and 0 with fill_copies")
+    repeats_a_step = any(step.count or step.fill for step in request.steps[:MAX_STEPS])
+    if request.update and (request.copies or request.fill_copies or repeats_a_step or request.preempt):
+        check.add("update", "cannot be combined with preempt, or with copies of a step or of all steps")
+    if sum(change.add.count for change in changes) > MAX_ADDED:
+        check.add("changes", f"must add at most {MAX_ADDED} candidates")
+    capacities = [change.add.capacity or change.resize.capacity for change in changes]
+    resources = {name for capacity in capacities for name in islice(capacity, MAX_RESOURCES + 1)}
+    if len(resources) > MAX_RESOURCES:
+        check.add("changes", f"must name at most {MAX_RESOURCES} resources")
+    check.passed(None)
+
+
+async def _step(step: pb.SimulationStep, field: str, check: Violations, pause: ShortSteps, *, updates: bool) -> Step:
     if not 0 <= step.count <= MAX_PLACED or (step.count and step.fill):
         check.add(f"{field}.count", f"must be 0 to {MAX_PLACED}, and 0 with fill")
     which, replicas = step.WhichOneof("what") or "item", None
@@ -104,7 +121,7 @@ def _step(step: pb.SimulationStep, field: str, check: Violations, *, updates: bo
     if which in _GROUPS:
         what = parts.group_ref(_GROUPS[which], getattr(step, which), f"{field}.{which}", check)
     elif which == "inline_group":
-        what = inline_group(step.inline_group, f"{field}.{which}", check)
+        what = await inline_group(step.inline_group, f"{field}.{which}", check, pause)
     elif step.item.HasField("manifest"):
         whole = as_json(step.item.manifest, f"{field}.item.manifest", check)
         what, replicas = _created(whole, f"{field}.item.manifest", check)

@@ -11,10 +11,11 @@ import grpc
 
 from berth.v1 import queue_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import HypotheticalItem
 from berth_server.rpc import errors
 from berth_server.rpc.codec import fields
 from berth_server.rpc.codec.violations import Violations
-from berth_server.rpc.stream.verbs import Verb
+from berth_server.rpc.stream.verbs import PLAN, Verb
 
 MAX_TIMEOUT: Final = 300
 _OUT_OF_TIME: Final = grpc.StatusCode.DEADLINE_EXCEEDED
@@ -50,6 +51,13 @@ class Call:
             self.question = verbs[self.verb].decode(self.message, self.arrived + self.timeout)
         except Exception as error:  # noqa: BLE001 - see fail
             self.fail(error)
+
+    @property
+    def is_read(self) -> bool:
+        """Whether the decoded call waits for the read throttle."""
+        if self.verb == PLAN:
+            return isinstance(self.question.item, HypotheticalItem)
+        return self.verb in ("filter", "score")
 
     def fail(self, error: Exception) -> None:
         """Fail the call. Any error but a PlacementError is a bug, which is logged and hidden from the caller."""

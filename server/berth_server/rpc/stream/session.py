@@ -34,7 +34,6 @@ A message with more calls ends the stream, because one message can hold two mill
 """
 PACE_SHARE: Final = 1 / 3
 """How much of a caller's rate limit a streamed call uses, relative to a unary call. This reflects its lower cost."""
-_READS: Final = frozenset({"filter", "score"})
 
 
 class StreamRules:
@@ -186,7 +185,7 @@ class StreamSession:
             return
         try:
             with self._rules.admission:
-                if call.verb in _READS:
+                if call.is_read:
                     await self._rules.turns.take()
                 call.result = await self._verbs[call.verb].ask(call.question)
         except Exception as error:  # noqa: BLE001 - see Call.fail

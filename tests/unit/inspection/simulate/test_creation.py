@@ -7,6 +7,7 @@ from berth.v1 import simulation_pb2 as pb
 from berth.v1.simulation_pb2 import SimulateResponse
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_question
+from testkit.fakes.clock import no_pause
 from testkit.pods import node_json, pod_json
 from tests.unit.inspection.simulate.test_simulator import stage
 
@@ -33,7 +34,9 @@ async def ask(*manifests, objects=(), cluster=(), **fields):
     request = pb.SimulateRequest(steps=map(whatif.step, manifests), **fields)
     for each in objects:
         request.objects.add().update(each)
-    return encoded(SimulateResponse, await harness.inspector.simulate(simulate_question(request, deadline=None)))
+    return encoded(
+        SimulateResponse, await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))
+    )
 
 
 CASES = {

@@ -17,6 +17,7 @@ from berth_server.objects.steps import STEP_SECONDS
 from berth_server.rpc.codec.simulation import simulate_question
 from berth_server.state.fork import Fork
 from testkit.builders import Json, pod, run
+from testkit.fakes.clock import no_pause
 from testkit.group_objects import composite, member_pod, pod_group, stage
 from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
@@ -154,7 +155,9 @@ async def test_forks_are_few_and_freed_at_once(monkeypatch: pytest.MonkeyPatch) 
 )
 async def test_no_cycle_keeps_a_fork_or_its_copy_alive(request, step, changes, preempt):
     harness = await stage(*CLUSTER)
-    question = simulate_question(pb.SimulateRequest(steps=[step], changes=changes, preempt=preempt), deadline=None)
+    question = await simulate_question(
+        pb.SimulateRequest(steps=[step], changes=changes, preempt=preempt), no_pause(), deadline=None
+    )
     gc.collect()
     gc.disable()
     request.addfinalizer(gc.enable)
@@ -169,7 +172,7 @@ async def test_a_follower_answers_if_any_replica_will_do() -> None:
         await simulate(harness, RUNS)
     assert caught.value.reason is Reason.NOT_LEADER
     request = ParseDict({"read": {"consistency": "CONSISTENCY_ANY"}}, pb.SimulateRequest(steps=[RUNS]))
-    answer = await harness.inspector.simulate(simulate_question(request, deadline=None))
+    answer = await harness.inspector.simulate(await simulate_question(request, no_pause(), deadline=None))
     assert (answer.results[0].placed, answer.snapshot.reservations_included) == (2, False)
 
 

@@ -11,6 +11,7 @@ from berth_server.api.group_results import GroupOutcome, PlanGroupResult
 from berth_server.rpc.codec.decode_groups import plan_group_question
 from berth_server.rpc.codec.responses import encoded
 from testkit.builders import Json
+from testkit.fakes.clock import no_pause
 from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.harness import Harness
 from testkit.invariants import canonical
@@ -27,7 +28,9 @@ async def asked(harness: Harness, *objects: Any) -> PlanGroupResult:
     """Call PlanGroup, and check that the state is unchanged."""
     state = harness.service.state
     before = canonical(state), list(state.groups), state.generation
-    answer = await harness.service.plan_group(plan_group_question(berth.inline_group(*objects), deadline=None))
+    answer = await harness.service.plan_group(
+        await plan_group_question(berth.inline_group(*objects), no_pause(), deadline=None)
+    )
     assert (canonical(state), list(state.groups), state.generation) == before
     return answer
 

@@ -24,6 +24,7 @@ from berth_server.api.requests import (
 from berth_server.api.results import Failure
 from berth_server.objects.candidate import CandidateRef
 from berth_server.rpc.codec import decode, decode_inspection
+from testkit.fakes.clock import no_pause
 
 RUN: Any = {"run": {"name": "train"}}
 RUN_WITH_UID: Any = {"run": {"name": "train", "uid": "u"}}
@@ -163,18 +164,18 @@ def test_decodes_a_bind(what: Any, want: Any) -> None:
     assert decode.bind_question(request, identity="unix", deadline=9.0) == BindRequest(want, "unix/t", "a", 9.0)
 
 
-def test_a_wrong_plan_of_a_batch_fails_in_its_place() -> None:
+async def test_a_wrong_plan_of_a_batch_fails_in_its_place() -> None:
     """An invalid plan becomes a Failure at its index, and the other plans are still decoded."""
     right: Any = {"item": RUN_WITH_UID}
     wrong: Any = {"item": RUN}
     request = pb.PlanBatchRequest(plans=[right, wrong, right])
-    first, second, third = decode.plan_batch(request, identity="unix", deadline=9.0)
+    first, second, third = await decode.plan_batch(request, no_pause(), identity="unix", deadline=9.0)
     assert (
         first == third == PlanRequest(ExistingItem("Run", "default", "train", "u"), "unix", ReadOptions(deadline=9.0))
     )
     assert isinstance(second, Failure)
     assert (second.reason, second.metadata) == (Reason.UID_REQUIRED, {"field": "item.run.uid"})
-    assert decode.plan_batch(pb.PlanBatchRequest(), identity="unix", deadline=None) == []
+    assert await decode.plan_batch(pb.PlanBatchRequest(), no_pause(), identity="unix", deadline=None) == []
 
 
 def test_decodes_lists() -> None:

@@ -14,6 +14,7 @@ from berth.v1.inspection_service_pb2 import (
     ListReservationsResponse,
     ListRunsResponse,
 )
+from berth.v1.placement_service_pb2 import PlanBatchResponse
 from berth_server.api import results
 from berth_server.api.errors import Reason
 from berth_server.api.paging import ListQuery
@@ -207,7 +208,7 @@ async def test_encodes_a_batch() -> None:
             },
         ]
     }
-    assert MessageToDict(encode.plan_batch_response([fine, failure])) == want
+    assert MessageToDict(encoded(PlanBatchResponse, [fine, failure])) == want
 
 
 def test_encodes_the_room_taken() -> None:

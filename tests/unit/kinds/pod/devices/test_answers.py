@@ -21,6 +21,7 @@ from testkit.devices import (
     taint_rule,
     uses,
 )
+from testkit.fakes.clock import no_pause
 from testkit.group_objects import member_pod, pod_group, stage
 from testkit.pods import class_json, node_json, pod_json
 from testkit.replays import check_replay, dump_of
@@ -60,7 +61,9 @@ async def test_each_simulated_copy_gets_devices_of_its_own(pod, changes, want):
 
 
 async def test_a_drained_pod_takes_its_claim_to_another_node():
-    question = simulate_question(pb.SimulateRequest(changes=[whatif.drain(whatif.node("n1"))]), deadline=None)
+    question = await simulate_question(
+        pb.SimulateRequest(changes=[whatif.drain(whatif.node("n1"))]), no_pause(), deadline=None
+    )
     (result,) = encoded(SimulateResponse, await (await stage(*CLUSTER, HELD)).inspector.simulate(question)).evicted
     assert placements(result) == {"n2": 1}
 
