@@ -1,6 +1,6 @@
 """The part of a `Kind` that only simulations and answers about manifests use."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
@@ -8,14 +8,20 @@ from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related, RelatedKey
+from berth_server.state.indexes import Indexes
 from berth_server.state.view import View
 
 
 class KindSimulation(Protocol):
     """How manifests become objects, and how a simulation changes candidates."""
 
-    def admit(self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
-        """Predict what the API server would do with the manifest of an item, a group or a related object."""
+    def admit(
+        self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes
+    ) -> Admitted:
+        """Predict what the API server would do with the manifest of an item, a group or a related object.
+
+        `indexes` are those of `related`. Raises TooCostlyError.
+        """
         return Admitted(manifest)
 
     def pinned(self, manifest: bytes) -> bytes:
@@ -57,8 +63,8 @@ class KindSimulation(Protocol):
 
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
-    ) -> tuple[Candidate, list[Related]]:
-        """Return a newly started copy of the candidate, and copies of its related objects."""
+    ) -> tuple[Candidate, Iterable[Related]]:
+        """Return a newly started copy of the candidate, and copies of its related objects, which may be lazy."""
         ...
 
     def cordoned(self, candidate: Candidate) -> Candidate:

@@ -9,6 +9,10 @@ APPLIED: Final = "applied:"
 """The UID prefix of an object that exists only in a simulation."""
 
 
+class TooCostlyError(Exception):
+    """The admission of one manifest would block the event loop. The message has the cause and the fix."""
+
+
 class MissingObject(str):  # noqa: SLOT000 -- a subclass of str cannot have slots that hold values
     """The text of a caveat that is about an object which Berth did not find, with the kind of that object."""
 

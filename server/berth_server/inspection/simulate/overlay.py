@@ -55,7 +55,7 @@ def _admitted(reader: Reader, what: HypotheticalItem, field: str) -> Iterator[tu
     for kind, role in reader.kinds.followers(what.kind) if what.kind in reader.kinds.followed else ():
         if role is not Role.RELATED:
             continue
-        admitted = kind.simulation.admit(what.kind, what.manifest, reader.state.related)
+        admitted = reader.admit(kind, what, field)
         resource = reader.decode(HypotheticalItem(what.kind, admitted.manifest), field)
         namespace = what.namespace if reader.kinds.followed[what.kind].api.namespaced else ""
         uid = f"{APPLIED}{what.kind}/{namespace}/{resource.metadata.name}"

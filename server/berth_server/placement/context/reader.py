@@ -25,6 +25,7 @@ from berth_server.framework.engine import Engine, Engines, routed
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
+from berth_server.objects.admission import Admitted, TooCostlyError
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.item import Item
@@ -147,7 +148,7 @@ class Reader:
         """
         self.decode(ref, field)  # admission relies on the shape that decoding checks
         kind = self.kinds[ref.kind]
-        admitted = kind.simulation.admit(ref.kind, ref.manifest, self.state.related).with_parts(ref.created)
+        admitted = self.admit(kind, ref, field).with_parts(ref.created)
         if self.manifest_caveats:
             admitted = replace(admitted, caveats=(*admitted.caveats, *self.manifest_caveats))
         item = self.translate(replace(ref, manifest=admitted.manifest), field)
@@ -165,6 +166,13 @@ class Reader:
             admitted = replace(admitted, refusal="", charges=())  # it was admitted, and its quotas count it already
         # The manifest's resourceVersion did not come from this view, so ignore it.
         return self.amend(replace(item, version=0, admitted=admitted), field)
+
+    def admit(self, kind: Kind, ref: HypotheticalItem, field: str) -> Admitted:
+        """Predict the admission of a manifest, as far as it concerns `kind`. Raises PlacementError INVALID_FIELD."""
+        try:
+            return kind.simulation.admit(ref.kind, ref.manifest, self.state.related, self.state.indexes)
+        except TooCostlyError as error:
+            raise invalid_field(field, str(error)) from None
 
     def translate(self, ref: HypotheticalItem, field: str) -> Item:
         """Build the item of a manifest as it is, without admission. Raises PlacementError INVALID_FIELD."""

@@ -134,7 +134,7 @@ def _group(reader: Reader, given: InlineObject) -> tuple[Group, list[Admitted]]:
     reader.decode(given.what, given.field)  # admission relies on the shape that decoding checks
     manifest, admissions = given.what.manifest, []
     for item_kind in reader.kinds:
-        admissions.append(item_kind.simulation.admit(kind, manifest, reader.state.related))
+        admissions.append(reader.admit(item_kind, replace(given.what, manifest=manifest), given.field))
         manifest = admissions[-1].manifest
     resource = reader.decode(replace(given.what, manifest=manifest), given.field)
     assert isinstance(resource, GroupResource)

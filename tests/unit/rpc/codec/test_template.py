@@ -11,6 +11,7 @@ from google.protobuf.struct_pb2 import Struct
 from berth_server.kinds.pod.simulation.admission.chain import admit
 from berth_server.rpc.codec.manifest import hypothetical
 from berth_server.rpc.codec.violations import Violations
+from berth_server.state.indexes import Indexes
 from testkit.soaks.fuzz import MANIFESTS, VALUES
 
 Json = dict[str, Any]
@@ -63,7 +64,7 @@ def test_requests_come_from_limits() -> None:
     """Missing requests default to the limits, as in the API server. Explicit requests are kept."""
     resources = {"limits": {"cpu": "2", "memory": "1Gi"}, "requests": {"cpu": "1"}}
     found = read({"kind": "Pod", "spec": {"containers": [{"name": "main", "resources": resources}]}})
-    found = msgspec.json.decode(admit(msgspec.json.encode(found), {}).manifest)
+    found = msgspec.json.decode(admit(msgspec.json.encode(found), {}, Indexes({})).manifest)
     assert found["spec"]["containers"][0]["resources"]["requests"] == {"cpu": "1", "memory": "1Gi"}
 
 

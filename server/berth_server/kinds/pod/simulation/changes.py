@@ -1,7 +1,8 @@
 """The Nodes and related objects that a simulation adds or changes. Pure."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from itertools import chain
 from math import ceil
 from typing import Final
 
@@ -36,6 +37,7 @@ from berth_server.objects.faults import Faults
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
+from berth_server.state.indexes import Indexes
 from berth_server.state.view import View
 
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -49,10 +51,14 @@ class PodSimulation(KindSimulation):
     """Pods as the API server would create them, and Nodes as a node group would add them."""
 
     @override
-    def admit(self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+    def admit(
+        self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes
+    ) -> Admitted:
         if resource in (POD_GROUP, COMPOSITE_POD_GROUP):
-            return admit_group(manifest, related)
-        return admit(manifest, related) if resource == POD else admit_related(resource, manifest, related)
+            return admit_group(manifest, related, indexes)
+        if resource == POD:
+            return admit(manifest, related, indexes)
+        return admit_related(resource, manifest, related, indexes)
 
     @override
     def pinned(self, manifest: bytes) -> bytes:
@@ -124,7 +130,7 @@ class PodSimulation(KindSimulation):
     @override
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
-    ) -> tuple[Candidate, list[Related]]:
+    ) -> tuple[Candidate, Iterable[Related]]:
         """It copies the labels, features, devices, volume limits, storage capacity and lasting taints."""
         taints = tuple(taint for taint in facts_of(candidate).taints if taint.role in LASTING)
         facts = NodeFacts(taints, features=facts_of(candidate).features)
@@ -136,11 +142,11 @@ class PodSimulation(KindSimulation):
         }
         new = replace(candidate, name=name, node=name, labels=labels | dict.fromkeys(own, name), status=facts)
         limits = related.get((POD, CSI_NODE, "", candidate.name))
-        copies = [
-            *replica_slices(candidate.name, name, related.values()),
-            *replica_reports(own, name, related.values()),
-        ]
-        return new, copies if limits is None else [*copies, replace(limits, name=name)]
+        return new, chain(
+            replica_slices(candidate.name, name, related.values()),
+            replica_reports(own, name, related.values()),
+            () if limits is None else [replace(limits, name=name)],
+        )
 
     @override
     def cordoned(self, candidate: Candidate) -> Candidate:

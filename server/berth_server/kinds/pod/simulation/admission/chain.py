@@ -1,6 +1,7 @@
 """Runs the API server's defaults and admission plugins on the manifest of a Pod, in the API server's order."""
 
 from collections.abc import Iterator, Mapping
+from typing import Final
 
 import msgspec
 
@@ -15,19 +16,24 @@ from berth_server.kinds.pod.simulation.admission.policies import (
     ResourceQuota,
     RuntimeClass,
 )
-from berth_server.kinds.pod.simulation.admission.values import at, entries, fill, parsed
-from berth_server.objects.admission import Admitted, MissingObject
+from berth_server.kinds.pod.simulation.admission.values import at, containers, entries, fill, parsed
+from berth_server.objects.admission import Admitted, MissingObject, TooCostlyError
 from berth_server.objects.priority_classes import SYSTEM_CLASSES, PriorityClasses
 from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
+from berth_server.state.indexes import Indexes
+
+MAX_COMPARED_BYTES: Final = 256 * 2**10
+"""The limit on the size of a namespace's LimitRanges and quotas, times the containers and claims of one manifest."""
 
 
-def admit(manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+def admit(manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes) -> Admitted:
     """Predict what the API server would do with the manifest of a Pod."""
     pod = msgspec.json.decode(manifest)
     if not isinstance(pod.get("spec"), dict):
         return Admitted(manifest)
-    chain = _Chain(pod["spec"], related)
+    chain = _Chain(pod["spec"], related, indexes)
     spec, namespace = pod["spec"], at(pod, "metadata").get("namespace", "")
+    _check_cost(spec, namespace, indexes)
     ranges = chain.policies(LimitRange, namespace)
     defaults.default_containers(spec)
     limits.apply_defaults(spec, ranges)
@@ -44,42 +50,58 @@ def admit(manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
     return admitted.with_parts(chain.claims(namespace))
 
 
-def admit_group(manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+def admit_group(manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes) -> Admitted:
     """Give a PodGroup or CompositePodGroup the priority of its PriorityClass."""
     group = msgspec.json.decode(manifest)
     if not isinstance(group.get("spec"), dict):
         return Admitted(manifest)
-    resolved = dict(group["spec"])
-    chain = _Chain(resolved, related)
+    resolved, namespace = dict(group["spec"]), at(group, "metadata").get("namespace", "")
+    _check_cost(resolved, namespace, indexes)
+    chain = _Chain(resolved, related, indexes)
     chain.set_priority()
     if resolved.get("preemptionPolicy") != "Never":
         # The cluster may not store the default policy on groups, and all groups of a tree must agree.
         resolved["preemptionPolicy"] = group["spec"].get("preemptionPolicy")
     data = msgspec.json.encode(group | {"spec": resolved})
     admitted = Admitted(data, next(iter(chain.refusals), ""), tuple(chain.caveats))
-    return admitted.with_parts(chain.claims(at(group, "metadata").get("namespace", "")))
+    return admitted.with_parts(chain.claims(namespace))
 
 
-def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, Related]) -> Admitted:
+def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes) -> Admitted:
     """Admit a claim, or give a Namespace the label with its name."""
     content = msgspec.json.decode(manifest)
     if resource in claims.KINDS:
-        admission = claims.ClaimAdmission(related, Policies(related.values()), content["metadata"]["namespace"])
-        return admission.admit(resource, content)
+        namespace = content["metadata"]["namespace"]
+        _check_cost({}, namespace, indexes)
+        return claims.ClaimAdmission(related, indexes, namespace).admit(resource, content)
     if resource == Namespace.kind:
         fill(content, ("metadata", "labels"), {"kubernetes.io/metadata.name": content["metadata"]["name"]})
     return Admitted(msgspec.json.encode(content))
 
 
+def _check_cost(spec: JSON, namespace: str, indexes: Indexes) -> None:
+    """Raise TooCostlyError before every rule is applied to every container and claim. A caller can supply both."""
+    templates = [volume for volume in entries(spec.get("volumes")) if at(volume, "persistentVolumeClaim", "template")]
+    parts = len([*containers(spec), *templates, *entries(spec.get("resourceClaims"))]) or 1
+    policies = indexes.get(Policies)
+    size = policies.size(LimitRange, namespace) + policies.size(ResourceQuota, namespace)
+    if parts * size > MAX_COMPARED_BYTES:
+        raise TooCostlyError(
+            f"its containers and claims ({parts:,}) times the bytes of the LimitRanges and ResourceQuotas of its"
+            f" namespace ({size:,}) exceed the limit of {MAX_COMPARED_BYTES:,}: use fewer of either"
+        )
+
+
 class _Chain:
     """The plugins that look up a class by name, and the refusals and caveats that they find."""
 
-    def __init__(self, spec: JSON, related: Mapping[RelatedKey, Related]) -> None:
+    def __init__(self, spec: JSON, related: Mapping[RelatedKey, Related], indexes: Indexes) -> None:
         self.refusals: list[str] = []
         self.caveats: list[str] = []
         self._spec = spec
         self._related = related
-        self._policies = Policies(related.values())
+        self._indexes = indexes
+        self._policies = indexes.get(Policies)
 
     def policies(self, struct: type[PolicyResource], namespace: str) -> Mapping[str, JSON]:
         if (POD, FORBIDDEN, "", struct.kind) in self._related:
@@ -87,7 +109,7 @@ class _Chain:
         return self._policies.of(struct, namespace)
 
     def claims(self, namespace: str) -> Iterator[Admitted]:
-        return claims.ClaimAdmission(self._related, self._policies, namespace).of_templates(self._spec)
+        return claims.ClaimAdmission(self._related, self._indexes, namespace).of_templates(self._spec)
 
     def check_priority(self) -> None:
         """A Pod may state its priority and its policy only if they are those of its class."""

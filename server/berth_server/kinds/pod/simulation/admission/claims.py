@@ -3,7 +3,8 @@
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from typing import Any, Final
+from operator import iadd, isub
+from typing import Any, ClassVar, Final
 
 import msgspec
 
@@ -13,10 +14,11 @@ from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
 from berth_server.kinds.pod.simulation.admission import limits, quotas
 from berth_server.kinds.pod.simulation.admission.policies import JSON, LimitRange, Policies, ResourceQuota
 from berth_server.kinds.pod.simulation.admission.values import at, entries, fill, parsed
-from berth_server.kinds.pod.volumes.facts import CLAIM, UNSUBMITTED, ClaimFacts, claim_facts, default_class
+from berth_server.kinds.pod.volumes.facts import CLAIM, UNSUBMITTED, ClaimFacts, ClassFacts, claim_facts, default_class
 from berth_server.kinds.pod.volumes.objects import StorageClass
 from berth_server.objects.admission import APPLIED, Admitted, Charge
 from berth_server.objects.related import Related, RelatedKey
+from berth_server.state.indexes import Indexes
 
 KINDS: Final = (CLAIM, ResourceClaim.kind)
 _STORAGE: Final = "requests.storage"
@@ -24,12 +26,50 @@ _ALL_DEVICES: Final = 32
 """What a quota counts for the allocation mode All: the most devices that a claim can get."""
 
 
+class _DefaultClasses:
+    """The StorageClasses that are marked as the default. A `RelatedIndex`."""
+
+    KINDS: ClassVar[frozenset[str]] = frozenset({StorageClass.kind})
+
+    def __init__(self) -> None:
+        self._marked: dict[str, ClassFacts] = {}
+        self.name = ""
+        """The class that a claim without one gets."""
+
+    def apply(self, before: Related | None, after: Related | None) -> None:
+        if before is not None and self._marked.pop(before.name, None) is not None:
+            self.name = default_class(self._marked)
+        if after is not None and after.value.is_default:
+            self._marked[after.name] = after.value
+            self.name = default_class({name: self._marked[name] for name in (self.name, after.name) if name})
+
+
+class _ClaimUsage:
+    """What the claims of the cluster count against quotas. A `RelatedIndex`."""
+
+    KINDS: ClassVar[frozenset[str]] = frozenset(KINDS)
+
+    def __init__(self) -> None:
+        self.totals: dict[str, dict[str, Counter[str]]] = {}
+        """By namespace, VolumeAttributesClass, and key of a quota's `spec.hard`."""
+
+    def apply(self, before: Related | None, after: Related | None) -> None:
+        for claim, change in ((before, isub), (after, iadd)):
+            if claim is None or claim.uid.startswith(APPLIED):
+                continue
+            by_class = self.totals.setdefault(claim.namespace, {})
+            change(by_class.setdefault(_attributes_class(claim), Counter()), _usage(claim))
+            if not any(by_class.values()):
+                del self.totals[claim.namespace]
+
+
 class ClaimAdmission:
     """Admits the claims of one namespace. It needs no shape of a manifest: decoding reports a wrong one."""
 
-    def __init__(self, related: Mapping[RelatedKey, Related], policies: Policies, namespace: str) -> None:
+    def __init__(self, related: Mapping[RelatedKey, Related], indexes: Indexes, namespace: str) -> None:
         self._related = related
-        self._policies = policies
+        self._indexes = indexes
+        self._policies = indexes.get(Policies)
         self._namespace = namespace
 
     def admit(self, kind: str, claim: JSON) -> Admitted:
@@ -77,8 +117,7 @@ class ClaimAdmission:
     def _set_defaults(self, claim: JSON) -> None:
         """Also mark the claim, because no controller has seen it."""
         claim["metadata"]["annotations"] = at(claim, "metadata", "annotations") | {UNSUBMITTED: ""}
-        classes = {thing.name: thing.value for thing in self._related.values() if thing.kind == StorageClass.kind}
-        if default := default_class(classes):
+        if default := self._indexes.get(_DefaultClasses).name:
             fill(claim, ("spec",), {"storageClassName": default})
 
     def _violations(self, spec: JSON) -> Iterator[str]:
@@ -107,14 +146,8 @@ class ClaimAdmission:
 
     def _used(self, limit: str, quota: JSON) -> int:
         """Sum the claims of the cluster, for a quota that has no status yet."""
-        claims = (
-            thing for thing in self._related.values() if thing.kind in KINDS and thing.namespace == self._namespace
-        )
-        return sum(
-            _usage(claim)[limit]
-            for claim in claims
-            if not claim.uid.startswith(APPLIED) and quotas.covers_claim(quota, _attributes_class(claim))
-        )
+        by_class = self._indexes.get(_ClaimUsage).totals.get(self._namespace, {})
+        return sum(usage[limit] for name, usage in by_class.items() if quotas.covers_claim(quota, name))
 
 
 def _attributes_class(claim: Related) -> str:

@@ -109,13 +109,29 @@ def _policy(content: JSON) -> Policy:
 
 
 class Policies:
-    """The policies of a cluster, by kind and namespace."""
+    """The policies of a cluster, by kind and namespace. A `RelatedIndex`."""
 
-    def __init__(self, every: Iterable[Related]) -> None:
+    KINDS: ClassVar[frozenset[str]] = KINDS
+
+    def __init__(self, every: Iterable[Related] = ()) -> None:
         self._found: dict[tuple[str, str], dict[str, Policy]] = {}
         for thing in every:
             if thing.kind in KINDS:
-                self._found.setdefault((thing.kind, thing.namespace), {})[thing.name] = thing.value
+                self.apply(None, thing)
+
+    def apply(self, before: Related | None, after: Related | None) -> None:
+        """Apply the addition, update or removal of one policy."""
+        if after is not None:
+            self._found.setdefault((after.kind, after.namespace), {})[after.name] = after.value
+        elif before is not None:
+            key = before.kind, before.namespace
+            del self._found[key][before.name]
+            if not self._found[key]:
+                del self._found[key]
+
+    def size(self, struct: type[PolicyResource], namespace: str = "") -> int:
+        """Return the length of the JSON that `of` would decode."""
+        return sum(len(policy.content) for policy in self._found.get((struct.kind, namespace), {}).values())
 
     def of(self, struct: type[PolicyResource], namespace: str = "") -> Mapping[str, JSON]:
         """Return the content of the objects of one kind, in name order."""
