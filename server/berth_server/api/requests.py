@@ -3,14 +3,14 @@
 An inline group is given as manifests, and need not exist in the cluster.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Sized
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
 from msgspec import Struct
 
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import PlacementError, Reason, invalid_field
 from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import CandidateRef
 
@@ -21,6 +21,9 @@ A manifest is decoded, admitted and evaluated without a pause, so this bounds a 
 """
 MAX_CLAIM_TEMPLATES: Final = 64
 """The most volume claims that are created for one Pod. Each is a whole object, although its template may be tiny."""
+MAX_CREATED_BYTES: Final = 64 * 2**20
+"""The limit on the objects that one request creates from its templates, by `size_of`. Equal copies are one object."""
+_SMALLEST_OBJECT: Final = 1024
 
 
 class Consistency(Enum):
@@ -221,6 +224,18 @@ class BindRequest:
     owner: str
     attempt_id: str = ""
     deadline: float | None = None
+
+
+def size_of(content: Sized) -> int:
+    """Return the bytes that an object counts toward MAX_CREATED_BYTES. Even an empty one takes memory."""
+    return max(len(content), _SMALLEST_OBJECT)
+
+
+def check_created(size: int, field: str) -> None:
+    """Raise PlacementError INVALID_FIELD if the copies that `field` asks for take more than MAX_CREATED_BYTES."""
+    if size > MAX_CREATED_BYTES:
+        problem = f"its copies, with their claims and devices, exceed the limit of {MAX_CREATED_BYTES >> 20} MiB"
+        raise invalid_field(field, f"{problem}: ask for fewer or smaller ones")
 
 
 def existing(item: ItemRef) -> ExistingItem:

@@ -1,8 +1,9 @@
-"""The limits of one simulation: how many items it places, and how long it runs."""
+"""The limits of one simulation: how many items it places, how much it creates, and how long it runs."""
 
 from dataclasses import dataclass
 from typing import Final
 
+from berth_server.api.requests import MAX_CREATED_BYTES
 from berth_server.api.simulation import MAX_PLACED
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.objects.clock import Clock
@@ -23,11 +24,15 @@ class SimulationLimits:
     pause: ShortSteps
     until: float
     placed: int = 0
+    created: int = 0
+    """The bytes of the items and claims that were created from templates."""
 
     def limit(self) -> str:
         """Return a message if the simulation has reached a limit, otherwise ""."""
         if self.placed >= MAX_PLACED:
             return f"a simulation places at most {MAX_PLACED} items"
+        if self.created > MAX_CREATED_BYTES:
+            return f"a simulation creates at most {MAX_CREATED_BYTES >> 20} MiB of Pods and claims"
         return "the simulation ran out of time" if self.clock.monotonic() >= self.until else ""
 
     async def check(self) -> bool:

@@ -4,12 +4,13 @@ Each `Kind` (the adapter for Pods or Runs) defines how to copy, cordon and resiz
 """
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from itertools import count, islice
 
 from berth_server.api.errors import PlacementError, Reason, invalid_field
+from berth_server.api.requests import check_created, size_of
 from berth_server.api.simulation import Add, Added, CandidateKey, Change, Cordon, Drain, Resize, Without
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.candidate import Candidate, PoolKey
@@ -17,6 +18,7 @@ from berth_server.objects.faults import shown
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.related import Related
 from berth_server.objects.steps import ShortSteps
 from berth_server.state.fork import Fork
 
@@ -38,6 +40,8 @@ class Editor:
         self._fork = fork
         self._pause = pause
         self._pools = pools
+        self._created = 0
+        """The bytes of the related objects of all added candidates."""
 
     async def apply(self, change: Change, target: CandidateKey | Item | Group) -> None:
         """Apply one change; `target` is the object that it names."""
@@ -69,13 +73,25 @@ class Editor:
         unused = (name for name in names if fork.candidate_named(like.pool, name) is None)
         uids: list[str] = []
         self.daemons += [(daemon, uids) for daemon in daemons]
+        model, related = like, dict(fork.related)
         async for name in self._pause.each(islice(unused, change.count)):
-            new, related = self._kinds[key.kind].simulation.replica(like, name, fork.related)
+            new, made = self._kinds[key.kind].simulation.replica(model, name, related)
+            copies = {thing.key: thing async for thing in self._pause.each(made)}
+            if not uids:
+                await self._count_related(copies.values(), change)
+                # The others are copies of the first, so that the cluster's related objects are searched only once.
+                model, related = new, copies
             uid = f"added:{key.namespace}/{name}"
             fork.set_candidate(replace(new, uid=uid, unavailable=0))
-            for thing in related:
+            async for thing in self._pause.each(copies.values()):
                 fork.put_related(thing)
             uids.append(uid)
+
+    async def _count_related(self, of_one_copy: Iterable[Related], change: Add) -> None:
+        """A request can give a Node thousands of ResourceSlices, and then copy the Node thousands of times."""
+        async for thing in self._pause.each(of_one_copy):
+            self._created += change.count * size_of(repr(thing.value))
+        check_created(self._created, f"{change.field}.count")
 
     def _drain(self, candidate: Candidate) -> None:
         self._fork.set_candidate(self._kinds[candidate.pool.kind].simulation.cordoned(candidate))

@@ -4,7 +4,8 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 
-from berth_server.api.requests import HypotheticalItem, InlineGroup, InlineObject
+from berth_server.api.requests import HypotheticalItem, InlineGroup, InlineObject, check_created, size_of
+from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.overlay import create_missing
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -14,43 +15,68 @@ from berth_server.placement.cycle.admission import Admission
 class Creator:
     """Creates items on a fork, with their claims. Its methods raise PlacementError INVALID_FIELD."""
 
-    def __init__(self, reader: Reader, is_running: Callable[[Item], bool] = lambda _: False) -> None:
+    def __init__(self, reader: Reader, budget: SimulationLimits, is_running: Callable[[Item], bool]) -> None:
         """`is_running` tells whether the name of an item is taken."""
         self._is_running = is_running
         self.admission = Admission(reader)
         self._reader = reader
+        self._budget = budget
         self._ordinals = Counter[str]()
 
-    def item(self, what: HypotheticalItem, field: str, *, is_copy: bool = False) -> Item:
+    async def item(self, what: HypotheticalItem, field: str, *, is_copy: bool = False) -> Item:
         """Create the next copy of a manifest. Copies differ only if `what.numbered` is set."""
         if what.numbered is None:
             return replace(self._reader.hypothetical(what, field, is_copy=is_copy), uid="")
-        return self._reader.hypothetical(self._next_replica(what, field), field, is_copy=True)
+        return self.copy(await self._next_replica(what, field), field)
 
-    def replica(self, what: HypotheticalItem, field: str, index: int) -> Item:
+    async def replica(self, what: HypotheticalItem, field: str, index: int) -> Item:
         """Create one particular copy, also if an item of that name runs."""
-        assert what.numbered is not None
-        manifest, *claims = what.numbered(index)
-        created = create_missing(self._reader, claims, field)
-        return self._reader.hypothetical(replace(manifest, created=created), field, is_copy=True)
+        return self.copy(await self._with_claims(what, field, index), field)
 
-    def tree(self, inline: InlineGroup) -> InlineGroup:
-        """Create the claims for the next copy of a tree. Return the tree with a manifest for each Pod that has some."""
+    def copy(self, what: HypotheticalItem, field: str) -> Item:
+        """Create an item without its claims. It counts with what admission has added to it."""
+        item = self._reader.hypothetical(what, field, is_copy=True)
+        self._budget.created += size_of((item.admitted or what).manifest)
+        return item
+
+    async def tree(self, inline: InlineGroup) -> InlineGroup:
+        """Create the claims for the next copy of a tree. Return the tree with a manifest for each Pod that has some.
+
+        Raises LimitReachedError.
+        """
         objects: list[InlineObject] = []
         for given in inline.objects:
-            if given.what.numbered is not None and given.what.has_claims:
-                copies = range(1 if given.copies is None else given.copies)
-                objects += [InlineObject(given.field, self._next_replica(given.what, given.field)) for _ in copies]
-            else:
+            if not given.what.has_claims:
                 objects.append(given)
+                continue
+            copies = 1 if given.copies is None else given.copies
+            check_replicas(given.what, copies, given.field)
+            for _ in range(copies):
+                await self._budget.check()
+                replica = await self._next_replica(given.what, given.field)
+                self._budget.created += size_of(replica.manifest)
+                objects.append(InlineObject(given.field, replica))
         return replace(inline, objects=tuple(objects))
 
-    def _next_replica(self, what: HypotheticalItem, field: str) -> HypotheticalItem:
+    async def _next_replica(self, what: HypotheticalItem, field: str) -> HypotheticalItem:
         """Create the claims of the next ordinal, and return its Pod. Skip running Pods, whose claims are taken."""
-        assert what.numbered is not None
         while True:
-            manifest, *claims = what.numbered(self._ordinals[field])
+            manifest = await self._with_claims(what, field, self._ordinals[field])
             self._ordinals[field] += 1
-            created = create_missing(self._reader, claims, field)
-            if not self._is_running(self._reader.translate(manifest, field)):
-                return replace(manifest, created=created)
+            # Past a limit nothing is placed any more, so any ordinal will do.
+            if self._budget.limit() or not self._is_running(self._reader.translate(manifest, field)):
+                return manifest
+
+    async def _with_claims(self, what: HypotheticalItem, field: str, index: int) -> HypotheticalItem:
+        assert what.numbered is not None
+        await self._budget.pause()
+        manifest, *claims = what.numbered(index)
+        created = await create_missing(self._reader, claims, field, self._budget.pause)
+        self._budget.created += sum(size_of(claim.manifest) for claim in created)
+        return replace(manifest, created=created)
+
+
+def check_replicas(what: HypotheticalItem, count: int, field: str) -> None:
+    """Refuse too many replicas, for a caller that creates all of them before it places the first."""
+    if what.numbered is not None:
+        check_created(count * sum(size_of(part.manifest) for part in what.numbered(0)), field)

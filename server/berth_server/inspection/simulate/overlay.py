@@ -38,10 +38,12 @@ async def apply_objects(
     return refused
 
 
-def create_missing(reader: Reader, objects: Sequence[HypotheticalItem], field: str) -> tuple[Admitted, ...]:
+async def create_missing(
+    reader: Reader, objects: Sequence[HypotheticalItem], field: str, pause: ShortSteps
+) -> tuple[Admitted, ...]:
     """Create the objects that do not exist, as a controller would. Return their admission."""
     state, created = reader.state, []
-    for what in objects:
+    async for what in pause.each(objects):
         for _, admitted, new in _admitted(reader, what, field):
             if new.key not in state.related:
                 state.put_related(new)

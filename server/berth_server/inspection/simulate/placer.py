@@ -56,7 +56,7 @@ class Placer:
         """Place what the step asks for, up to the first copy that does not fit. `name` replaces the subject's."""
         fork, kind = self._fork, self._reader.kind(subject)
         if isinstance(step.what, HypotheticalItem):
-            item = self._creator.item(step.what, step.manifest_field, is_copy=step.copies)
+            item = await self._creator.item(step.what, step.manifest_field, is_copy=step.copies)
         else:
             item = (None if step.copies else fork.items.get(subject.uid)) or kind.simulation.recreated(subject)
         of_admission = () if item.admitted is None else item.admitted.caveats
@@ -71,6 +71,7 @@ class Placer:
 
     async def begun(self, result: StepResult, item: Item) -> StepResult:
         """Prepare for placing copies of an item, and add its caveats to the result."""
+        await self._budget.pause()
         await self._reader.warm_up(item)
         caveats = self._evaluation(item).caveats()
         of_admission = () if item.admitted is None else item.admitted.caveats
@@ -113,6 +114,7 @@ class Placer:
             self._engines[daemon.kind],
             self._reader.kind(daemon).simulation.recreated(daemon),
         )
+        await self._budget.pause()
         await self._reader.warm_up(item)
         presence, reserves = presence_of(item), bool(engine.cycle(item, fork.view(item)).reservers())
         async for uid in self._budget.pause.each(candidate for candidate in candidates if candidate in fork.candidates):
@@ -155,7 +157,7 @@ class Placer:
         step, verdict = result.step, FITS
         for number in count() if step.fill else range(step.requested):
             if number:
-                item = self.next_copy(step, item)
+                item = await self.next_copy(step, item)
             await self._budget.check()
             evaluation = self._evaluation(item)
             if obstacle := evaluation.obstacle():
@@ -163,6 +165,7 @@ class Placer:
             # A drained member is placed by itself, so its group is not asked.
             verdict = evaluation.by_filters()
             if verdict.is_negative:
+                await self._budget.pause()
                 placed = None if self._preemptor is None else await self._preemptor.for_item(result, item)
                 if placed is None:
                     return self._rejected(result, item)
@@ -205,7 +208,7 @@ class Placer:
                 continue
             placements[evaluation.cycle.view.columns.names[row]] = 1
             self._place(_on(evaluation.cycle, row))
-            item = self.next_copy(result.step, item)
+            item = await self.next_copy(result.step, item)
         if not failed:
             return replace(result, last=self.certainty(item))
         return self._rejected_on(result, self._evaluation(item), failed)
@@ -214,10 +217,10 @@ class Placer:
         diagnosis = replace(_diagnose_rows(evaluation, rows), caveats=evaluation.caveats())
         return replace(result, last=unschedulable(evaluation.kind, diagnosis), diagnosis=diagnosis)
 
-    def next_copy(self, step: Step, item: Item) -> Item:
+    async def next_copy(self, step: Step, item: Item) -> Item:
         """Return the copy that follows `item`."""
         if isinstance(step.what, HypotheticalItem) and step.what.numbered is not None:
-            return self._creator.item(step.what, step.manifest_field)
+            return await self._creator.item(step.what, step.manifest_field)
         return item
 
     def _place(self, placed: Placed, removed: Item | None = None) -> None:

@@ -5,7 +5,7 @@ A Pod counts as available once it is placed. A rollout that cannot go on may be 
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 
 from typing_extensions import override
@@ -22,7 +22,7 @@ class Rollout(ABC):
     max_surge = 0
     max_unavailable = 0
 
-    def __init__(self, step: Step, wanted: int, placer: Placer, remove: Callable[[Item], None]) -> None:
+    def __init__(self, step: Step, wanted: int, placer: Placer, remove: Callable[[Item], Awaitable[None]]) -> None:
         self.step = step
         self.wanted = wanted
         self.kept = 0
@@ -50,7 +50,7 @@ class Rollout(ABC):
         """Go as far as the limits allow. Return whether anything has changed. Raises what `Placer.try_one` does."""
 
     @abstractmethod
-    def remove_old(self) -> None:
+    async def remove_old(self) -> None:
         """Remove the remaining old Pods and lift the limits, to find out whether the result would fit."""
 
     @abstractmethod
@@ -87,19 +87,21 @@ class Rollout(ABC):
 class AnyOrder(Rollout):
     """Pods that are interchangeable, as those of a Deployment."""
 
-    def __init__(self, step: Step, wanted: int, placer: Placer, remove: Callable[[Item], None], first: Item) -> None:
+    def __init__(
+        self, step: Step, wanted: int, placer: Placer, remove: Callable[[Item], Awaitable[None]], first: Item
+    ) -> None:
         super().__init__(step, wanted, placer, remove)
         self._next = first
         self._old: list[Item] = []
 
-    def start(self, update: UpdatePolicy, current: Sequence[Item], old: Sequence[Item]) -> None:
+    async def start(self, update: UpdatePolicy, current: Sequence[Item], old: Sequence[Item]) -> None:
         """`current` are running Pods that need no replacement."""
         self.max_surge = update.max_surge.of(self.wanted, round_up=True)
         # If both limits are rounded to 0, the controller allows one unavailable Pod.
         self.max_unavailable = update.max_unavailable.of(self.wanted, round_up=False) or int(not self.max_surge)
         self.replaces = bool(old)
         self._old = list(current)
-        self._scale_down(self.wanted)
+        await self._scale_down(self.wanted)
         for item in self._old:
             self._keep(item)
         self._old = list(old)
@@ -108,26 +110,26 @@ class AnyOrder(Rollout):
     async def advance(self) -> bool:
         at_start = self.updated, len(self._old)
         while True:
-            self._scale_down(max(self.wanted - self.max_unavailable - self.updated, 0))
+            await self._scale_down(max(self.wanted - self.max_unavailable - self.updated, 0))
             before, allowed = self.updated, min(self.wanted, self.wanted + self.max_surge - len(self._old))
             while self.updated < allowed and await self._place(self._next):
                 if not self.is_complete:
-                    self._next = self._placer.next_copy(self.step, self._next)
+                    self._next = await self._placer.next_copy(self.step, self._next)
             if self.updated == before:
                 return at_start != (self.updated, len(self._old))
 
-    def _scale_down(self, count: int) -> None:
+    async def _scale_down(self, count: int) -> None:
         """A ReplicaSet first deletes Pods that share a Node with others of the Deployment, and then the newest."""
         if len(self._old) <= count:
             return
         on_node = self._placements + Counter(item.assigned_name for item in self._old)
         self._old.sort(key=lambda item: (on_node[item.assigned_name], item.arrival, item.name))
         while len(self._old) > count:
-            self._remove(self._old.pop())
+            await self._remove(self._old.pop())
 
     @override
-    def remove_old(self) -> None:
-        self._scale_down(0)
+    async def remove_old(self) -> None:
+        await self._scale_down(0)
 
     @override
     def explained(self, result: StepResult) -> StepResult:
@@ -174,9 +176,9 @@ class BySlot(Rollout):
             if not slot.is_begun and blocked < (self.max_surge or self.max_unavailable):
                 slot.is_begun = has_changed = True
                 if not self.max_surge:
-                    self._vacate(slot)
+                    await self._vacate(slot)
             if slot.is_begun and await self._place(slot.new, slot.row):
-                self._vacate(slot)
+                await self._vacate(slot)
                 has_changed = True
             else:
                 blocked += slot.is_begun
@@ -184,15 +186,15 @@ class BySlot(Rollout):
         self._slots = left
         return has_changed
 
-    def _vacate(self, slot: Replacement) -> None:
+    async def _vacate(self, slot: Replacement) -> None:
         if slot.old is not None:
-            self._remove(slot.old)
+            await self._remove(slot.old)
         slot.old, slot.is_begun = None, True
 
     @override
-    def remove_old(self) -> None:
+    async def remove_old(self) -> None:
         for slot in self._slots:
-            self._vacate(slot)
+            await self._vacate(slot)
 
     @override
     def explained(self, result: StepResult) -> StepResult:

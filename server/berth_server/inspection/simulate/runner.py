@@ -42,7 +42,7 @@ class Runner:
         # Use new engines. The server's engines would trace these cycles, and simulated items would evict the results
         # that they have cached for real items.
         engines = {kind: engine.fresh() for kind, engine in reader.engines_of(read.profile).items()}
-        creator = Creator(reader, fork.is_running)
+        creator = Creator(reader, budget, fork.is_running)
         self._preemptor = preemptor = None if planner is None else Preemptor(planner, reader, fork, engines, budget)
         self._items = Placer(reader, fork, engines, creator, budget, preemptor)
         self._trees = TreePlacer(reader, fork, engines, creator, budget, snapshot, read, preemptor)
@@ -61,8 +61,8 @@ class Runner:
         self, request: SimulateRequest, steps: Sequence[tuple[Step, Subject]], editor: Editor
     ) -> SimulateResult:
         """Place everything. With `request.copies` or `fill`, repeat the steps that are not DaemonSets."""
-        updater = self._updater
-        updater.name_workloads([] if request.repeats else [step for step, _ in steps])
+        updater, each = self._updater, self._budget.pause.each
+        await updater.name_workloads([] if request.repeats else [step for step, _ in steps])
         for daemon, candidates in editor.daemons:
             if not (request.update and updater.owns(daemon)):
                 await self._items.place_daemon(daemon, candidates)
@@ -82,11 +82,11 @@ class Runner:
                 copies > 0 if request.fill else all(result.fits for result in last)
             )
             results |= {result.step.field: result for result in last}
-            ordered = [updater.with_existing(results[step.field]) for step, _ in steps]
+            ordered = [updater.with_existing(results[step.field]) async for step, _ in each(steps)]
         fits = fits and all(result.fits for result in moved) and not self._refused
         if (preemptor := self._preemptor) is not None:
-            ordered = [preemptor.described(result, self._snapshot) for result in ordered]
-            moved = [preemptor.described(result, self._snapshot) for result in moved]
+            ordered = [preemptor.described(result, self._snapshot) async for result in each(ordered)]
+            moved = [preemptor.described(result, self._snapshot) async for result in each(moved)]
         return SimulateResult(
             self._snapshot, ordered, fits, moved, copies=copies if request.repeats else 0, refused=self._refused
         )

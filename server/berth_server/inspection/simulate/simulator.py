@@ -83,13 +83,15 @@ class Simulator:
         """Fork the state and apply the request's changes. See `Fork.copy_from` for `only`."""
         read = request.read
         self._reader.check_view(read)
-        steps = [await self._resolved(_as_copy(step) if request.repeats else step, read) for step in request.steps]
+        pause = ShortSteps(self._reader.clock)
+        given = map(_as_copy, request.steps) if request.repeats else request.steps
+        steps = [await self._resolved(step, read) async for step in pause.each(given)]
         targets = [await self._target(change, read) for change in request.changes]
         subjects = [subject for _, subject in steps]
         async with self._slots:
             with closing(Fork()) as fork:
                 self._reader.check_view(read)
-                snapshot, pause = self._reader.snapshot_of_all(), ShortSteps(self._reader.clock)
+                snapshot = self._reader.snapshot_of_all()
                 reader = self._reader.on(fork)
                 reader.kinds = self._kinds
                 budget = SimulationLimits(reader.clock, pause, self._until(read))

@@ -64,7 +64,10 @@ class TreePlacer:
 
     async def run(self, step: Step, subject: Group | IncompleteTree | InlineGroup) -> StepResult:
         """Place what the step asks for, up to the first copy that does not fit."""
-        ready, draft = await self._assembled(subject)
+        try:
+            ready, draft = await self._assembled(subject)
+        except LimitReachedError as error:
+            return StepResult(step, StepName("Group"), last=limit_reached(str(error)))
         caveats = draft.caveats()
         if not isinstance(ready, ReadyTree):
             name = StepName.of(subject) if isinstance(subject, Group) else StepName("Group")
@@ -83,7 +86,7 @@ class TreePlacer:
         self, subject: Group | IncompleteTree | InlineGroup
     ) -> tuple[ReadyTree | IncompleteTree | InvalidTree, Draft]:
         if isinstance(subject, InlineGroup):
-            return await self._trees.resolved(self._creator.tree(subject), self._read, self._budget.pause)
+            return await self._trees.resolved(await self._creator.tree(subject), self._read, self._budget.pause)
         return await self._trees.assembled_in_steps(subject, self._budget.pause), Draft(self._fork, subject)
 
     async def _copies(self, result: StepResult, ready: ReadyTree, draft: Draft) -> StepResult:

@@ -5,12 +5,12 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
-from berth_server.api.requests import HypotheticalItem, InlineGroup
+from berth_server.api.requests import HypotheticalItem, InlineGroup, check_created
 from berth_server.api.simulation import MAX_PLACED, RolloutResult, Step, StepName, StepResult, Strategy, UpdatePolicy
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.inspection.simulate.budget import LimitReachedError, SimulationLimits, limit_reached
-from berth_server.inspection.simulate.creator import Creator
+from berth_server.inspection.simulate.creator import Creator, check_replicas
 from berth_server.inspection.simulate.placer import Placer
 from berth_server.inspection.simulate.rollouts import AnyOrder, BySlot, Replacement, Rollout
 from berth_server.objects.conditions import SCHEDULER_ERROR
@@ -53,9 +53,9 @@ class Updater:
         """By the field of the first step."""
         self._by_owner: dict[_Owner, _Workload] = {}
 
-    def name_workloads(self, steps: Sequence[Step]) -> None:
+    async def name_workloads(self, steps: Sequence[Step]) -> None:
         """Take note of the objects that the steps come from. Call it first."""
-        for step in steps:
+        async for step in self._budget.pause.each(steps):
             for what, path in self._manifests(step):
                 key = what.namespace, step.owner or what.source
                 # Two manifests without a name are two workloads, but the steps of a custom object are one.
@@ -76,7 +76,8 @@ class Updater:
                 workload.existing.append(item)
         for workload in self._workloads.values():
             async for what, path in pause.each(workload.manifests if updates or workload.existing else ()):
-                workload.templates.append(self._reader.hypothetical(what, path, is_copy=True))
+                workload.templates.append(self._creator.copy(what, path))
+                check_created(self._budget.created, path)
 
     def with_existing(self, result: StepResult) -> StepResult:
         """Add to the result of a step that is no update how many running Pods it was placed beside."""
@@ -91,7 +92,7 @@ class Updater:
         """Apply all steps together, as one release. `place` places a step that has no rollout."""
         begun: dict[str, StepResult] = {}
         rollouts: list[Rollout] = []
-        for step in steps:
+        async for step in self._budget.pause.each(steps):
             workload = self._workloads.get(step.field) or _Workload()
             if _has_rollout(step, workload):
                 begun[step.field], rollout = await self._started(step, workload)
@@ -107,9 +108,9 @@ class Updater:
         progress = [rollout.progress() for rollout in rollouts]
         if failure is None and any(rollout.replaces and not rollout.is_complete for rollout in rollouts):
             for rollout in rollouts:
-                rollout.remove_old()
+                await rollout.remove_old()
             failure = await self._advance(rollouts)
-        for rollout, reached in zip(rollouts, progress, strict=True):
+        async for rollout, reached in self._budget.pause.each(zip(rollouts, progress, strict=True)):
             results[rollout.step.field] = self._ended(begun[rollout.step.field], rollout, reached, failure)
         return [results[step.field] for step in steps]
 
@@ -140,12 +141,12 @@ class Updater:
         current = simulation.up_to_date(running, update.template, self._fork.related)
         if update.strategy is Strategy.ON_DELETE:
             current = uids
-        first = self._creator.item(step.what, step.manifest_field, is_copy=True)
+        first = await self._creator.item(step.what, step.manifest_field, is_copy=True)
         rollout = AnyOrder(step, wanted, self._placer, partial(self._remove, workload), first)
         kept = [item for item in running if item.uid in current]
-        rollout.start(update, kept, [item for item in running if item.uid not in current])
+        await rollout.start(update, kept, [item for item in running if item.uid not in current])
         if update.strategy is Strategy.RECREATE:
-            rollout.remove_old()
+            await rollout.remove_old()
         return result, rollout
 
     async def _by_slot(self, step: Step, update: UpdatePolicy, workload: _Workload, wanted: int) -> Rollout:
@@ -154,21 +155,26 @@ class Updater:
         keeps_all = update.strategy is Strategy.ON_DELETE
         if step.per_candidate:
             by_node, names = {item.assigned_name: item for item in running}, self._fork.view(template).columns.names
-            async for row in self._budget.pause.each(self._placer.daemon_rows(step, template)):
-                new = self._placer.next_copy(step, replace(template, uid=""))
+            rows = self._placer.daemon_rows(step, template)
+            wanted, unnamed = len(rows), replace(template, uid="")
+            check_replicas(step.what, wanted, step.manifest_field)
+            async for row in self._budget.pause.each(rows):
+                if self._budget.limit():
+                    break  # `_advance` reports it
+                new = await self._placer.next_copy(step, unnamed)
                 slots.append(Replacement(new, by_node.get(names[row]), row, is_kept=keeps_all))
         else:
             by_name = {item.name: item for item in running}
-            async for index in self._budget.pause.each(reversed(range(min(wanted, MAX_PLACED + 1)))):
+            ordinals = range(min(wanted, MAX_PLACED + 1))
+            check_replicas(step.what, len(ordinals), f"{step.manifest_field}.spec.replicas")
+            for index in reversed(ordinals):
                 if self._budget.limit():
                     break  # `_advance` reports it
-                new = self._creator.replica(step.what, step.manifest_field, index)
+                new = await self._creator.replica(step.what, step.manifest_field, index)
                 slots.append(Replacement(new, by_name.get(new.name), is_kept=keeps_all or index < update.partition))
         in_slots = {slot.old.uid for slot in slots if slot.old is not None}
         await self._remove_all(workload, [item for item in running if item.uid not in in_slots])
-        rollout = BySlot(
-            step, len(slots) if step.per_candidate else wanted, self._placer, partial(self._remove, workload)
-        )
+        rollout = BySlot(step, wanted, self._placer, partial(self._remove, workload))
         rollout.start(update, slots)
         return rollout
 
@@ -220,10 +226,11 @@ class Updater:
         return [_OLD_LIMITS] if self._creator.admission.is_in_doubt else []
 
     async def _remove_all(self, workload: _Workload, items: Sequence[Item]) -> None:
-        async for item in self._budget.pause.each(items):
-            self._remove(workload, item)
+        for item in items:
+            await self._remove(workload, item)
 
-    def _remove(self, workload: _Workload, item: Item) -> None:
+    async def _remove(self, workload: _Workload, item: Item) -> None:
+        await self._budget.pause()
         self._creator.admission.release(item, workload.templates)
         self._fork.delete(item.uid)
 
