@@ -3,7 +3,7 @@
 An inline group is given as manifests, and need not exist in the cluster.
 """
 
-from collections.abc import Callable, Sequence, Sized
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
@@ -19,11 +19,8 @@ MAX_VALUES: Final = 10_000
 
 A manifest is decoded, admitted and evaluated without a pause, so this bounds a step of the event loop.
 """
-MAX_CLAIM_TEMPLATES: Final = 64
-"""The most volume claims that are created for one Pod. Each is a whole object, although its template may be tiny."""
 MAX_CREATED_BYTES: Final = 64 * 2**20
-"""The limit on the objects that one request creates from its templates, by `size_of`. Equal copies are one object."""
-_SMALLEST_OBJECT: Final = 1024
+"""The limit on the objects that one request creates from its templates. Equal copies are one object."""
 
 
 class Consistency(Enum):
@@ -224,11 +221,6 @@ class BindRequest:
     owner: str
     attempt_id: str = ""
     deadline: float | None = None
-
-
-def size_of(content: Sized) -> int:
-    """Return the bytes that an object counts toward MAX_CREATED_BYTES. Even an empty one takes memory."""
-    return max(len(content), _SMALLEST_OBJECT)
 
 
 def check_created(size: int, field: str) -> None:

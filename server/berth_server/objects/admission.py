@@ -1,16 +1,22 @@
 """What the API server would do with a manifest that was never submitted, as predicted by a `Kind`."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sized
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from typing import Final
 
 APPLIED: Final = "applied:"
 """The UID prefix of an object that exists only in a simulation."""
+_SMALLEST_OBJECT: Final = 1024
+
+
+def size_of(content: Sized) -> int:
+    """Return the bytes that an object counts toward a limit. Even an empty one takes memory."""
+    return max(len(content), _SMALLEST_OBJECT)
 
 
 class TooCostlyError(Exception):
-    """The admission of one manifest would block the event loop. The message has the cause and the fix."""
+    """The admission or the evaluation of one manifest would block the event loop. The message has the cause and the fix."""
 
 
 class MissingObject(str):  # noqa: SLOT000 -- a subclass of str cannot have slots that hold values
@@ -59,6 +65,11 @@ class Admitted:
     charges: tuple[Charge, ...] = ()
     pinned_to: str = ""
     """The candidate that the manifest of a new item is assigned to. The item only asks for it."""
+
+    @property
+    def size(self) -> int:
+        """The bytes that the object counts toward a limit. Each charge is summed in one step with all the others."""
+        return size_of(self.manifest) + _SMALLEST_OBJECT * len(self.charges)
 
     def of_part(self, title: str) -> "Admitted":
         """Return the result with the object's title in its refusal, for `with_parts`."""

@@ -1,7 +1,7 @@
 """Adds causes and remedies to a simulation that does not fit. A remedy is proven by running all of it again."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
 
@@ -18,6 +18,7 @@ from berth_server.objects.advice import Remedy
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.state.fork import Fork
 from berth_server.state.trial import Trial
@@ -28,12 +29,12 @@ async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest)
     async with simulator.prepared(request) as simulation:
         result, reader = await simulation.run(simulation.steps), simulation.reader
         results, ladders = list(result.results), list[Ladder]()
-        pool = None
+        pool, pause = None, ShortSteps(reader.clock)
         missing = sum(step.items - step.items_placed for step in results if not step.fits)
         for index, (step, (_, subject)) in enumerate(zip(result.results, simulation.steps, strict=True)):
             if step.verdict.code is not VerdictCode.UNSCHEDULABLE or step.step.per_candidate:
                 continue
-            shortage = _shortage(reader, request, step, subject, missing)
+            shortage = await _shortage(reader, request, step, subject, missing, pause)
             if shortage is not None:
                 results[index] = _with_cause(reader, step, shortage)
                 # A remedy must help every step, so the proposals for the first are as good as any.
@@ -65,12 +66,13 @@ def apply(proposal: Proposal, fork: Fork) -> None:
         fork.put_related(related)
 
 
-def _shortage(
-    reader: Reader, request: SimulateRequest, step: StepResult, subject: Subject, missing: int
+async def _shortage(
+    reader: Reader, request: SimulateRequest, step: StepResult, subject: Subject, missing: int, pause: ShortSteps
 ) -> Shortage | None:
     """Evaluate the item of a step after all steps. Of a tree, take a member that does not fit even alone, if any."""
     shortage = None
-    for item in {item.spec: item for item in _items(reader, subject)}.values():
+    by_spec = {item.spec: item async for item in pause.each(_items(reader, subject))}
+    async for item in pause.each(by_spec.values()):
         if reader.kind(item).advice is None or reader.kind(item).eligibility.settled(item):
             return None
         cycle = reader.new_cycle(item, request.read.profile)
@@ -81,10 +83,10 @@ def _shortage(
     return shortage
 
 
-def _items(reader: Reader, subject: Subject) -> Sequence[Item]:
+def _items(reader: Reader, subject: Subject) -> Iterable[Item]:
     if isinstance(subject, InlineGroup):
         members = [given for given in subject.objects if given.what.kind in reader.kinds]
-        return [reader.hypothetical(given.what, given.field, is_copy=True) for given in members]
+        return (reader.hypothetical(given.what, given.field, is_copy=True) for given in members)
     if isinstance(subject, Group):
         every = (reader.state.items[uid] for uid in members_below(reader.state, subject))
         return [item for item in every if not item.assigned]
@@ -137,4 +139,7 @@ async def _prove(
         return None
     if not result.fits or result.verdict.code is VerdictCode.NOT_JUDGED:
         return None
-    return list(sum((Counter(step.placements) for step in result.results), Counter[str]()).elements())
+    placements = Counter[str]()
+    for step in result.results:
+        placements.update(step.placements)
+    return list(placements.elements())

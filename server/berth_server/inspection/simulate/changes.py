@@ -10,9 +10,10 @@ from dataclasses import replace
 from itertools import count, islice
 
 from berth_server.api.errors import PlacementError, Reason, invalid_field
-from berth_server.api.requests import check_created, size_of
+from berth_server.api.requests import check_created
 from berth_server.api.simulation import Add, Added, CandidateKey, Change, Cordon, Drain, Resize, Without
 from berth_server.framework.kinds import Kinds
+from berth_server.objects.admission import size_of
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.faults import shown
 from berth_server.objects.group import Group

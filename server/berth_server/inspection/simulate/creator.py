@@ -4,9 +4,10 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 
-from berth_server.api.requests import HypotheticalItem, InlineGroup, InlineObject, check_created, size_of
+from berth_server.api.requests import HypotheticalItem, InlineGroup, InlineObject, check_created
 from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.overlay import create_missing
+from berth_server.objects.admission import size_of
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
@@ -36,7 +37,8 @@ class Creator:
     def copy(self, what: HypotheticalItem, field: str) -> Item:
         """Create an item without its claims. It counts with what admission has added to it."""
         item = self._reader.hypothetical(what, field, is_copy=True)
-        self._budget.created += size_of((item.admitted or what).manifest)
+        assert item.admitted is not None
+        self._budget.created += item.admitted.size
         return item
 
     async def tree(self, inline: InlineGroup) -> InlineGroup:
@@ -72,7 +74,7 @@ class Creator:
         await self._budget.pause()
         manifest, *claims = what.numbered(index)
         created = await create_missing(self._reader, claims, field, self._budget.pause)
-        self._budget.created += sum(size_of(claim.manifest) for claim in created)
+        self._budget.created += sum(claim.size for claim in created)
         return replace(manifest, created=created)
 
 

@@ -1,6 +1,8 @@
 """Predicts whether the API server would refuse items that exist only as manifests, also because of a quota."""
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from fractions import Fraction
 from math import ceil
 from typing import Final
@@ -23,6 +25,8 @@ class Admission:
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
         self._used: dict[_Limit, int | Fraction] = {}
+        self._requests: dict[str, Counter[str]] = {}
+        """By namespace, as they were when a quota without a status first needed them."""
         self._estimated: dict[_Limit, int | Fraction] = {}
         """By how much `release` may have lowered the usage too far."""
         self.is_in_doubt = False
@@ -34,11 +38,12 @@ class Admission:
         for admitted in (*others, *(item.admitted for item in new)):
             if admitted is not None and admitted.refusal:
                 return Verdict(VerdictCode.REFUSED, FORBIDDEN, f"the API server would refuse it: {admitted.refusal}")
-        charges = list(_charges(new, others))
+        charges: dict[_Limit, Charge] = {}
         asked: dict[_Limit, int | Fraction] = {}
-        for charge in charges:
+        for charge in _charges(new, others):
+            charges.setdefault(_limit(charge), charge)
             asked[_limit(charge)] = asked.get(_limit(charge), 0) + charge.amount
-        for charge in charges:
+        for charge in charges.values():
             total, estimated = self._usage(charge) + asked[_limit(charge)], self._estimated.get(_limit(charge))
             self.is_in_doubt |= estimated is not None and total + estimated > charge.hard
             if total > charge.hard:
@@ -79,11 +84,12 @@ class Admission:
     def _requested(self, charge: Charge) -> int:
         """Sum the requests of the namespace's Pods, which are the items whose pool has no namespace."""
         namespace = charge.quota.partition("/")[0]
-        return sum(
-            dict(item.requests).get(charge.resource, 0)
-            for item in self._reader.state.items.values()
-            if item.namespace == namespace and not item.pool.namespace and item.stage is not Stage.TERMINAL
-        )
+        if namespace not in self._requests:
+            total = self._requests[namespace] = Counter()
+            for item in self._reader.state.items.values():
+                if item.namespace == namespace and not item.pool.namespace and item.stage is not Stage.TERMINAL:
+                    total.update(dict(item.requests))
+        return self._requests[namespace][charge.resource]
 
 
 def refusal_message(title: str, verdict: Verdict) -> str:
@@ -94,10 +100,15 @@ def refusal_message(title: str, verdict: Verdict) -> str:
 def _charges(items: Iterable[Item], others: Sequence[Admitted]) -> Iterator[Charge]:
     for admitted in others:
         yield from admitted.charges
+    # The copies of a member share their admission, so each of its charges is visited once.
+    copies: dict[tuple[int, int], list[Item]] = {}
     for item in items:
+        copies.setdefault((id(item.admitted), id(item.draft_group)), []).append(item)
+    for item, *more in copies.values():
         shared = () if item.draft_group is None else [entry.name for entry in item.draft_group.claims]
-        if item.admitted is not None:
-            yield from (charge for charge in item.admitted.charges if charge.entry not in shared)
+        for charge in () if item.admitted is None else item.admitted.charges:
+            if charge.entry not in shared:
+                yield replace(charge, amount=charge.amount * (1 + len(more))) if more else charge
 
 
 def _limit(charge: Charge) -> _Limit:

@@ -12,7 +12,7 @@ from itertools import chain, count, islice
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from berth_server.api.errors import invalid_field, not_watched
-from berth_server.api.requests import JOB_NAME_LABEL, InlineGroup, InlineObject
+from berth_server.api.requests import JOB_NAME_LABEL, InlineGroup, InlineObject, check_created
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree, InvalidTree, root_of, seat_of
 from berth_server.groups.model.declared import declared_group, membership_of
@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 
 MAX_TRIES: Final = 100_000
 """The limit on (group, topology domain) pairs, because an evaluation keeps a record of each pair."""
+_MAX_CAVEATS: Final = 16
+"""A response repeats them for every member, and each manifest can name a missing class of its own."""
 _MADE_UP: Final = "inline:"
 """The prefix of the synthetic UIDs that identify inline objects during an evaluation."""
 _Name = tuple[str, str]
@@ -53,7 +55,8 @@ class Draft:
     def caveats(self) -> list[str]:
         """Return what could not be predicted about the admission of the manifests."""
         admissions = (*self.new_groups, *(item.admitted for item in self.new_members if item.admitted is not None))
-        return list(dict.fromkeys(caveat for admitted in admissions for caveat in admitted.caveats))
+        caveats = dict.fromkeys(caveat for admitted in admissions for caveat in admitted.caveats)
+        return list(caveats)[:_MAX_CAVEATS]
 
 
 def shown_uid(uid: str) -> str:
@@ -71,6 +74,7 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
     pause, now = ShortSteps(reader.clock), reader.clock.wall()
     jobs = await pods_of_jobs(reader.state, inline, pause)
     generated: dict[str, str] = {}  # for each existing Job, the real name of its PodGroup
+    created = 0
     for inline_object in inline.objects:
         await pause()
         pods = jobs.get(inline_object.job, [])
@@ -82,6 +86,7 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
         if inline_object.what.kind in (POD_GROUP, COMPOSITE_POD_GROUP):
             group, admissions = _group(reader, inline_object)
             new_groups += admissions
+            created = _counted(created, admissions, inline_object.field)
             if pods:
                 generated[inline_object.job] = pods[0].group or ""
                 group = replace(group, name=generated[inline_object.job])
@@ -89,6 +94,7 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
             fields.setdefault((group.kind, group.name), inline_object.field)
             continue
         item = _member(reader, inline_object)
+        created = _counted(created, [item.admitted], inline_object.field)
         item = replace(item, group=generated.get(inline_object.job, item.group))
         fields.setdefault((POD_GROUP, item.group or ""), inline_object.field)
         for index, name in enumerate(
@@ -96,8 +102,11 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
         ):
             await pause()
             retained = _with_retained_claims(reader, inline_object, index)
+            if retained:
+                created = _counted(created, [retained.admitted], inline_object.field)
             _add(members, replace(retained, group=item.group) if retained else item, name, now, inline_object.field)
     for kind, name in [key for key in fields if key[0] == POD_GROUP and key not in groups]:
+        await pause()
         if derived := _derived(reader.state, inline.namespace, name, members, foreign.get(name)):
             _add(groups, derived, name, now, fields[kind, name])
     state = copy(reader.state)
@@ -125,6 +134,13 @@ async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
             fault = f"its groups would be tried in more than {MAX_TRIES} topology domains in total: send fewer groups"
             raise invalid_field(field, fault)
         left += [] if isinstance(tree, Leaf) else [(child, places) for child in tree.children]
+
+
+def _counted(created: int, admissions: Sequence[Admitted | None], field: str) -> int:
+    """Add objects to the bytes of a draft. They can be far larger than the request, by copies and by defaults."""
+    created += sum(admitted.size for admitted in admissions if admitted is not None)
+    check_created(created, field)
+    return created
 
 
 def _group(reader: Reader, given: InlineObject) -> tuple[Group, list[Admitted]]:

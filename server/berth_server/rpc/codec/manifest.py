@@ -15,7 +15,7 @@ from google.protobuf.struct_pb2 import Struct, Value
 
 from berth.manifests.metadata import no_texts, with_texts
 from berth_server.api.errors import invalid_field
-from berth_server.api.requests import MAX_CLAIM_TEMPLATES, MAX_VALUES, HypotheticalItem
+from berth_server.api.requests import MAX_VALUES, HypotheticalItem
 from berth_server.rpc.codec import template
 from berth_server.rpc.codec.fields import MAX_NAME, MAX_NAMESPACE
 from berth_server.rpc.codec.template import TEMPLATES, pod_of
@@ -30,6 +30,8 @@ DEFAULT_NAMESPACE: Final = "default"
 _API_VERSION: Final = {RUN: "kruntimes.io/v1alpha1", POD: "v1", **{kind: at[0] for kind, at in TEMPLATES.items()}}
 _EXACT: Final = 2.0**53  # from here up neighbouring integers share a double
 _MAX_PATH: Final = 512  # a path is copied for every value below it
+MAX_KEY: Final = 512
+"""A result can repeat a key or a name for every candidate. Those of Kubernetes have up to 317 characters."""
 _PLAIN_KEY: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
@@ -54,10 +56,6 @@ def as_item(whole: dict[str, Any], field: str, check: Violations) -> Hypothetica
     if kind == RUN:
         return as_object(whole, RUN)
     pod = pod_of(whole, field, check) if kind in TEMPLATES else whole
-    claims = len(template.claim_templates(pod, whole))
-    if claims > MAX_CLAIM_TEMPLATES:
-        problem = f"creates {claims:,} claims for each Pod, and the limit is {MAX_CLAIM_TEMPLATES}"
-        raise invalid_field(f"{field}.spec", f"{problem}: use fewer volumeClaimTemplates and ephemeral volumes")
     item = as_object(template.with_unmade_claims(pod, whole), POD)
     if kind not in ("CronJob", "PodTemplate"):  # the next Job of a CronJob replaces no other
         item = replace(item, source=f"{kind}/{whole['metadata']['name']}")
@@ -67,7 +65,7 @@ def as_item(whole: dict[str, Any], field: str, check: Violations) -> Hypothetica
     def numbered(index: int) -> list[HypotheticalItem]:
         return [as_object(body, body["kind"]) for body in template.numbered(pod, whole, index)]
 
-    return replace(item, numbered=numbered, has_claims=claims > 0)
+    return replace(item, numbered=numbered, has_claims=bool(template.claim_templates(pod, whole)))
 
 
 def as_object(whole: dict[str, Any], kind: str) -> HypotheticalItem:
@@ -117,7 +115,12 @@ class _Converter:
     def members(self, struct: Struct, path: str) -> dict[str, Any]:
         fields = struct.fields
         self._count(len(fields), path)
-        return {key: self._plain(fields[key], _member_path(path, key)) for key in fields}
+        members = {key: self._plain(fields[key], _member_path(path, key)) for key in fields}
+        for key, value in members.items():
+            is_long_name = isinstance(value, str) and len(value) > MAX_KEY and key.lower().endswith(("name", "key"))
+            if is_long_name or len(key) > MAX_KEY:
+                self._check.add(_member_path(path, key), f"a key or a name must have at most {MAX_KEY} characters")
+        return members
 
     def _plain(self, value: Value, path: str) -> Any:
         # The parser's own limit on nesting (100 messages) bounds this recursion.

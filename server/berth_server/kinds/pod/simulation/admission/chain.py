@@ -1,12 +1,12 @@
 """Runs the API server's defaults and admission plugins on the manifest of a Pod, in the API server's order."""
 
+import itertools
 from collections.abc import Iterator, Mapping
-from typing import Final
 
 import msgspec
 
 from berth_server.kinds.pod.model.objects import POD, Namespace
-from berth_server.kinds.pod.simulation.admission import claims, defaults, limits, quotas, validation
+from berth_server.kinds.pod.simulation.admission import claims, cost, defaults, limits, quotas, validation
 from berth_server.kinds.pod.simulation.admission.policies import (
     JSON,
     LimitRange,
@@ -16,14 +16,11 @@ from berth_server.kinds.pod.simulation.admission.policies import (
     ResourceQuota,
     RuntimeClass,
 )
-from berth_server.kinds.pod.simulation.admission.values import at, containers, entries, fill, parsed
-from berth_server.objects.admission import Admitted, MissingObject, TooCostlyError
+from berth_server.kinds.pod.simulation.admission.values import at, entries, fill, parsed
+from berth_server.objects.admission import Admitted, MissingObject
 from berth_server.objects.priority_classes import SYSTEM_CLASSES, PriorityClasses
 from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
 from berth_server.state.indexes import Indexes
-
-MAX_COMPARED_BYTES: Final = 256 * 2**10
-"""The limit on the size of a namespace's LimitRanges and quotas, times the containers and claims of one manifest."""
 
 
 def admit(manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes) -> Admitted:
@@ -33,7 +30,7 @@ def admit(manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Index
         return Admitted(manifest)
     chain = _Chain(pod["spec"], related, indexes)
     spec, namespace = pod["spec"], at(pod, "metadata").get("namespace", "")
-    _check_cost(spec, namespace, indexes)
+    cost.check_policies(spec, namespace, indexes.get(Policies))
     ranges = chain.policies(LimitRange, namespace)
     defaults.default_containers(spec)
     limits.apply_defaults(spec, ranges)
@@ -41,12 +38,15 @@ def admit(manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Index
     chain.set_priority()
     defaults.default_tolerations(spec)
     chain.set_runtime()
+    cost.check_constraints(pod)
     defaults.default_pod_resources(spec)
     covering = quotas.covering(spec, chain.policies(ResourceQuota, namespace))
-    refusals = [*chain.refusals, *validation.violations(spec), *limits.violations(spec, ranges)]
-    refusals += quotas.violations(spec, covering)
+    # Lazy, because only the first is reported, and there can be one for each pair of container and rule.
+    refusals = itertools.chain(
+        chain.refusals, validation.violations(spec), limits.violations(spec, ranges), quotas.violations(spec, covering)
+    )
     charges = tuple(quotas.charges(spec, namespace, covering))
-    admitted = Admitted(msgspec.json.encode(pod), next(iter(refusals), ""), tuple(chain.caveats), charges)
+    admitted = Admitted(msgspec.json.encode(pod), next(refusals, ""), tuple(chain.caveats), charges)
     return admitted.with_parts(chain.claims(namespace))
 
 
@@ -56,7 +56,7 @@ def admit_group(manifest: bytes, related: Mapping[RelatedKey, Related], indexes:
     if not isinstance(group.get("spec"), dict):
         return Admitted(manifest)
     resolved, namespace = dict(group["spec"]), at(group, "metadata").get("namespace", "")
-    _check_cost(resolved, namespace, indexes)
+    cost.check_policies(resolved, namespace, indexes.get(Policies))
     chain = _Chain(resolved, related, indexes)
     chain.set_priority()
     if resolved.get("preemptionPolicy") != "Never":
@@ -72,24 +72,11 @@ def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, R
     content = msgspec.json.decode(manifest)
     if resource in claims.KINDS:
         namespace = content["metadata"]["namespace"]
-        _check_cost({}, namespace, indexes)
+        cost.check_policies({}, namespace, indexes.get(Policies))
         return claims.ClaimAdmission(related, indexes, namespace).admit(resource, content)
     if resource == Namespace.kind:
         fill(content, ("metadata", "labels"), {"kubernetes.io/metadata.name": content["metadata"]["name"]})
     return Admitted(msgspec.json.encode(content))
-
-
-def _check_cost(spec: JSON, namespace: str, indexes: Indexes) -> None:
-    """Raise TooCostlyError before every rule is applied to every container and claim. A caller can supply both."""
-    templates = [volume for volume in entries(spec.get("volumes")) if at(volume, "persistentVolumeClaim", "template")]
-    parts = len([*containers(spec), *templates, *entries(spec.get("resourceClaims"))]) or 1
-    policies = indexes.get(Policies)
-    size = policies.size(LimitRange, namespace) + policies.size(ResourceQuota, namespace)
-    if parts * size > MAX_COMPARED_BYTES:
-        raise TooCostlyError(
-            f"its containers and claims ({parts:,}) times the bytes of the LimitRanges and ResourceQuotas of its"
-            f" namespace ({size:,}) exceed the limit of {MAX_COMPARED_BYTES:,}: use fewer of either"
-        )
 
 
 class _Chain:

@@ -1,6 +1,9 @@
 """The API server's defaults for a Pod, as far as they affect placement. Each function changes `spec` in place."""
 
+from functools import partial
 from typing import Any, Final
+
+import msgspec
 
 from berth_server.kinds.pod.model.requests import CPU, MEMORY, Amounts
 from berth_server.kinds.pod.simulation.admission.policies import JSON
@@ -60,7 +63,9 @@ def add_tolerations(spec: JSON, more: list[JSON]) -> None:
     """Append the tolerations that the Pod does not have yet."""
     given: Any = spec.get("tolerations")
     if more and isinstance(given, list | None):
-        spec["tolerations"] = [*(given or ()), *(toleration for toleration in more if toleration not in (given or ()))]
+        as_key = partial(msgspec.json.encode, order="sorted")
+        present = set(map(as_key, given or ()))
+        spec["tolerations"] = [*(given or ()), *(new for new in more if as_key(new) not in present)]
 
 
 def _written(amounts: Amounts) -> JSON:

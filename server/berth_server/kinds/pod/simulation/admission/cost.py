@@ -1,0 +1,83 @@
+"""Refuses a manifest that would block the event loop. One Pod is admitted, and then evaluated, without a pause.
+
+The size of a manifest does not bound that time, because some entries are compared with every Node, Pod or policy.
+"""
+
+from collections import Counter
+from typing import Any, Final
+
+from berth_server.kinds.pod.simulation.admission.policies import JSON, LimitRange, Policies, ResourceQuota
+from berth_server.kinds.pod.simulation.admission.values import at, containers, entries
+from berth_server.objects.admission import TooCostlyError
+
+MAX_COMPARED_BYTES: Final = 256 * 2**10
+"""The limit on the size of a namespace's LimitRanges and quotas, times the containers and claims of one manifest."""
+MAX_POINTS: Final = 256
+"""The limit on the constraints of one Pod. A point is about half a millisecond with 1,000 Nodes and 20,000 Pods."""
+REQUIREMENT: Final = 1
+CLAIM: Final = 4
+RESOURCE: Final = 8
+TERM: Final = 8
+TERM_ACROSS_NAMESPACES: Final = 32
+_REQUIREMENTS: Final = ("nodeSelector", "matchLabels", "matchExpressions", "matchLabelKeys", "mismatchLabelKeys")
+
+
+def check_policies(spec: JSON, namespace: str, policies: Policies) -> None:
+    """Raise TooCostlyError before every rule is applied to every container and claim. A caller can supply both."""
+    parts = len(list(containers(spec))) + _volume_claims(spec) + len(entries(spec.get("resourceClaims")))
+    size = policies.size(LimitRange, namespace) + policies.size(ResourceQuota, namespace)
+    if max(parts, 1) * size > MAX_COMPARED_BYTES:
+        raise TooCostlyError(
+            f"its containers and claims ({parts:,}) times the bytes of the LimitRanges and ResourceQuotas of its"
+            f" namespace ({size:,}) exceed the limit of {MAX_COMPARED_BYTES:,}: use fewer of either"
+        )
+
+
+def check_constraints(pod: JSON) -> None:
+    """Raise TooCostlyError if the constraints of a Pod, with those that admission has added, are above MAX_POINTS."""
+    spec, points = pod["spec"], Counter[str]()
+    for field in ("nodeSelector", "affinity", "topologySpreadConstraints"):
+        points[field] = _of_selectors(field, spec.get(field))
+    # Default spreading uses the selector of the controller.
+    points["selector"] = _of_selectors("", at(pod, "metadata").get("ownerReferences"))
+    points["volumes and volumeClaimTemplates"] = CLAIM * _volume_claims(spec)
+    points["resourceClaims"] = CLAIM * len(entries(spec.get("resourceClaims")))
+    points["resources"] = RESOURCE * len(_resource_names(spec))
+    if points.total() > MAX_POINTS:
+        ((field, most),) = points.most_common(1)
+        raise TooCostlyError(
+            f"the constraints of its Pod count {points.total():,} points, and the limit is {MAX_POINTS}:"
+            f" use fewer entries in {field} ({most:,} points)"
+        )
+
+
+def _of_selectors(field: str, value: Any) -> int:
+    if field in _REQUIREMENTS and isinstance(value, list | dict):
+        return REQUIREMENT * len(value)
+    points = 0
+    for part in entries(value if isinstance(value, list) else [value]):
+        if "topologyKey" in part:
+            points += _of_term(part)
+        points += sum(_of_selectors(key, inner) for key, inner in part.items())
+    return points
+
+
+def _of_term(term: JSON) -> int:
+    """The matching Pods are counted in each namespace that the term covers."""
+    if term.get("namespaceSelector") is not None:
+        return TERM_ACROSS_NAMESPACES
+    listed = term.get("namespaces")
+    return min(TERM + len(listed), TERM_ACROSS_NAMESPACES) if isinstance(listed, list) else TERM
+
+
+def _volume_claims(spec: JSON) -> int:
+    """The claim templates of a manifest have become volumes by now."""
+    return sum("persistentVolumeClaim" in volume or "ephemeral" in volume for volume in entries(spec.get("volumes")))
+
+
+def _resource_names(spec: JSON) -> set[str]:
+    names = set(at(spec, "overhead"))
+    for owner in (spec, *containers(spec)):
+        resources = at(owner, "resources")
+        names.update(at(resources, "requests"), at(resources, "limits"))
+    return names
