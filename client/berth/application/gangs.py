@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from berth.application.kinds import KindRule
-from berth.application.model import Entry, Origin
+from berth.application.model import Entry, InputError, Origin
 from berth.application.pod_sets import PodSet, Scope
 from berth.application.values import (
     JSON,
@@ -26,6 +26,10 @@ from berth.manifests.gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KE
 _KUEUE: Final = "kueue.x-k8s.io/"
 _REQUIRED: Final = f"{_KUEUE}podset-required-topology"
 _MAX_DOMAINS: Final = 1000
+_MAX_BYTES: Final = 4 * 2**20
+"""The size of a request. Jobs that take more could not be sent."""
+_BYTES_OF_A_JOB: Final = 64
+"""At least this much is around the template."""
 
 
 @dataclass(slots=True)
@@ -46,9 +50,33 @@ class Names:
         return name if (uses := self._used[namespace, name]) == 1 else f"{name}-again{uses}"
 
 
-def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str) -> Iterator[Entry]:
+class Expansion:
+    """Counts the Jobs that stand in for the custom objects of one input, before they are built."""
+
+    def __init__(self) -> None:
+        self._bytes = 0
+
+    def add(self, origin: Origin, pod_set: PodSet, content: object, jobs: int) -> None:
+        """Count Jobs that each repeat `content`. Raises InputError if no request could hold all of them."""
+        self._bytes += jobs * (_BYTES_OF_A_JOB + _least_size(content))
+        if self._bytes > _MAX_BYTES:
+            problem = f"with this template, the workloads expand to more than the {_MAX_BYTES >> 20} MiB of a request"
+            raise InputError(origin.say(pod_set.path, f"{problem}; give fewer workloads, or fewer replicas of them"))
+
+
+def _least_size(content: object) -> int:
+    """Return a lower bound of the bytes in a request. It iterates, because the depth is not checked yet."""
+    parts: list[object] = [content]
+    for part in parts:
+        parts += [*mapping(part), *mapping(part).values(), *sequence(part)]
+    return sum(4 + len(part) if isinstance(part, str) else 4 for part in parts)
+
+
+def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, expansion: Expansion) -> Iterator[Entry]:
     """Yield Jobs and PodGroups that need the same capacity as the Pod sets of an object. Raises InputError."""
     copies = whole.number(kind.copies, 1)
+    for pod_set in sets:  # also those without Pods: every TrainJob repeats all templates of its runtime
+        expansion.add(whole.origin, pod_set, [pod_set.template, name], 1)
     sets = [pod_set for pod_set in sets if pod_set.replicas * pod_set.size * copies]
     gangs: dict[str, _Gang] = {}
     loose: list[Entry] = []
@@ -67,6 +95,7 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str) ->
         if units > _MAX_DOMAINS:
             raise whole.error(f"has {units} replicas with a topology; at most {_MAX_DOMAINS} can be simulated")
         shared = "group" if exclusive and kind.copies else text(annotations, f"{_KUEUE}podset-group-name")
+        expansion.add(whole.origin, pod_set, [template, own, shared, topology], units - 1)
         for unit in range(units):
             group = f"{name}-{shared}-{unit}" if shared else f"{own}-{unit}"
             made = _apart(template, kind.exclusive.label, group, topology) if kind.exclusive and exclusive else template

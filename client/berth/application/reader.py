@@ -91,6 +91,7 @@ class _Reader:
         self._warnings: list[str] = []
         self._left_out: list[Origin] = []
         self._names = gangs.Names()
+        self._expansion = gangs.Expansion()
 
     def read(self) -> Application:
         for origin in self._origins:
@@ -206,9 +207,10 @@ class _Reader:
 
     def _expand(self, whole: Scope, rule: KindRule, sets: Sequence[PodSet], name: str) -> None:
         whole.origin.translated = True
+        unique = self._names.unique(whole.origin.namespace, name)
+        self._entries += gangs.expanded(whole, rule, sets, unique, self._expansion)
         for pod_set in sets:
             self._check(pod_set.template, pod_set.path, whole.origin)
-        self._entries += gangs.expanded(whole, rule, sets, self._names.unique(whole.origin.namespace, name))
 
     def _check(self, template: Any, path: Path, origin: Origin) -> None:
         for where, problem in unknown_fields(template, path):

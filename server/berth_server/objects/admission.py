@@ -16,7 +16,7 @@ def size_of(content: Sized) -> int:
 
 
 class TooCostlyError(Exception):
-    """The admission or the evaluation of one manifest would block the event loop. The message has the cause and the fix."""
+    """One manifest would block the event loop. The message has the cause and the fix."""
 
 
 class MissingObject(str):  # noqa: SLOT000 -- a subclass of str cannot have slots that hold values
