@@ -4,7 +4,8 @@ A step ends by elapsed time and not after a number of objects, because users dec
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextvars import ContextVar
 from typing import Final, TypeVar
 
 from berth_server.objects.clock import Clock
@@ -12,6 +13,14 @@ from berth_server.objects.clock import Clock
 T = TypeVar("T")
 STEP_SECONDS: Final = 0.01
 """The target length of a step. An indivisible piece of work can exceed it."""
+
+
+async def _next_iteration() -> None:
+    await asyncio.sleep(0)
+
+
+NEXT_STEP: Final[ContextVar[Callable[[], Awaitable[None]]]] = ContextVar("next step", default=_next_iteration)
+"""How the current task waits between two steps. Reads take turns, because many short steps make a long iteration."""
 
 
 class ShortSteps:
@@ -31,7 +40,7 @@ class ShortSteps:
         """Yield to the event loop if the current step is used up. Return whether it yielded."""
         if not self.is_used_up():
             return False
-        await asyncio.sleep(0)
+        await NEXT_STEP.get()()
         self._until = self._clock.monotonic() + STEP_SECONDS
         return True
 

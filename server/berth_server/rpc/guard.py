@@ -29,7 +29,7 @@ from berth_server.rpc import errors
 from berth_server.rpc.admission import CallLimiter, shutting_down
 from berth_server.rpc.callers import identity_of, token_of
 from berth_server.rpc.deadlines import CallDeadlines, time_remaining
-from berth_server.rpc.method_rights import READS, RIGHTS
+from berth_server.rpc.method_rights import PATIENT_READS, READS, RIGHTS
 from berth_server.rpc.read_throttle import ReadThrottle
 
 DEADLINE_KEY: Final = "berth-deadline-seconds"
@@ -125,7 +125,6 @@ class CallGuard:
 
     def _unary(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
         gate = self.admission if method.startswith(_OURS) else _OPEN
-        turns = self.turns if method in READS else None
         behaviour: Behaviour = handler.unary_unary or handler.stream_unary  # type: ignore[assignment]
         if method.rpartition("/")[2] in LONG_CALLS:
             behaviour = one_at_a_time(behaviour)
@@ -135,8 +134,10 @@ class CallGuard:
             if authenticator is not None:
                 await self._admit(authenticator, context, request)
             with gate:
-                if turns is not None:
-                    await turns.take()
+                if method in READS:
+                    await self.turns.take()
+                elif method in PATIENT_READS:
+                    await self.turns.wait()
                 return await behaviour(_decoded(handler, request), context)
 
         async def work(request: Any, context: Context) -> Any:
@@ -152,6 +153,8 @@ class CallGuard:
             if authenticator is not None:
                 await self._admit(authenticator, context, request)
             with gate:
+                if method in PATIENT_READS:
+                    await self.turns.wait()
                 answer: Any = behaviour(_decoded(handler, request), context)
                 if isasyncgen(answer):
                     answer = _write_all(answer, context)

@@ -33,13 +33,15 @@ class PlacementServicer(PlacementServiceServicer):
 
     @override
     async def Plan(self, request: pb.PlanRequest, context: Context) -> pb.PlanResponse:
-        if request.item.HasField("manifest"):
-            await self._turns.take()  # the guard cannot tell this read from a Plan that reserves
+        if _is_read(request):
+            await self._turns.wait()  # the guard cannot tell this read from a Plan that reserves
         decoded = decode.plan_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         return encode.plan_response(await self._service.plan(decoded))
 
     @override
     async def PlanBatch(self, request: pb.PlanBatchRequest, context: Context) -> pb.PlanBatchResponse:
+        if any(map(_is_read, request.plans[: decode.MAX_BATCH])):
+            await self._turns.wait()
         pause = ShortSteps(self._deadlines.clock)
         batch = await decode.plan_batch(
             request, pause, identity=caller_of(context), deadline=self._deadlines.until(context)
@@ -61,3 +63,8 @@ class PlacementServicer(PlacementServiceServicer):
     async def Bind(self, request: pb.BindRequest, context: Context) -> pb.BindResponse:
         decoded = decode.bind_question(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         return encode.bind_response(await self._service.bind(decoded))
+
+
+def _is_read(request: pb.PlanRequest) -> bool:
+    """A manifest cannot be reserved, but it is decoded before that is found."""
+    return request.dry_run or request.item.HasField("manifest")

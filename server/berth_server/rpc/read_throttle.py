@@ -1,4 +1,4 @@
-"""Starts at most one read-only call per iteration of the event loop, so that a burst cannot stall scheduling.
+"""Starts at most one read, and continues at most one, in each iteration of the event loop.
 
 Without the throttle, reads that arrive together would all run in one iteration and delay other work, such as a bind or
 a lease renewal. If iterations are slow despite the throttle, a read that cannot start at once is rejected with a retry
@@ -11,6 +11,7 @@ from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.objects.clock import Clock
+from berth_server.objects.steps import NEXT_STEP
 
 LATE_SECONDS: Final = 0.05
 """While an iteration of the event loop takes longer than this, reads are rejected instead of queued."""
@@ -21,7 +22,7 @@ RETRY_SECONDS: Final = 0.1
 class ReadThrottle:
     """Call `await throttle.take()` before each read. An instance belongs to one event loop.
 
-    Only the start is throttled: a read that then waits, for example for a resourceVersion, blocks no other read.
+    A read that waits, for example for a resourceVersion, blocks no other read.
     """
 
     def __init__(
@@ -33,6 +34,7 @@ class ReadThrottle:
         self._retry = retry
         self._taken = False
         self._waiting: deque[asyncio.Future[None]] = deque()
+        self._stepping = asyncio.Lock()
         self._took = 0.0
         """The duration in seconds of the last iteration in which a read started."""
 
@@ -41,6 +43,7 @@ class ReadThrottle:
 
         Raises PlacementError OVER_LIMIT instead of waiting if iterations are slow or too many reads are waiting.
         """
+        NEXT_STEP.set(self._next_step)
         if self._taken:
             if self._took > self._late or len(self._waiting) >= self._most:
                 raise self._refusal()
@@ -50,6 +53,16 @@ class ReadThrottle:
             await turn
             return
         self._begin()
+
+    async def wait(self) -> None:
+        """Like `take`, for a read that is never rejected. It starts in turn with the steps of the running reads."""
+        NEXT_STEP.set(self._next_step)
+        await self._next_step()
+
+    async def _next_step(self) -> None:
+        # The lock is fair, and its next owner wakes only after this task has run its step.
+        async with self._stepping:
+            await asyncio.sleep(0)
 
     def _begin(self) -> None:
         self._taken = True

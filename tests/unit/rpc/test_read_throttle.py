@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.objects.steps import STEP_SECONDS, ShortSteps
 from berth_server.rpc.read_throttle import ReadThrottle
 from testkit.fakes.clock import FakeClock
 
@@ -97,3 +98,26 @@ async def test_one_that_is_cancelled_blocks_nobody(turns_before: int) -> None:
     assert [each for each in said if each != "leaver"] == ["first", "stayer"]
     await turned()
     await read(turns, "later", said)
+
+
+@pytest.mark.parametrize("start", [ReadThrottle.take, ReadThrottle.wait], ids=["rejectable", "patient"])
+async def test_long_reads_take_turns(start) -> None:
+    """However many there are, an iteration stays short. A read that is cancelled holds up no other."""
+    clock, steps = FakeClock(), [0]
+    turns = ReadThrottle(clock)
+
+    async def long_read() -> None:
+        await start(turns)
+        async for _ in ShortSteps(clock).each(range(10)):
+            steps[-1] += 1
+            clock.advance(2 * STEP_SECONDS)
+
+    reads = [asyncio.create_task(long_read()) for _ in range(50)]
+    for iteration in range(2_000):
+        await asyncio.sleep(0)
+        steps.append(0)
+        if 100 <= iteration < 110:
+            reads.pop(0).cancel()
+    assert [read.result() for read in reads] == [None] * 40
+    assert sum(steps) >= 400
+    assert max(steps) <= 2
