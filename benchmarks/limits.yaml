@@ -166,3 +166,9 @@
   limit: {at_most: 0, of: "policy off: gangs that never start"}
 - name: "policy on with backfill: utilization"
   limit: {at_least: 0.95, of: "policy off: utilization"}
+- name: busy leader, share of Pods bound
+  limit: {at_least: 1}
+- name: busy leader, share of reads answered
+  limit: {at_least: 1}
+- name: busy leader, longest step in renew deadlines
+  limit: {at_most: 0.05}

@@ -75,9 +75,9 @@ class Process:
             self._process.wait()
             self._process = None
 
-    def wait_until(self, ready: Callable[[], bool]) -> None:
-        """Wait until `ready()`. Raises RuntimeError with the log's tail if the process exits or a minute passes."""
-        deadline = time.monotonic() + READY_SECONDS
+    def wait_until(self, ready: Callable[[], bool], seconds: float = READY_SECONDS) -> None:
+        """Wait until `ready()`. Raises RuntimeError with the log's tail if the process exits or time runs out."""
+        deadline = time.monotonic() + seconds
         while not ready():
             ended = self._process is None or self._process.poll() is not None
             if ended or time.monotonic() > deadline:
@@ -115,8 +115,8 @@ class Cluster:
         self.apiserver.start()
         self.wait_ready()
 
-    def wait_ready(self) -> None:
-        self.apiserver.wait_until(self._ready)
+    def wait_ready(self, seconds: float = READY_SECONDS) -> None:
+        self.apiserver.wait_until(self._ready, seconds)
 
     def restart(self, flags: tuple[str, ...], binaries: Binaries | None = None) -> None:
         """Kill the API server and restart it on the same data, with new `flags` and optionally another release.

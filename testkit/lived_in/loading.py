@@ -16,7 +16,7 @@ def load(cluster: Cluster, objects: Iterable[Json]) -> None:
     cluster.apiserver.kill()
     cluster.preload((_key(thing), thing) for thing in objects)
     cluster.apiserver.start()
-    cluster.wait_ready()
+    cluster.wait_ready(600)  # it decodes every object first
 
 
 def add(cluster: Cluster, objects: Iterable[Json]) -> None:

@@ -1,0 +1,1 @@
+"""Benchmarks on the test kit's lived-in cluster."""
