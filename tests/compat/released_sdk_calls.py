@@ -58,6 +58,15 @@ def read_as_of_34482939(client):
     assert moved.fits
 
 
+def read_as_of_0ca53d41(client):
+    """Pass the arguments that this commit added."""
+    assert [each.key.name for each in client.list_pods(candidate="n2").pods] == ["low"]
+    assert not client.list_runs(candidate="p1").runs
+    assert client.list_candidates(namespace="ns", include_labels=True).candidates
+    assert client.simulate(manifest("new"), update=True).fits
+    assert not client.simulate(manifest("large", cpu="3"), remedies=True).fits
+
+
 def place(client):
     """Reserve, release and bind a Run."""
     (listed,) = client.list_runs(namespace="ns", names=["a"]).runs
@@ -103,6 +112,8 @@ if __name__ == "__main__":
         read(opened)
         if sys.argv[2] != "b25db46":
             read_as_of_34482939(opened)
+        if sys.argv[2] not in ("b25db46", "34482939"):
+            read_as_of_0ca53d41(opened)
         place(opened)
         place_group(opened)
     asyncio.run(stream(sys.argv[1]))

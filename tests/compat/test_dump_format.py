@@ -1,7 +1,7 @@
 """Stored dumps stay readable: the schema is fixed, and they list what they listed when written.
 
-Commit b25db46 wrote the dumps of format 1 in `dumps/`, and 34482939 those of format 2. Each `.lists.json` is the output
-of that commit's `berth get WHAT -A -o json`.
+Commit b25db46 wrote the dumps of format 1 in `dumps/`, and 34482939 those of format 2 whose name has no other commit.
+Each `.lists.json` is the output of that commit's `berth get WHAT -A -o json`.
 """
 
 import gzip
@@ -32,7 +32,7 @@ from tools.compat.dump import surface as schema
 
 DUMPS = Path(__file__).with_name("dumps")
 FORMAT_1 = ["dump-1-group-reserved", "dump-1-quickstart-redacted", "dump-1-pod-features"]
-FORMAT_2 = ["dump-2-devices", "dump-2-quickstart-living"]
+FORMAT_2 = ["dump-2-devices", "dump-2-quickstart-living", "dump-2-0ca53d41-quickstart"]
 NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
 
