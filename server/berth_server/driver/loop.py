@@ -103,7 +103,7 @@ class Driver:
         self._order = PlanOrder()
         self._placing = Tasks(finished=lambda _: self._ended.set())
         self._binding: dict[str, float] = {}
-        """When each bind in progress began, by attempt id."""
+        """When each bind or Done in progress began, by attempt id."""
         self._ended = asyncio.Event()
 
     async def run(self) -> None:
@@ -141,7 +141,6 @@ class Driver:
         try:
             await (self._place_group(popped) if popped.is_group else self._place_item(popped))
         finally:
-            self._binding.pop(popped.attempt_id, None)
             await self._done(popped)
 
     async def _place_item(self, popped: PoppedItem) -> None:
@@ -197,10 +196,14 @@ class Driver:
             self._log.exception("bind failed", **_log_keys(popped))
 
     async def _done(self, popped: PoppedItem) -> None:
+        # Done writes the status of a cancelled or invalid item, so it can stall as a bind does.
+        self._binding.setdefault(popped.attempt_id, self._monotonic())
         try:
             await self._service.done(popped.attempt_id)
         except PlacementError as error:
             self._log_error(popped, error)
+        finally:
+            self._binding.pop(popped.attempt_id, None)
 
     def _log_error(self, popped: PoppedItem, error: PlacementError) -> None:
         # Do not log expected errors: the item is reserved by another owner, is a group member, was deleted, or must

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.ports import STALL_SECONDS
 from berth_server.api.requests import BindRequest, PlanRequest
 from berth_server.api.results import PlanResult, PoppedItem
 from berth_server.driver.loop import BATCH, MAX_BINDS, Driver
@@ -193,3 +194,18 @@ async def test_waits_while_too_many_bind() -> None:
         await harness.rest()
     await harness.driver.settle()
     assert len(harness.placements()) == 3 * BATCH
+
+
+async def test_terminal_statuses_that_hang_do_not_stop_the_driver():
+    """Done writes the status of a cancelled Run, and so waits for the API server as a bind does."""
+    cancelled = [run(f"a{number}", cancelRequested=True) for number in range(MAX_BINDS)]
+    harness, service, driver = await scripted(pod(), *cancelled, run("healthy"))
+    harness.store.held = True
+    running = asyncio.create_task(driver.run())
+    await harness.advance(STALL_SECONDS)
+    assert ("plan", "healthy") not in service.calls
+    # The driver looks again on a timer of the event loop, which the test's clock does not move.
+    driver._ended.set()
+    await harness.rest()
+    running.cancel()
+    assert ("bind", "healthy") in service.calls
