@@ -1,5 +1,7 @@
 """Standing reservations: a gang that has waited long gets the capacity that is freed, for Pods and for Runs."""
 
+import asyncio
+
 import pytest
 
 from berth_server.api.explanation import ExplainRequest
@@ -9,8 +11,11 @@ from berth_server.app.dump_records import RECORDS
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import Config, parse_config
 from berth_server.config.queue import QueueConfig
+from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.restore import Restored
+from berth_server.objects.steps import STEP_SECONDS
+from berth_server.placement.standing.keeper import PERIOD_SECONDS, REVIEW_SECONDS
 from testkit.builders import pod, run
 from testkit.group_objects import RACK, pod_group, stage
 from testkit.members import KINDS
@@ -18,6 +23,7 @@ from testkit.pods import node_json, pod_json
 from testkit.standing import Stream
 
 ON = QueueConfig(reserve_after=30.0)
+IMPATIENT = QueueConfig(reserve_after=30.0, give_up_after=60.0)
 both = pytest.mark.parametrize("members", KINDS, ids=lambda members: members.kind)
 PODS = KINDS[1]
 
@@ -139,6 +145,119 @@ async def test_no_reservation(things, config):
     assert kept(await settled(await stage(*things, *gang(PODS)), config)) == {}
 
 
+async def checked_for(harness, seconds, config=IMPATIENT):
+    for _ in range(round(seconds / PERIOD_SECONDS)):
+        await settled(harness, config, PERIOD_SECONDS)
+    return harness
+
+
+def serving(*names):
+    """Nodes of 8 cpu, of which a service that never ends uses 4."""
+    return [each for name in names for each in (node_json(name, cpu="8"), pod_json(f"on-{name}", on=name, cpu="4"))]
+
+
+def large(*cpus, **more):
+    return [pod_json(f"large{number}", cpu=str(cpu), **more) for number, cpu in enumerate(cpus)]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "owners"),
+    [
+        pytest.param("a", large(6), id="one Pod"),
+        pytest.param("a", large(6, 6), id="equal replicas"),
+        pytest.param("a", large(6, 7, 8), id="unequal Pods"),
+        pytest.param("a", [*large(6), pod_json("high", cpu="6", priority=1)], id="a lower priority follows"),
+        pytest.param("a", [*gang(PODS, "g", 6), *gang(PODS, "h", 7)], id="gangs"),
+        pytest.param("abc", large(*[6] * 7), id="several Nodes"),
+        pytest.param("ab", [*gang(PODS, "g", 16), *large(6, 6)], id="a gang on several Nodes, and Pods"),
+    ],
+)
+async def test_owners_that_never_fit_leave_the_capacity_to_others_for_a_while(nodes, owners):
+    harness = await checked_for(await stage(*serving(*nodes), *owners), 15)
+    harness.put(pod_json("small", cpu="3", priority=-1))
+    assert "small" not in PODS.placed(await checked_for(harness, 45))
+    assert "small" in PODS.placed(await checked_for(harness, 15))
+    assert kept(await checked_for(harness, 45)) == {}
+    assert kept(await checked_for(harness, 15))
+
+
+@pytest.mark.parametrize("replicas", [pytest.param(1, id="recreated"), pytest.param(2, id="alternating")])
+async def test_a_new_owner_does_not_start_the_time_again(replicas):
+    harness = await stage(*serving("a"), *large(*[6] * replicas))
+    for number in range(3):
+        (owner,) = kept(await checked_for(harness, 20))
+        await harness.delete("Pod", owner)
+        harness.put(pod_json(f"next{number}", cpu="6"))
+    await checked_for(harness, 25)
+    harness.put(pod_json("small", cpu="3"))
+    assert "small" in PODS.placed(await settled(harness, IMPATIENT))
+
+
+@pytest.mark.parametrize(
+    ("things", "want_kept"),
+    [
+        pytest.param([pod_json("high", cpu="6", priority=1)], {"high": ["a"]}, id="a higher priority"),
+        pytest.param(serving("b"), {"large0": ["b"]}, id="another Node"),
+    ],
+)
+async def test_giving_up_leaves_other_reservations_possible(things, want_kept):
+    harness = await checked_for(await stage(*serving("a"), *large(6)), 65)
+    assert kept(harness) == {}
+    harness.api.load(things)
+    assert kept(await checked_for(harness, 40)) == want_kept
+
+
+async def test_a_gang_that_needs_every_node_starts_between_two_reservations():
+    harness = await checked_for(await stage(*serving("a", "b"), *large(8)), 5)
+    harness.api.load([pod_group("g", 8, priority=-1), *(PODS.member(f"g{n}", priority=-1) for n in range(8))])
+    assert "g0" not in PODS.placed(await checked_for(harness, 55))
+    assert "g0" in PODS.placed(await checked_for(harness, 5))
+
+
+@both
+@pytest.mark.parametrize("never_fit", [1, 3])
+async def test_a_gang_gets_its_turn_after_owners_that_never_fit(members, never_fit):
+    stream = await Stream.on(members, {"n": 8}, IMPATIENT)
+    stream.submit("service", size=4, seconds=10_000)
+    for number in range(8 * never_fit + 12):
+        if 1 <= number <= never_fit:
+            stream.submit(f"never{number}", size=9 - number, seconds=60)
+        if number == 4:
+            stream.submit("gang", size=4, seconds=60)
+        stream.submit(f"small{number}", size=1, seconds=100 if number % 2 else 85)
+        await stream.run(30)
+    assert "gang" in stream.started
+
+
+async def test_the_next_turn_goes_to_an_owner_that_has_had_none():
+    harness = await checked_for(await stage(*serving("a"), *large(6, 7, 8)), 30)
+    turns = [list(kept(await checked_for(harness, seconds))) for seconds in (0, 120, 120, 120)]
+    assert turns == [["large0"], ["large1"], ["large2"], ["large0"]]
+
+
+@pytest.mark.parametrize(
+    ("running", "ending"),
+    [
+        pytest.param([pod_json(name, on="n") for name in "abcd"], "abc", id="capacity is freed"),
+        pytest.param([pod_json("a", on="n")], ["a", "large0", "large1"], id="one owner after the other starts"),
+    ],
+)
+async def test_progress_starts_the_time_again(running, ending):
+    harness = await stage(node_json("n", cpu="4"), *running, *large(4, 4, 4, 4))
+    for name in ending:
+        await checked_for(harness, 50)
+        await harness.delete("Pod", name)
+    assert kept(await checked_for(harness, 50))
+    assert harness.metric("berth_standing_reservation_changes_total", change="given_up") == 0
+
+
+async def test_waiting_for_an_expected_start_is_progress():
+    old = pod_json("old", on="n", activeDeadlineSeconds=100)
+    harness = await stage(node_json("n", cpu="4"), old, *large(4))
+    assert kept(await checked_for(harness, 155))
+    assert not kept(await checked_for(harness, 15))
+
+
 async def test_the_pod_of_a_daemonset_never_ends():
     daemon = pod_json("daemon", on="n")
     daemon["metadata"]["ownerReferences"] = [{"kind": "DaemonSet", "name": "d", "controller": True}]
@@ -208,3 +327,48 @@ def test_a_bad_setting(text, fault):
 def test_the_settings():
     text = "queue: {reserveAfter: 0, maxReservations: 1, giveUpAfter: 1h}"
     assert parse_config(text).queue == QueueConfig(0.0, 1, 3600.0)
+
+
+AVOIDS_OLD = {
+    "podAntiAffinity": {
+        "requiredDuringSchedulingIgnoredDuringExecution": [
+            {"labelSelector": {"matchLabels": {"app": "old"}}, "topologyKey": "kubernetes.io/hostname"}
+        ]
+    }
+}
+
+
+@pytest.mark.parametrize(
+    "waiting",
+    [
+        pytest.param(large(*range(9, 16), 8), id="different Pods"),
+        pytest.param([pod_group("g", 40), *(PODS.member(f"g{n}", cpu="8") for n in range(40))], id="a gang"),
+        pytest.param(
+            [pod_group("g", 40), *(PODS.member(f"g{n}", affinity=AVOIDS_OLD) for n in range(40))], id="anti-affinity"
+        ),
+    ],
+)
+async def test_a_check_takes_short_steps(waiting, monkeypatch):
+    """Each scheduling cycle, and each look at the Pods of a Node, takes a tenth of a step on the clock."""
+    nodes = [node_json(f"n{n}", cpu="8") for n in range(40)]
+    harness = await stage(
+        *nodes, *(pod_json(f"old{n}", on=f"n{n}", labels={"app": "old"}) for n in range(40)), *waiting
+    )
+    await harness.drive()
+    clock, steps = harness.clock, []
+
+    def slowed(work):
+        return lambda *args, **more: clock.advance(STEP_SECONDS / 10) or work(*args, **more)
+
+    for owner, name in ((PlacementContext, "cycle"), (type(harness.service.state.occupancy.ledger), "items_on")):
+        monkeypatch.setattr(owner, name, slowed(getattr(owner, name)))
+    for _ in ("create", "review"):
+        await harness.advance(REVIEW_SECONDS)
+        checking = asyncio.create_task(harness.service.standing.check(ON))
+        while not checking.done():
+            began = clock.monotonic()
+            await asyncio.sleep(0)
+            steps.append(clock.monotonic() - began)
+        await checking
+    assert kept(harness)
+    assert 0 < max(steps) < 1.5 * STEP_SECONDS

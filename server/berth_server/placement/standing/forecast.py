@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from typing_extensions import override
 
 from berth_server.framework.kinds import Kinds
-from berth_server.groups.algorithm.context import Pause, chunks
+from berth_server.groups.algorithm.context import Pause
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item, Requests
@@ -71,9 +71,10 @@ class Forecast:
         by_pool = {}
         for key, ends in self._pools.items():
             positions = []
-            for some in chunks(range(len(ends.items))):
+            for position, item in enumerate(ends.items):
                 await pause()
-                positions += [position for position in some if blocks(ends.items[position])]
+                if blocks(item):
+                    positions.append(position)
             if positions:
                 by_pool[key] = np.array(positions, np.intp)
         return by_pool
@@ -83,6 +84,7 @@ class Forecast:
         used: dict[PoolKey, tuple[Columns, Int64s]] = {}
         gone: list[str] = []
         for key, ends in self._pools.items():
+            await pause()
             left, ended = ends.used.T.copy(), ends.seconds <= seconds
             if key in blockers:
                 gone += [ends.items[position].uid for position in blockers[key][ended[blockers[key]]].tolist()]
@@ -90,10 +92,9 @@ class Forecast:
             np.subtract.at(left, ends.rows[ended], ends.amounts[ended])
             used[key] = ends.columns, np.maximum(left.T, 0)
         trial = _Later(self._state, used)
-        for some in chunks(gone):
+        for uid in gone:
             await pause()
-            for uid in some:
-                trial.remove(uid)
+            trial.remove(uid)
         return trial
 
     async def _read(self, columns: Columns, now: int, pause: Pause) -> _Ends:
@@ -111,7 +112,10 @@ class Forecast:
                 rows.append(row)
                 of_item.append(shapes.setdefault(ledger.own(candidate, item.uid), len(shapes)))
                 seconds.append(guess)
-        table = [[shape.get(name, 0) for name in columns.resources] for shape in map(dict, shapes)]
+        table = []
+        for shape in map(dict, shapes):
+            await pause()
+            table.append([shape.get(name, 0) for name in columns.resources])
         amounts = np.array(table, np.int64).reshape(len(table), len(columns.resources))[np.array(of_item, np.intp)]
         return _Ends(columns, used, ending, np.array(rows, np.intp), amounts, np.array(seconds, np.float64))
 
@@ -164,21 +168,27 @@ def _guesses(items: Iterable[Item], now: int) -> Iterator[tuple[float, Item]]:
         yield factor * max(now - item.arrival, 0) / SECOND, item
 
 
-def prospect(
-    state: ClusterState, kept: Mapping[str, Requests], now: int, blocks: Blocks | None = None
+async def prospect(
+    state: ClusterState, kept: Mapping[str, Requests], now: int, blocks: Blocks | None, pause: Pause
 ) -> tuple[float, float]:
     """Return the seconds until `kept` is free by declared times, or infinity, and the share of it that is in use.
 
-    The share is that of the scarcest resource. Every candidate of `kept` must be known. `blocks` is given if the owner
-    waits for more than capacity. Then the start is unknown, and each blocker on those candidates adds to the share.
+    The share is that of the scarcest resource. `blocks` is given if the owner waits for more than capacity. Then the
+    start is unknown, and each blocker on those candidates adds to the share. Raises OutdatedError.
     """
     ledger, wait, needed, missing = state.occupancy.ledger, 0.0, Counter[str](), Counter[str]()
+    blockers = 0
     for uid, requests in kept.items():
+        await pause()
+        if uid not in state.candidates:
+            raise OutdatedError
         capacity, use = state.candidates[uid].capacity or {}, ledger.use(uid)
         lack = {name: amount - capacity.get(name, 0) + use.get(name, 0) for name, amount in requests}
         needed.update(dict(requests))
         missing.update({name: min(max(lack[name], 0), amount) for name, amount in requests})
-        placed = filter(None, map(state.items.get, ledger.items_on(uid)))
+        placed = list(filter(None, map(state.items.get, ledger.items_on(uid))))
+        if blocks is not None:
+            blockers += sum(map(blocks, placed))
         for seconds, other in sorted((declared_end(item, now), item.uid) for item in placed):
             if max(lack.values(), default=0) <= 0:
                 break
@@ -189,5 +199,4 @@ def prospect(
     share = max((missing[name] / needed[name] for name in needed), default=0.0)
     if blocks is None:
         return wait, share
-    there = (state.items[other] for uid in kept for other in ledger.items_on(uid) if other in state.items)
-    return inf, share + 1 + sum(map(blocks, there))
+    return inf, share + 1 + blockers

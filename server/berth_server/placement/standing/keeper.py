@@ -9,13 +9,16 @@ from dataclasses import dataclass, replace
 from math import inf
 from typing import Final
 
+import numpy as np
+from typing_extensions import override
+
 from berth_server.config.queue import QueueConfig
 from berth_server.framework.contracts import PluginError
 from berth_server.groups.algorithm.bounds import classify
-from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.context import Pause, PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.algorithm.recheck import placed_leaves, still_fit
-from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.assembly import ReadyTree, seat_of
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.clock import SECOND
@@ -29,9 +32,12 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.standing.forecast import Blockers, Blocks, Forecast, OutdatedError, prospect
+from berth_server.placement.standing.patience import Patience
 from berth_server.queue.key import QueueKey
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.standing import Standing
+from berth_server.state.trial import Trial
+from berth_server.state.view import Rows, View
 
 PERIOD_SECONDS: Final = 5.0
 """How often `check` must be called. The backfill window is shortened by this much, since it is updated only then."""
@@ -57,11 +63,13 @@ class _Progress:
     """The history of one reservation. Times are monotonic seconds."""
 
     plan: _Plan
+    priority: int
     review_at: float
-    least_missing: float = inf
-    advanced_at: float = -inf
-    """When the share of the capacity in use last reached a new low."""
-    promised: float = inf
+    counted_until: float
+    """Up to when `Patience` knows of it."""
+    least_missing: float
+    """The lowest share of its capacity that was in use so far. A new low is progress."""
+    promised: float
     """The earliest expected start so far. Until then, waiting counts as progress."""
 
 
@@ -71,6 +79,32 @@ class _Owner:
     subject: Item | Group
     tree: Tree
     members: list[Item]
+
+
+@dataclass(frozen=True, slots=True)
+class _Check:
+    """What the steps of one check share."""
+
+    config: QueueConfig
+    forecast: Forecast
+    pause: Pause
+    """There is only one, because many short evaluations with a pause each would never yield."""
+
+
+class _OpenCandidates(PlacementContext):
+    """Places nothing on the candidates whose UIDs are in `closed`."""
+
+    def __init__(self, reader: Reader, trial: Trial, pause: Pause, closed: frozenset[str]) -> None:
+        super().__init__(reader.state, reader.engines_of(""), reader.kinds, trial, pause)
+        self._closed = closed
+
+    @override
+    def rows(self, view: View, region: Region) -> Rows:
+        rows = super().rows(view, region)
+        if region or not self._closed:
+            return rows  # the rows of a region are chosen among those of the whole pool
+        row_of = view.columns.row_of_uid
+        return np.delete(rows, [row_of[uid] for uid in self._closed if uid in row_of])
 
 
 class StandingKeeper:
@@ -90,103 +124,151 @@ class StandingKeeper:
         self._queue, self._ingest, self._notifier, self._telemetry = queue, ingest, notifier, telemetry
         self._progress: dict[str, _Progress] = {}
         self._hopeless: dict[str, float] = {}
-        self._given_up: dict[str, float] = {}
-        """Like `_hopeless`: the keys that are passed over, with the time until which they are."""
+        """The keys that are passed over, with the time until which they are."""
+        self._patience = Patience()
+        self._given_up_at: dict[str, int] = {}
+        """When the last reservation of a key was given up, in wall microseconds."""
 
     async def check(self, config: QueueConfig) -> None:
         """Update the existing reservations, then make one for the first key that needs it."""
         if not (config.reserve_after and self._reader.replica.leader):
             return
-        now = self._reader.clock.monotonic()
-        for uid in [uid for uid in self._progress if self._state.standings.get(uid) is None]:
-            del self._progress[uid]
-            self._count("ended")
-        for skipped in (self._hopeless, self._given_up):
-            for uid in [uid for uid, until in skipped.items() if until <= now]:
-                del skipped[uid]
-        forecast = Forecast(self._state, self._reader.kinds)
+        check = _Check(config, Forecast(self._state, self._reader.kinds), ShortSteps(self._reader.clock))
+        self._forget_past(config)
+        given_up_priority = -inf
         try:
             for standing in self._state.standings:
-                if standing.uid in self._progress:  # otherwise it comes from a dump
-                    await self._maintain(standing, forecast, config)
-            await self._create(forecast, config)
+                # One without a history comes from a dump.
+                if standing.uid in self._progress and await self._maintain(standing, check):
+                    given_up_priority = max(given_up_priority, standing.priority)
+            # The items that were blocked go first: a gang may also need the candidate that would be kept next.
+            await self._create(check, above_priority=given_up_priority)
         except OutdatedError:
             pass  # the next check starts again
         finally:
             self._ingest.flush_events()
 
-    async def _maintain(self, standing: Standing, forecast: Forecast, config: QueueConfig) -> None:
+    def _forget_past(self, config: QueueConfig) -> None:
+        """Account for the reservations that the state has ended, and drop what has expired."""
+        state, now = self._state, self._reader.clock.monotonic()
+        for uid in [uid for uid in self._progress if state.standings.get(uid) is None]:
+            progress = self._progress.pop(uid)
+            members = filter(None, (state.items.get(member.item.uid) for _, member in progress.plan.placed))
+            # Only a start is progress, and only where it happens. A deleted owner leaves its time to the next one.
+            started_on = filter(None, (seat_of(state, item) for item in members))
+            self._patience.renew(started_on, progress.priority)
+            self._count("ended")
+        if self._patience.expire(now, config.give_up_after):
+            self._hopeless.clear()  # they may fit on the candidates that are open again
+        self._hopeless = {uid: until for uid, until in self._hopeless.items() if until > now}
+        self._given_up_at = {uid: at for uid, at in self._given_up_at.items() if uid in self._queue}
+
+    async def _maintain(self, standing: Standing, check: _Check) -> bool:
+        """Update or end a reservation. Return whether it was given up."""
         progress, now = self._progress[standing.uid], self._reader.clock.monotonic()
         if now >= progress.review_at or not standing.kept.keys() <= self._state.candidates.keys():
             progress.review_at = now + REVIEW_SECONDS
-            reviewed = await self._review(standing, forecast)
+            reviewed = await self._review(standing, check)
             if reviewed is None:
                 self._end(standing, "ended")
-                return
+                return False
             standing = reviewed
+        wait, missing = await self._prospect(standing, progress.plan, check)
         if self._state.standings.get(standing.uid) is None:
-            return  # the owner was placed during a pause
-        self._publish(standing)
-        since = progress.advanced_at if progress.promised == inf else max(progress.advanced_at, progress.promised)
-        if now - since >= config.give_up_after:
-            self._given_up[standing.uid] = now + config.give_up_after
-            self._telemetry.log.warning("a standing reservation made no progress", owner=standing.title)
-            self._end(standing, "given_up")
+            return False  # the owner was placed during a pause
+        if self._time_in_vain(standing, wait, missing) < check.config.give_up_after:
+            self._publish(standing, wait, missing)
+            return False
+        self._given_up_at[standing.uid] = self._reader.clock.wall()
+        self._telemetry.log.warning("a standing reservation made no progress", owner=standing.title)
+        self._end(standing, "given_up")
+        return True
 
-    async def _review(self, standing: Standing, forecast: Forecast) -> Standing | None:
+    def _time_in_vain(self, standing: Standing, wait: float, missing: float) -> float:
+        """Note a reservation's progress. Return the longest that one of its candidates has been kept without any."""
+        progress, now = self._progress[standing.uid], self._reader.clock.monotonic()
+        since, progress.counted_until = progress.counted_until, now
+        progress.promised = min(progress.promised, now + wait)
+        if missing < progress.least_missing or since < progress.promised < inf:
+            self._patience.renew(standing.kept, standing.priority)
+            since = now
+        progress.least_missing = min(progress.least_missing, missing)
+        return self._patience.spend(standing.kept, standing.priority, since, now)
+
+    async def _review(self, standing: Standing, check: _Check) -> Standing | None:
         """Return the reservation, moved if another place is better or it is no longer valid; None if it must end."""
         progress, key = self._progress[standing.uid], self._queue.key(standing.uid)
-        owner = None if key is None else await self._owner(key)
+        owner = None if key is None else await self._owner(self._in_turn(key), check.pause)
         if owner is None:
             return None
-        plan = await self._soonest(owner, forecast)
-        valid = await self._validated(progress.plan, owner, forecast)
+        plan = await self._soonest(owner, check)
+        valid = await self._validated(progress.plan, owner, check)
         progress.plan = valid or progress.plan
         if plan is None or not self._is_current(owner, plan):
             return standing if valid else None
-        new, wall = _standing(owner, plan, standing.created_at), self._reader.clock.wall()
-        if valid and not _is_better(
-            prospect(self._state, new.kept, wall, plan.blocks), prospect(self._state, standing.kept, wall, valid.blocks)
-        ):
+        new = _standing(owner, plan, standing.created_at)
+        there = await self._prospect(new, plan, check)
+        if valid and not _is_better(there, await self._prospect(standing, valid, check)):
             return replace(standing, members=new.members, order=new.order)
-        progress.plan, progress.promised = plan, inf
-        self._count("moved")
+        if self._state.standings.get(standing.uid) is not None:
+            progress.plan, progress.promised = plan, inf
+            progress.counted_until = self._reader.clock.monotonic()
+            self._count("moved")
+            self._publish(new, *there)  # at once, so that the state never differs from the plan
         return new
 
-    async def _create(self, forecast: Forecast, config: QueueConfig) -> None:
+    async def _create(self, check: _Check, *, above_priority: float) -> None:
         """Reserve for the first waiting key that could ever fit. At the limit, it must go before another owner."""
-        due = self._reader.clock.wall() - round(config.reserve_after * SECOND)
+        due = self._reader.clock.wall() - round(check.config.reserve_after * SECOND)
         taken = list(self._state.standings)
-        last = taken[-1] if len(taken) >= config.max_reservations else None
-        skipped = {*self._hopeless, *self._given_up, *(standing.uid for standing in taken)}
+        last = taken[-1] if len(taken) >= check.config.max_reservations else None
+        skipped = {*self._hopeless, *(standing.uid for standing in taken)}
         keys = (key for key in self._queue.short_of_capacity() if key.arrival <= due and key.uid not in skipped)
-        for key in sorted(keys, key=lambda key: key.order)[:TRIES_A_CHECK]:
+        turns = (self._in_turn(key) for key in keys if key.priority > above_priority)
+        for key in sorted(turns, key=lambda key: key.order)[:TRIES_A_CHECK]:
             if last is not None and key.order > last.order:
                 return
-            owner = await self._owner(key)
+            owner = await self._owner(key, check.pause)
             since = min(item.arrival for item in owner.members) if owner is not None else due
-            plan = None if owner is None or since > due else await self._soonest(owner, forecast)
-            now = self._reader.clock.monotonic()
+            plan = None if owner is None or since > due else await self._soonest(owner, check)
             if owner is None or plan is None:
-                self._hopeless[key.uid] = now + ((since - due) / SECOND if since > due else HOPELESS_SECONDS)
-            elif self._is_current(owner, plan):
+                seconds = (since - due) / SECOND if since > due else HOPELESS_SECONDS
+                self._hopeless[key.uid] = self._reader.clock.monotonic() + seconds
+                continue
+            standing = _standing(owner, plan, self._reader.clock.wall())
+            wait, missing = await self._prospect(standing, plan, check)
+            if self._is_current(owner, plan):
                 if last is not None:
                     self._end(last, "displaced")
-                self._progress[key.uid] = _Progress(plan, now + REVIEW_SECONDS)
-                self._count("created")
-                self._publish(_standing(owner, plan, self._reader.clock.wall()))
-                # The owner must leave its class of equal keys, which may not use the reservation.
-                self._queue.activate(key.uid, now)
-                self._notifier.notify()
+                self._begin(standing, plan, wait, missing)
                 return
 
-    async def _owner(self, key: QueueKey) -> _Owner | None:
+    def _in_turn(self, key: QueueKey) -> QueueKey:
+        """Return the key as if it had arrived when it was last given up.
+
+        Otherwise an old owner that never fits would take every turn on its candidates, and starve those that could.
+        """
+        at = self._given_up_at.get(key.uid)
+        return key if at is None else replace(key, arrival=at)
+
+    def _begin(self, standing: Standing, plan: _Plan, wait: float, missing: float) -> None:
+        now = self._reader.clock.monotonic()
+        self._progress[standing.uid] = _Progress(
+            plan, standing.priority, now + REVIEW_SECONDS, counted_until=now, least_missing=missing, promised=now + wait
+        )
+        self._count("created")
+        self._publish(standing, wait, missing)
+        # The owner must leave its class of equal keys, which may not use the reservation.
+        self._queue.activate(standing.uid, now)
+        self._notifier.notify()
+
+    async def _owner(self, key: QueueKey, pause: Pause) -> _Owner | None:
         """Return what a key has to place, or None if it cannot be placed for a reason other than the filters."""
         reader = self._reader
         subject = self._state.groups.get(key.uid) if key.is_group else self._state.items.get(key.uid)
         tree: Tree
         if isinstance(subject, Group):
-            ready = await self._trees.assembled_in_steps(subject, ShortSteps(reader.clock))
+            ready = await self._trees.assembled_in_steps(subject, pause)
             if not isinstance(ready, ReadyTree):
                 return None
             tree = ready.tree
@@ -198,18 +280,21 @@ class StandingKeeper:
         if any(self._retries.failures(item.uid).is_persistent for item in members):
             return None
         for item in {(item.pool, item.requests): item for item in members}.values():
+            await pause()
             if reader.kind(item).eligibility.blockers(item, self._state.view(item), reader.profile_of(item)):
                 return None
         return _Owner(key, subject, tree, members) if members else None
 
-    async def _soonest(self, owner: _Owner, forecast: Forecast) -> _Plan | None:
-        """Return the placement that the forecast allows first, or None if the owner never fits."""
-        pause = ShortSteps(self._reader.clock)
+    async def _soonest(self, owner: _Owner, check: _Check) -> _Plan | None:
+        """Return the placement that the forecast allows first, or None if the owner never fits on open candidates."""
+        forecast, pause = check.forecast, check.pause
         await forecast.add({item.pool for item in owner.members}, self._reader.clock.wall(), pause)
+        closed = self._patience.closed(owner.key.priority, check.config.give_up_after)
+        blocks = await self._blocks(owner, pause)
         blockers: Blockers = {}
-        best = await evaluate(await self._context(forecast, inf, blockers), owner.tree, skip=True)
-        if not best.placed and (blockers := await forecast.blockers(self._blocks(owner), pause)):
-            best = await evaluate(await self._context(forecast, inf, blockers), owner.tree, skip=True)
+        best = await evaluate(await self._context(check, inf, blockers, closed), owner.tree, skip=True)
+        if not best.placed and (blockers := await forecast.blockers(blocks, pause)):
+            best = await evaluate(await self._context(check, inf, blockers, closed), owner.tree, skip=True)
         if not best.placed:
             return None
         times = [-1.0, *forecast.times()]
@@ -218,30 +303,32 @@ class StandingKeeper:
             if low == high:
                 break
             middle = (low + high) // 2
-            context = await self._context(forecast, times[middle], blockers)
+            context = await self._context(check, times[middle], blockers, closed)
             outcome = await evaluate(context, owner.tree, search=False, skip=True)
             best, low, high = (outcome, low, middle) if outcome.placed else (best, middle + 1, high)
         placed = [(leaf.region, member) for leaf in placed_leaves(best) for member in leaf.placed]
-        return _Plan(placed, self._blocks(owner) if blockers else None)
+        return _Plan(placed, blocks if blockers else None)
 
-    async def _validated(self, plan: _Plan, owner: _Owner, forecast: Forecast) -> _Plan | None:
+    async def _validated(self, plan: _Plan, owner: _Owner, check: _Check) -> _Plan | None:
         """Return the plan with what it waits for now, or None if it would not pass the filters once that has ended."""
         specs = {item.uid: item.spec for item in owner.members}
         if any(member.item.uid not in specs or specs[member.item.uid] != member.item.spec for _, member in plan.placed):
             return None
-        blocks = self._blocks(owner)
+        blocks = await self._blocks(owner, check.pause)
         try:
-            if still_fit(await self._context(forecast, inf, {}), plan.placed, any_claims=True):
+            if await _still_fits(await self._context(check, inf, {}), plan):
                 return _Plan(plan.placed, None)
-            blockers = await forecast.blockers(blocks, ShortSteps(self._reader.clock))
-            fits = still_fit(await self._context(forecast, inf, blockers), plan.placed, any_claims=True)
+            blockers = await check.forecast.blockers(blocks, check.pause)
+            fits = await _still_fits(await self._context(check, inf, blockers), plan)
         except PluginError:
             return None
         return _Plan(plan.placed, blocks) if fits else None
 
-    def _blocks(self, owner: _Owner) -> Blocks:
-        firsts = (alike[0] for alike in classify(owner.members, by_labels=False))
-        examples = [self._reader.profile_of(item).with_defaults(item, self._state.view(item)) for item in firsts]
+    async def _blocks(self, owner: _Owner, pause: Pause) -> Blocks:
+        examples = []
+        for item, *_ in classify(owner.members, by_labels=False):
+            await pause()
+            examples.append(self._reader.profile_of(item).with_defaults(item, self._state.view(item)))
         kinds = self._reader.kinds
         return lambda placed: any(
             placed.kind == member.kind and kinds.of(member).preemption.may_block(placed, member) for member in examples
@@ -253,18 +340,18 @@ class StandingKeeper:
         waits = all(item is not None and not item.assigned and item.uid not in self._state.holds for item in items)
         return waits and all(member.candidate in self._state.candidates for _, member in plan.placed)
 
-    async def _context(self, forecast: Forecast, seconds: float, blockers: Blockers) -> PlacementContext:
-        pause = ShortSteps(self._reader.clock)
-        trial = await forecast.at(seconds, blockers, pause)
-        return PlacementContext(self._state, self._reader.engines_of(""), self._reader.kinds, trial, pause)
+    async def _context(
+        self, check: _Check, seconds: float, blockers: Blockers, closed: frozenset[str] = frozenset()
+    ) -> PlacementContext:
+        trial = await check.forecast.at(seconds, blockers, check.pause)
+        return _OpenCandidates(self._reader, trial, check.pause, closed)
 
-    def _publish(self, standing: Standing) -> None:
-        """Store a reservation with its current expected start, and note its progress."""
-        progress, now, wall = self._progress[standing.uid], self._reader.clock.monotonic(), self._reader.clock.wall()
-        wait, missing = prospect(self._state, standing.kept, wall, progress.plan.blocks)
-        progress.promised = min(progress.promised, now + wait)
-        if missing < progress.least_missing:
-            progress.least_missing, progress.advanced_at = missing, now
+    async def _prospect(self, standing: Standing, plan: _Plan, check: _Check) -> tuple[float, float]:
+        return await prospect(self._state, standing.kept, self._reader.clock.wall(), plan.blocks, check.pause)
+
+    def _publish(self, standing: Standing, wait: float, missing: float) -> None:
+        """Store a reservation with the expected start that follows from its `prospect`."""
+        now, wall = self._reader.clock.monotonic(), self._reader.clock.wall()
         start, window = (None, 0.0) if wait == inf else (wall + round(wait * SECOND), max(wait - PERIOD_SECONDS, 0.0))
         standing = replace(standing, expected_start=start, window=window)
         if standing != self._state.standings.get(standing.uid):
@@ -282,6 +369,18 @@ class StandingKeeper:
         self._telemetry.metrics.standing_changes[outcome].inc()
         if outcome != "created":
             self._hopeless.clear()  # they may fit on the capacity that this reservation leaves
+
+
+async def _still_fits(context: PlacementContext, plan: _Plan) -> bool:
+    """Whether the members, placed in order, pass the filters where they are to go. Raises PluginError."""
+    for region, member in plan.placed:
+        await context.pause()
+        before = len(context.trial)
+        if not still_fit(context, [(region, member)], any_claims=True):
+            return False
+        if len(context.trial) == before:  # a member without claims or affinity is checked without being placed
+            context.trial.place(member.item, member.candidate)
+    return True
 
 
 def _is_better(new: tuple[float, float], old: tuple[float, float]) -> bool:

@@ -1,0 +1,49 @@
+"""Counts how long each candidate has been kept without progress, whoever it was kept for.
+
+If each owner had its own count, two that never fit would hand a candidate to each other for ever. Each priority does
+have its own, so that a low one cannot use up the time of a high one. Times are monotonic seconds.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+
+@dataclass(slots=True)
+class _InVain:
+    seconds: float
+    last_kept: float
+
+
+class Patience:
+    """A candidate is *closed* once it was kept in vain for `limit`, until it has not been kept for as long."""
+
+    def __init__(self) -> None:
+        self._in_vain: dict[tuple[str, int], _InVain] = {}
+        """By the UID of the candidate and the priority of its owners."""
+
+    def spend(self, candidates: Iterable[str], priority: int, since: float, now: float) -> float:
+        """Add a time without progress, and return the highest count among the candidates."""
+        highest = 0.0
+        for uid in candidates:
+            count = self._in_vain.setdefault((uid, priority), _InVain(0.0, since))
+            # Two reservations can share a candidate, and their common time counts once.
+            count.seconds += now - max(since, count.last_kept)
+            count.last_kept = now
+            highest = max(highest, count.seconds)
+        return highest
+
+    def renew(self, candidates: Iterable[str], priority: int) -> None:
+        """Start again from zero, after progress."""
+        for uid in candidates:
+            self._in_vain.pop((uid, priority), None)
+
+    def closed(self, priority: int, limit: float) -> frozenset[str]:
+        """Return the UIDs of the candidates that take no new reservation of this priority."""
+        spent = (key for key, count in self._in_vain.items() if count.seconds >= limit)
+        return frozenset(uid for uid, up_to in spent if priority <= up_to)
+
+    def expire(self, now: float, limit: float) -> bool:
+        """Forget the candidates that have not been kept for `limit`. Return whether one of them was closed."""
+        old = [key for key, count in self._in_vain.items() if now - count.last_kept >= limit]
+        forgotten = [self._in_vain.pop(key) for key in old]
+        return any(count.seconds >= limit for count in forgotten)
