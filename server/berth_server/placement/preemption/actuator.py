@@ -1,6 +1,7 @@
 """Carries out preemptions, and holds the freed capacity until the preemptor is scheduled.
 
-    decide -> write the nominations and taints -> announce the evictions -> check again -> remove the victims -> wait
+    decide -> try the binding as a dry run -> write the nominations and taints -> announce the evictions
+           -> check again -> remove the victims -> wait
 
 No victim is removed unless all the earlier steps have succeeded for all victims. A step that fails is retried a few
 times. If it keeps failing, or the plan no longer holds, the remaining evictions are called off.
@@ -22,6 +23,7 @@ from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
+from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.departures import BudgetCharge, Departures
 from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
@@ -33,6 +35,7 @@ from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.preemption.writes import WriteTasks, for_each
+from berth_server.state.reservations import End, Reservations
 
 RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
 """The pauses after a failed write. After the last, the preemptor gets a new plan instead."""
@@ -82,6 +85,8 @@ class Ongoing:
     is_writing: bool = False
     """Whether the writes are under way, or will be retried."""
     failures: int = 0
+    is_admitted: bool = False
+    """Whether the dry run of its binding has succeeded."""
     has_victims: bool = False
     """Whether its plan has victims, or continues a plan that had some. The metric counts only those."""
     has_progress: bool = False
@@ -104,6 +109,8 @@ class Actuator:
     _reader: Reader
     _telemetry: Telemetry
     _tasks: WriteTasks
+    _bind_check: BindCheck
+    _reservations: Reservations
     _nominator: Nominator
     _evictor: Evictor
     _departures: Departures
@@ -198,11 +205,23 @@ class Actuator:
 
     async def _write(self, ongoing: Ongoing) -> None:
         try:
-            why = await self._try_writes(ongoing)
+            why = "" if ongoing.is_admitted else await self._try_binding(ongoing)
+            if why == "":
+                why = await self._try_writes(ongoing)
         except Exception:
             self._written(ongoing, "internal error")
             raise
         self._written(ongoing, why)
+
+    async def _try_binding(self, ongoing: Ongoing) -> str | None:
+        """Send the dry run, and return as `_try_writes` does. No other item loses its place before it succeeds."""
+        why = await self._bind_check.dry_run(ongoing.plan)
+        if not self._is_current(ongoing):
+            return None
+        if why == "":
+            ongoing.is_admitted = True
+            self._reservations.drop_all(self._validator.yielding(ongoing.plan), End.YIELDED)
+        return why
 
     async def _try_writes(self, ongoing: Ongoing) -> str | None:
         """Return "" if all writes have succeeded, None if one has failed, or else why the plan no longer holds."""
@@ -335,6 +354,7 @@ class Actuator:
 
     def _stopped_waiting(self, uid: str, item: Item | None) -> None:
         self._nominator.forget(uid)
+        self._bind_check.forget(uid)
         if item is None or item.resizing_from is None:  # otherwise it is still a preemptor; see `resizes`
             self._limits.forget(uid)
         ongoing = self._of_member.pop(uid, None)

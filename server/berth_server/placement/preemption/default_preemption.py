@@ -43,7 +43,7 @@ from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.preemption.writes import WriteTasks
-from berth_server.state.reservations import End, Reservations
+from berth_server.state.reservations import Reservations
 
 MAX_VIEW_AGE_SECONDS: Final = 60.0
 """Nothing is evicted on an older view of the cluster. An idle watch is renewed about every 30 s."""
@@ -88,11 +88,11 @@ class DefaultPreemption(PostFilter):
         self._decisions = decisions
         self._wakeups = wakeups
         self._reservations = reservations
-        self._bind_check = BindCheck(reader, api, retries)
         self._tainter = tainter
         self._lock = asyncio.Lock()
         """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
         self.tasks = tasks = WriteTasks(telemetry.log, api.clock)
+        self._bind_check = BindCheck(reader, api, retries, tasks, wakeups)
         self._limits = limits = EvictionLimits(config)
         self._departures = departures = Departures(reader, config.termination_timeout, timers, self._victim_left)
         self._validator = validator = Validator(reader, departures, reservations, config.hard_budgets)
@@ -100,7 +100,19 @@ class DefaultPreemption(PostFilter):
         self.nominator = nominator = Nominator(reader, ingest, api, tasks, telemetry.log, timers)
         taints = tainter if config.taint_nodes else None
         self.actuator = Actuator(
-            reader, telemetry, tasks, nominator, evictor, departures, validator, limits, wakeups, taints, timers
+            reader,
+            telemetry,
+            tasks,
+            self._bind_check,
+            reservations,
+            nominator,
+            evictor,
+            departures,
+            validator,
+            limits,
+            wakeups,
+            taints,
+            timers,
         )
         ingest.subscribe(departures.updated)
         ingest.subscribe(self.actuator.updated)
@@ -257,7 +269,7 @@ class DefaultPreemption(PostFilter):
         evicts = plan.victims or not self._departures.evicting.isdisjoint(item.uid for item in plan.awaited)
         if evicts and (limited := self._limited(request)):
             return limited
-        if refusal := await self._bind_check.objection(plan):
+        if refusal := self._bind_check.objection(subject_of(preemptor).uid, plan):
             return self._again(request, RECHECK_SECONDS, refusal, own=True)
         generation = self._reader.state.generation
         why = await self._validator.objection(preemptor, plan, profile, pause)
@@ -320,7 +332,6 @@ class DefaultPreemption(PostFilter):
         basis = Basis.SNAPSHOT if is_exact else Basis.INTERLEAVED
         decision_id = self._decisions.record(subject, result, request.owner, request.profile, basis)
         cause = EvictionCause(f"Preempted by {what} {subject.uid} on node {place}", related, decision_id)
-        self._reservations.drop_all(self._validator.yielding(plan), End.YIELDED)
         self.actuator.start(request.preemptor, plan, request.profile, message, cause)
         self._wakeups.next_of_class(request.attempt)
         if plan.victims:

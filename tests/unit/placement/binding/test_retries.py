@@ -7,7 +7,6 @@ import pytest
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.config.queue import QueueConfig
 from berth_server.placement.binding.retries import HOLD_SECONDS
-from berth_server.placement.preemption import bind_check
 from testkit.builders import ago, metadata
 from testkit.devices import device_claim, device_class, device_slice, uses
 from testkit.group_objects import member_pod, pod_group
@@ -163,12 +162,78 @@ async def test_nobody_is_evicted_for_a_preemptor_that_cannot_be_bound(stage, pre
     assert harness.evicted == ["victim"]
 
 
-async def test_a_slow_dry_run_does_not_stop_a_preemption(stage, monkeypatch):
-    harness = await stage(node_json(), pod_json("victim", on="n1"), *PREEMPTORS["a Pod"])
-    monkeypatch.setattr(bind_check, "TIMEOUT_SECONDS", 0)
-    harness.store.dry_run_bind = lambda *_: asyncio.Event().wait()
-    await harness.run_for(1)
-    assert harness.evicted == ["victim"]
+def delay_dry_runs(harness, seconds, error=None):
+    """A webhook of the namespace `ns` answers late."""
+
+    async def dry_run_bind(ref, _target):
+        if ref.namespace == "ns":
+            await harness.clock.sleep(seconds)
+            if error:
+                raise error
+
+    harness.store.dry_run_bind = dry_run_bind
+
+
+async def drive_without_draining(harness, seconds):
+    for _ in range(seconds * 10):
+        harness.pump()
+        await harness.driver.step(wait=0)
+        await harness.advance(0.1)
+
+
+@pytest.mark.parametrize("preemptor", PREEMPTORS.values(), ids=PREEMPTORS)
+@pytest.mark.parametrize(
+    ("error", "want_evicted"),
+    [
+        pytest.param(None, ["victim"], id="admitted"),
+        pytest.param(FORBIDDEN, [], id="refused"),
+        pytest.param(WEBHOOK, [], id="webhook error"),
+    ],
+)
+async def test_the_victims_wait_for_a_slow_dry_run(stage, preemptor, error, want_evicted):
+    harness = await stage(node_json(), pod_json("victim", on="n1"), *preemptor)
+    delay_dry_runs(harness, 10, error)
+    await drive_without_draining(harness, 9)
+    assert (harness.evicted, harness.condition("victim", "DisruptionTarget")) == ([], {})
+    await drive_without_draining(harness, 3)
+    assert harness.evicted == want_evicted
+
+
+async def test_slow_dry_runs_do_not_delay_another_namespace(stage):
+    """There are more preemptors than write slots. The other namespace binds one Pod and preempts for another."""
+    full = [each for n in range(41) for each in (node_json(f"n{n}"), pod_json(f"victim{n}", on=f"n{n}", cpu="2"))]
+    urgent = [pod_json(f"urgent{n}", cpu="2", priority=10) for n in range(40)]
+    others = pod_json("fits", namespace="other"), pod_json("preempts", namespace="other", cpu="2", priority=5)
+    harness = await stage(node_json("idle", cpu="1"), *full, *urgent, *others)
+    delay_dry_runs(harness, 10)
+    await drive_without_draining(harness, 6)
+    assert (harness.service.state.items["other/fits"].assigned_name, len(harness.evicted)) == ("idle", 1)
+    await drive_without_draining(harness, 20)
+    assert len(harness.evicted) == 41
+
+
+@pytest.mark.parametrize("error", ERRORS.values(), ids=ERRORS)
+async def test_a_preemptor_holds_nothing_until_its_dry_run_succeeds(stage, error):
+    harness = await stage(node_json(), pod_json("victim", on="n1"), *PREEMPTORS["a Pod"], refuses="a", error=error)
+    harness.put(pod_json("small"))
+    await harness.run_for(20)
+    written = harness.store.written
+    await harness.run_for(100, 5)
+    assert (harness.evicted, harness.nominated("a"), node_of(harness, "small")) == ([], "", "n1")
+    assert "to bind Pod ns/a" in harness.condition("a")["message"]
+    assert harness.store.written == written
+    admit_all(harness)
+    await harness.run_for(20)
+    assert harness.evicted == ["small", "victim"]
+
+
+async def test_a_pod_that_waits_for_its_claims_does_not_give_way_to_a_refused_one(stage):
+    harness = await stage(node_json(), class_json(), *awaiting_volume("low", cpu="2"), refuses="urgent")
+    await harness.run_for(2)
+    before = harness.reservations
+    harness.put(pod_json("urgent", priority=10))
+    await harness.run_for(20)
+    assert harness.reservations == before != []
 
 
 def awaiting_volume(name, build=pod_json, **more):
