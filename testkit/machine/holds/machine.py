@@ -1,6 +1,7 @@
 """Histories in which large Pods and gangs compete with small Pods that their controllers keep replacing.
 
-`promises` has the invariant. In the end, the older Pods are replaced one by one while a standing reservation waits.
+`promises` and `progress` have the invariants. In the end, the older Pods are replaced one by one while a standing
+reservation waits, and then no Pod ends any more.
 The faults are those under which the promises hold: watches lag, controllers stall, and a write fails a few times.
 """
 
@@ -16,6 +17,7 @@ from testkit.builders import Json
 from testkit.machine.cluster import uid_of
 from testkit.machine.cluster_rules import PICK, picked
 from testkit.machine.holds.needs import NEEDS, NODE_CPU, node_with_supplies
+from testkit.machine.holds.progress import check_progress
 from testkit.machine.holds.promises import STANDING
 from testkit.machine.holds.world import HoldsWorld, Workload
 from testkit.machine.machine import PlacementMachine
@@ -142,13 +144,15 @@ class HoldsMachine(RuleBasedStateMachine):
         self.world.end_step()
 
     def teardown(self) -> None:
-        """Unless the history has failed, check that every promise is kept, and then a standing reservation."""
+        """Unless the history has failed, check that every promise is kept, and that no hold lasts for ever."""
         if not hasattr(self, "world"):
             return
         try:
             if sys.exception() is None:
                 self._check_promises()
                 self._check_standing()
+                self._refusals.clear()
+                check_progress(self.world, self.coverage)
         finally:
             self.world.close()
 

@@ -22,6 +22,7 @@ from testkit.pods import pod_json
 
 PREEMPTION: Final = PreemptionConfig(enabled=True, termination_timeout=3600, evictions_per_minute=1000)
 STANDING: Final = QueueConfig(reserve_after=5, max_reservations=1)
+IMPATIENT: Final = QueueConfig(reserve_after=5, max_reservations=8, give_up_after=30)
 
 
 @dataclass
@@ -74,8 +75,8 @@ class HoldsWorld(PreemptingWorld):
             self.end_step()
         self.network.held = self.network.latency > 0
 
-    def check_standings(self) -> None:
-        self.run(self.replica.service.standing.check(STANDING))
+    def check_standings(self, config: QueueConfig = STANDING) -> None:
+        self.run(self.replica.service.standing.check(config))
 
     def _create_pod(self, workload: Workload) -> None:
         name, shape = self.new_name(f"{workload.name}-"), workload.shape
