@@ -32,7 +32,7 @@ def check_progress(world: HoldsWorld, coverage: Counter[str]) -> None:
     _wait_until_kept(world)
     assert not _is_bound_after(world, "early", 0), "ONCE: a small Pod takes the capacity of a large one"
     assert _is_bound_after(world, "blocked", _CHECKS // 2), "YIELD: a Pod that fits waits beyond giveUpAfter"
-    _run_checks(world, 2)
+    _run_checks(world, 1)
     assert _is_bound_after(world, "late", 0), "YIELD: capacity that was given up is kept again at once"
     coverage["Pods bound after a standing reservation was given up"] += 1
 
