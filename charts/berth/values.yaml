@@ -44,6 +44,12 @@ leaderElection:
   leaseName: berth
   # -- Namespace of the Lease; the release's if empty. If set, `helm uninstall` keeps the Lease.
   leaseNamespace: ""
+  # -- How long a standby waits for a leader that stops renewing. If empty, as in `schedulerConfig`, or 15s.
+  leaseDuration: ""
+  # -- A leader exits after this long without a renewal. If empty, as in `schedulerConfig`, or 10s.
+  renewDeadline: ""
+  # -- The interval between renewals. If empty, as in `schedulerConfig`, or 2s.
+  retryPeriod: ""
   # -- With `rbac.create`, create a FlowSchema that gives Lease requests the priority level `leader-election`.
   flowSchema: true
 

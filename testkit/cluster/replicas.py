@@ -18,7 +18,7 @@ from typing import Self
 from prometheus_client.parser import text_string_to_metric_families
 
 from berth_server.kube.client.connection import UNACKNOWLEDGED_SECONDS, WRITE_CONNECT_SECONDS
-from berth_server.kube.election.election import Timing
+from berth_server.objects.lease_timing import Timing
 from testkit.cluster.berth import until
 from testkit.cluster.processes import Cluster, free_port
 from testkit.cluster.proxy import Exchange, Fault, Proxy, Request, passing, pooling, proxying

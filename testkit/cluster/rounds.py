@@ -16,7 +16,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from berth_server.kube.election.election import Timing
+from berth_server.objects.lease_timing import Timing
 from testkit.cluster.berth import until
 from testkit.cluster.binaries import Binaries
 from testkit.cluster.faults import failing, hanging

@@ -20,6 +20,7 @@ from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.model.taints import PREEMPTING
 from berth_server.objects.access import API_GROUP
+from berth_server.objects.lease_timing import Timing
 from berth_server.rpc.method_rights import READS, RIGHTS
 from testkit.chart.rendering import CHART, Chart, Json, Rendered
 from testkit.generators.chart_values import README, readme
@@ -238,3 +239,21 @@ def test_the_values_that_replace_kube_scheduler(chart, tmp_path):
     selected = [[spec["selector"]["matchLabels"].items() <= of_pod for of_pod in labels] for spec in specs]
     assert selected == [[True, False], [False, True]]
     assert all(rendered["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"].items() <= pod for pod in labels)
+
+
+@pytest.mark.parametrize(
+    ("times", "want"),
+    [
+        pytest.param({}, Timing(137, 107, 2), id="those of schedulerConfig"),
+        pytest.param({"leaseDuration": "1m", "renewDeadline": "40s", "retryPeriod": "5s"}, Timing(60, 40, 5), id="own"),
+    ],
+)
+def test_the_times_of_the_lease_reach_the_server(chart, times, want, tmp_path):
+    imported = {
+        "apiVersion": "kubescheduler.config.k8s.io/v1",
+        "kind": "KubeSchedulerConfiguration",
+        "leaderElection": {"leaseDuration": "137s", "renewDeadline": "107s"},
+    }
+    rendered = chart.render(SCHEDULES | {"leaderElection": times, "schedulerConfig": json.dumps(imported)})
+    settings, _ = understood(rendered, tmp_path)
+    assert settings.lease_timing == want

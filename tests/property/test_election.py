@@ -11,19 +11,21 @@ from dataclasses import dataclass, field
 from random import Random
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from berth_server.api.ports import KubeError
 from berth_server.kube.election.election import Election, LeaseRecord
 from berth_server.kube.election.elector import Elector
 from berth_server.objects.clock import Timer
+from berth_server.objects.lease_timing import Timing
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.lease import FakeLease, LeaseWay
 from testkit.fakes.log import NullLog
 
 WRITE_SECONDS = 9.0
 TICK = 0.25
+DEFAULTS = (Timing(),)
 
 
 @dataclass(eq=False)
@@ -52,6 +54,7 @@ class Replica:
     name: str
     clock: OwnClock
     way: LeaseWay
+    timing: Timing
     stopped: float = 0.0
     election: Election = field(init=False)
     extra: float = 0.0
@@ -59,14 +62,15 @@ class Replica:
     task: asyncio.Task[None] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.election = Election(self.name)
+        self.election = Election(self.name, self.timing)
         elector = Elector(self, self.election, self.clock, NullLog(), sleep=self.sleep, wanted_extra=lambda: self.extra)
         self.task = asyncio.create_task(elector.run())
 
     async def sleep(self, seconds: float) -> None:
         """Sleep, and keep sleeping while the process is paused."""
         true = self.clock.true
-        await true.sleep(seconds)
+        # With the offset, a rounding error can be left to wait that is too small to move the true clock.
+        await true.sleep(max(seconds, 1e-6))
         while true.monotonic() < self.stopped:
             await true.sleep(self.stopped - true.monotonic())
 
@@ -101,7 +105,8 @@ class Replica:
 class World:
     """Some replicas, their Lease, and what they wrote."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, timings) -> None:
+        self.timings = timings
         self.random = Random(seed)
         self.true = FakeClock()
         self.lease = FakeLease()
@@ -115,7 +120,8 @@ class World:
         """Start one more process."""
         self.born += 1
         clock = OwnClock(self.true, self.random.uniform(-500, 500), self.random.randrange(-(10**10), 10**10))
-        self.replicas.append(Replica(f"r{self.born}", clock, self.lease.way(self.true.sleep)))
+        timing = self.timings[self.born % len(self.timings)]
+        self.replicas.append(Replica(f"r{self.born}", clock, self.lease.way(self.true.sleep), timing))
 
     def disturb(self) -> None:
         """Inject a random fault into one replica, or repair its network."""
@@ -160,9 +166,9 @@ class World:
         await asyncio.gather(*(replica.task for replica in self.replicas), return_exceptions=True)
 
 
-async def live(seed: int, *, seconds: float = 200.0) -> World:
+async def live(seed: int, timings=DEFAULTS, *, seconds: float = 200.0) -> World:
     """Simulate a world for `seconds`, with a random fault every few seconds."""
-    world = World(seed)
+    world = World(seed, timings)
     for _ in range(2):
         world.start()
     end, quiet_until = world.true.monotonic() + seconds, 0.0
@@ -191,3 +197,20 @@ async def test_somebody_leads_in_these_worlds(seed: int) -> None:
 def test_no_write_of_an_old_leader_is_under_way_when_a_new_one_leads(seed: int) -> None:
     """The invariant is checked four times per simulated second."""
     asyncio.run(live(seed))
+
+
+@st.composite
+def accepted_timings(draw):
+    retry = draw(st.floats(0.5, 26))
+    renew = retry + draw(st.floats(0.1, 60))
+    timing = Timing(max(renew, retry + WRITE_SECONDS) + draw(st.floats(0.01, 30)), renew, retry)
+    assume(not list(timing.faults()))
+    return timing
+
+
+@pytest.mark.slow
+@settings(max_examples=25)
+@given(seed=st.integers(0, 2**32), timings=st.lists(accepted_timings(), min_size=1, max_size=2))
+def test_the_fence_holds_for_all_accepted_times(seed, timings):
+    """Replicas may differ in their times, as they do while a change rolls out."""
+    asyncio.run(live(seed, timings, seconds=400.0))

@@ -20,6 +20,11 @@
   "kinds" $kinds
   "groups" .Values.groups
 -}}
+{{- range $key, $time := pick .Values.leaderElection "leaseDuration" "renewDeadline" "retryPeriod" -}}
+{{- if $time -}}
+{{- $_ := set $own $key $time -}}
+{{- end -}}
+{{- end -}}
 {{- if (.Values.preemption).enabled -}}
 {{- $_ := set $own "preemption" (dict "enabled" true) -}}
 {{- if .Values.preemption.taintNodes -}}

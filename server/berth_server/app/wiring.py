@@ -208,8 +208,7 @@ def build_parts(
     clock, instance = clock or SystemClock(), str(uuid.uuid4())
     build_cluster = _kubernetes if settings.cluster == KUBERNETES else _from_files
     scheme = Scheme(kinds.followed, kinds.decoder)
-    elects = settings.cluster == KUBERNETES and settings.leader_elect
-    replica = Replica(instance, leader=settings.role == "scheduler" and not elects, elects=elects)
+    replica = Replica(instance, leader=settings.role == "scheduler" and not settings.elects, elects=settings.elects)
     cluster = cluster or build_cluster(settings, scheme, metrics, clock, replica, log, tracer)
     service = PlacementService(
         Dependencies(
@@ -304,7 +303,7 @@ def _kubernetes(
     source = Source(settings.kubeconfig, settings.context)
     reads_only = settings.role == "reader"
     # The host name is the Pod's name, so operators can find the leader from the Lease.
-    election = Election(f"{socket.gethostname()}_{replica.instance}", candidate=not reads_only)
+    election = Election(f"{socket.gethostname()}_{replica.instance}", settings.lease_timing, candidate=not reads_only)
 
     boot = SinceBoot()
 

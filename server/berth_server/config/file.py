@@ -75,6 +75,8 @@ class SchedulerImport:
     profiles: tuple[ProfileConfig, ...]
     lease: str
     warnings: tuple[str, ...] = ()
+    settings: Mapping[str, str] = field(default_factory=dict)
+    """Defaults for flags, by their keys in Berth's own file, which overrides them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,7 +205,13 @@ def _with_imported(config: Config, imported: SchedulerImport, own_names: tuple[s
     if faults:
         raise ConfigError(faults)
     pods = replace(config.pods, scheduler_names=tuple(dict.fromkeys((*own_names, *names))))
-    return replace(config, profiles=config.profiles + imported.profiles, pods=pods, scheduler_lease=imported.lease)
+    return replace(
+        config,
+        profiles=config.profiles + imported.profiles,
+        pods=pods,
+        scheduler_lease=imported.lease,
+        settings={**imported.settings, **config.settings},
+    )
 
 
 def _rename_deprecated(data: dict[Any, Any]) -> list[str]:

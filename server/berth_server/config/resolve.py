@@ -24,12 +24,22 @@ def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Setti
     faults.extend(_contradictions(values))
     if not faults:
         settings = Settings(**values)
-        faults += [*_extender_faults(settings, config), *_unsupported(settings, config)]
+        faults += [*_extender_faults(settings, config), *_unsupported(settings, config), *_lease_faults(settings)]
     if faults:
         raise ConfigError(faults)
     if values.get("role") == "reader":
         values["driver"] = "off"
     return Settings(**values), config
+
+
+def _lease_faults(settings: Settings) -> Iterator[str]:
+    if not settings.elects:
+        return
+    remedy = "set --lease-duration, --renew-deadline or --retry-period"
+    if settings.scheduler_config is not None:
+        remedy += f", which override leaderElection in {settings.scheduler_config}"
+    for fault in settings.lease_timing.faults():
+        yield f"{fault}: {remedy}"
 
 
 def _unsupported(settings: Settings, config: Config) -> Iterator[str]:

@@ -6,7 +6,7 @@ Like kube-scheduler, it refuses unknown keys: a misspelled `pluginConfig` would 
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 from berth.manifests.schema import SchemaError, Text, camel_case, convert
 from berth_server.config.faults import ConfigError
@@ -14,6 +14,7 @@ from berth_server.config.file import SchedulerImport
 from berth_server.config.kinds import KUBE_SCHEDULER_LEASE, KUBE_SCHEDULER_NAME
 from berth_server.config.scheduler_profile import KubeProfile, ProfileTranslator
 from berth_server.config.strict_yaml import load_yaml_documents
+from berth_server.config.values import duration
 
 _KIND: Final = "KubeSchedulerConfiguration"
 _API_VERSION: Final = "kubescheduler.config.k8s.io/v1"
@@ -31,6 +32,7 @@ _SKIPPED: Final = (
     "podMaxBackoffSeconds",
 )
 """The keys that tune the process. Berth always scores all Nodes."""
+_LeaseTime = Annotated[float, duration(zero="the default")]
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +63,18 @@ class _LeaderElection:
     resource_name: str = ""
     resource_lock: Any = None
     leader_elect: Any = None
-    lease_duration: Any = None
-    renew_deadline: Any = None
-    retry_period: Any = None
+    lease_duration: _LeaseTime = 0.0
+    renew_deadline: _LeaseTime = 0.0
+    retry_period: _LeaseTime = 0.0
+
+    def settings(self) -> dict[str, str]:
+        """Return the times that are set, as Berth's own file would give them."""
+        times = {
+            "leaseDuration": self.lease_duration,
+            "renewDeadline": self.renew_deadline,
+            "retryPeriod": self.retry_period,
+        }
+        return {key: f"{seconds:.9f}s" for key, seconds in times.items() if seconds}
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +134,7 @@ def _translated(file: _Configuration, where: str) -> SchedulerImport:
         raise ConfigError(faults)
     namespace, name = KUBE_SCHEDULER_LEASE.split("/")
     lease = f"{file.leader_election.resource_namespace or namespace}/{file.leader_election.resource_name or name}"
-    return SchedulerImport(tuple(profiles), lease, tuple(warnings))
+    return SchedulerImport(tuple(profiles), lease, tuple(warnings), file.leader_election.settings())
 
 
 def _configurations(source: str, text: str) -> list[tuple[str, dict[str, Any]]]:

@@ -10,11 +10,13 @@ from berth.durations import parse_duration
 from berth.manifests.schema import camel_case
 from berth_server.config.addresses import ListenAddress, TcpAddress, parse_listen_address, parse_tcp_address
 from berth_server.config.options import choice, option, options_of, parse_path, parse_text
+from berth_server.objects.lease_timing import Timing
 from berth_server.objects.timestamps import parse_time
 
 KUBERNETES: Final = "kubernetes"
 DEFAULT_PLAY: Final = 20.0
 LOG_FORMAT_HELP: Final = "Format of log lines (default: text on a terminal, otherwise json)."
+_TIMING: Final = Timing()
 _OFF: Final = "off"
 _NAME: Final = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 _MAX_NAME: Final = 253
@@ -75,7 +77,11 @@ def _as_of(raw: Any) -> datetime | Literal["now"]:
 def _play(raw: Any) -> float | None:
     if isinstance(raw, bool) or (isinstance(raw, str) and raw.lower() in _TRUTHS):
         return DEFAULT_PLAY if _truth(raw) else None
-    text = parse_text(raw).strip()
+    return _duration(parse_text(raw))
+
+
+def _duration(raw: Any) -> float:
+    text = str(raw).strip()
     seconds = parse_duration(text)
     if seconds is None or seconds <= 0:
         raise ValueError(f"must be a duration above 0 such as 20s, not {text!r}")
@@ -84,6 +90,10 @@ def _play(raw: Any) -> float | None:
 
 def _on_off(text: str, *, default: bool) -> bool:
     return option(default, _switch, "on|off", f"{text} (default {'on' if default else 'off'}).")
+
+
+def _seconds(text: str, default: float) -> float:
+    return option(default, _duration, "DURATION", f"{text} (default {default:g}s).")
 
 
 def _file(text: str) -> Path | None:
@@ -159,6 +169,9 @@ class Settings:
     lease_namespace: str = option(
         "", _object_name, "NAME", "Namespace of the leader election Lease (default: this Pod's, else `default`)."
     )
+    lease_duration: float = _seconds("How long a standby waits for a leader that stops renewing", _TIMING.lease)
+    renew_deadline: float = _seconds("A leader exits after this long without renewing its Lease", _TIMING.renew)
+    retry_period: float = _seconds("The interval between renewals of the Lease", _TIMING.retry)
     advertise: TcpAddress | None = option(
         None, _advertise, "ADDRESS", "The host:port at which clients reach this replica (default: its listen address)."
     )
@@ -186,6 +199,16 @@ class Settings:
     welcome: bool = option(
         False, _truth, "", "Print what waits and commands to try; log only warnings.", in_file=False, is_flag=True
     )
+
+    @property
+    def elects(self) -> bool:
+        """Whether this process takes part in leader election, or follows it as a reader."""
+        return self.cluster == KUBERNETES and self.leader_elect
+
+    @property
+    def lease_timing(self) -> Timing:
+        """The times of leader election."""
+        return Timing(self.lease_duration, self.renew_deadline, self.retry_period)
 
     @property
     def log_level(self) -> str:

@@ -11,7 +11,8 @@ KNOWN_KEYS = (
     "profiles, kinds, groups, queue, preemption, "
     "certificateUsers, cluster, listen, metricsListen, driver, role, asOf, play, schedulerConfig, logFormat, "
     "reflection, kubeconfig, context, events, logDecisions, rescueScheduled, traces, "
-    "leaderElect, leaseName, leaseNamespace, advertise, tlsCertFile, tlsKeyFile, tlsClientCaFile, healthListen, "
+    "leaderElect, leaseName, leaseNamespace,"
+    " leaseDuration, renewDeadline, retryPeriod, advertise, tlsCertFile, tlsKeyFile, tlsClientCaFile, healthListen, "
     "metricsTokenFile, metricsTls, auth, extenderListen, extenderClientCaFile, extenderProfile"
 )
 

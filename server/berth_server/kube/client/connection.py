@@ -34,7 +34,7 @@ CONNECT_SECONDS: Final = 5.0
 WRITE_CONNECT_SECONDS: Final = 2.0
 """How long a leader's write may wait for a connection after the leadership check.
 
-`election.Timing.write` must be at least the sum of this, UNACKNOWLEDGED_SECONDS and the API server's write timeout.
+`Timing.write` must be at least the sum of this, UNACKNOWLEDGED_SECONDS and the API server's write timeout.
 """
 READ_BUFFER_BYTES: Final = 2**21
 """Larger than etcd's limit on an object, so that a watch event fits in the buffer."""

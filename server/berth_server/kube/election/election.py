@@ -4,40 +4,16 @@ All times come from this machine's monotonic clock. The timestamps in a Lease co
 compared for equality. The leader counts the lease duration from when it sent its last renewal. Other replicas count it
 from when they saw that renewal, which is later. So the leader gives up before another replica can take over.
 
-A write may take extra time only if the Lease already states a duration that is longer by as much. Every later renewal
-then states a duration that outlasts this write, because the others count from the last renewal that they saw.
+A write may start only if it ends within the duration that the Lease already states. Every later renewal then states a
+duration that outlasts this write, because the others count from the last renewal that they saw. The leader states more
+than the configured duration while writes or renewals are slow.
 """
 
-from collections import OrderedDict
 from dataclasses import dataclass, replace
 from enum import Enum
 from math import ceil, inf
-from typing import Final
 
-_KEPT_RENEWALS: Final = 64
-"""How many sent renewals are remembered. A renewal older than these can no longer appear in the Lease."""
-
-
-@dataclass(frozen=True, slots=True)
-class Timing:
-    """The durations of the election, in seconds. `lease`, `renew` and `retry` match those of Kubernetes components."""
-
-    lease: float = 15.0
-    """How long a standby waits after the last renewal before it takes over."""
-    renew: float = 10.0
-    """The renew deadline: a leader gives up after this long without a renewal."""
-    retry: float = 2.0
-    """The interval between renewals."""
-    poll: float = 1.0
-    """The interval at which a standby reads the Lease."""
-    request: float = 3.0
-    """The timeout of one request."""
-    again: float = 0.5
-    """The delay after a failed request."""
-    write: float = 9.0
-    """The longest time between sending a write without extra time and the API server applying it."""
-    margin: float = 1.0
-    """The safety margin between the last write and the end of the lease."""
+from berth_server.objects.lease_timing import Timing
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,18 +61,21 @@ class Election:
         """The last Lease that was seen and that another replica wrote."""
         self._seen_at = 0.0
         self._renewed_at = -inf
-        self._sent: OrderedDict[str, tuple[float, float]] = OrderedDict()
+        self._renewal_seconds = 0.0
+        """How long the last renewal took to be confirmed."""
+        self._sent: dict[str, tuple[float, float]] = {}
         """When each renewal was sent, and its duration, by renewTime."""
         self._writes_end = -inf
-        """When the last write with extra time can no longer be applied."""
+        """When the last write can no longer be applied."""
 
     # --- events ---------------------------------------------------------------------------------------------------
 
     def sends(self, proposal: LeaseRecord, now: float) -> None:
         """Record that a proposal is about to be sent. It may succeed even if its response is lost."""
+        # Nobody leads on a renewal that is older than the renew deadline.
+        oldest = now - self.timing.renew
+        self._sent = {stamp: sent for stamp, sent in self._sent.items() if sent[0] >= oldest}
         self._sent[proposal.renewed] = now, proposal.duration
-        while len(self._sent) > _KEPT_RENEWALS:
-            self._sent.popitem(last=False)
 
     def sees(self, record: LeaseRecord | None, now: float) -> None:
         """Record the current Lease, or None if there is none. `now` is the time of the response, not of the request."""
@@ -112,7 +91,8 @@ class Election:
             return
         # The Lease may show a renewal whose response was lost. Every renewal counts from when it was sent.
         sent_at, _ = self._sent.get(record.renewed, (-inf, 0.0))
-        self._renewed_at = max(self._renewed_at, sent_at)
+        if sent_at > self._renewed_at:
+            self._renewed_at, self._renewal_seconds = sent_at, now - sent_at
         if self.state is LeaderState.WAITING and now < self._gives_up_at:
             self.state = LeaderState.LEADING
 
@@ -128,7 +108,7 @@ class Election:
 
         `extra` is the extra time that writes should get, in seconds.
         """
-        duration = ceil(max(self.timing.lease + extra, self._writes_end + self.timing.margin - now))
+        duration = ceil(max(self._wanted_duration() + extra, self._writes_end + self.timing.margin - now))
         mine = LeaseRecord(self.identity, duration, stamp, stamp, 0, address)
         known = self.record
         if self.state is LeaderState.LOST or not self.candidate:
@@ -147,14 +127,13 @@ class Election:
 
         If so, all later proposals outlast it.
         """
-        if self.state is not LeaderState.LEADING:
+        if self.state is not LeaderState.LEADING or now >= self._gives_up_at:
             return False
-        if now + self.timing.write > self._renewed_at + self.timing.lease - self.timing.margin:
+        write_ends = now + self.timing.write + extra
+        lease_ends = self._renewed_at + self.timing.lease + self.covered()
+        if write_ends > lease_ends - self.timing.margin:
             return False
-        if extra:
-            if extra > self.covered():
-                return False
-            self._writes_end = max(self._writes_end, now + self.timing.write + extra)
+        self._writes_end = max(self._writes_end, write_ends)
         return True
 
     def covered(self) -> float:
@@ -189,6 +168,14 @@ class Election:
     @property
     def _gives_up_at(self) -> float:
         return self._renewed_at + self.timing.renew
+
+    def _wanted_duration(self) -> float:
+        timing, took = self.timing, self._renewal_seconds
+        next_confirmed_after = max(timing.retry, took) + took
+        if timing.lease_for(next_confirmed_after) <= timing.lease:
+            return timing.lease
+        # The fence would close between two slow renewals and fail binds. Keep it open until the renew deadline.
+        return max(timing.lease, timing.lease_for(timing.renew))
 
     def _is_free(self, known: LeaseRecord, now: float) -> bool:
         if known.holder in {"", self.identity}:

@@ -2,7 +2,10 @@
 
 import pytest
 
-from berth_server.kube.election.election import Election, LeaderState, LeaseRecord, Timing
+from berth_server.kube.client.connection import UNACKNOWLEDGED_SECONDS, WRITE_CONNECT_SECONDS
+from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
+from berth_server.kube.write_timeout import SHORT_SECONDS
+from berth_server.objects.lease_timing import Timing
 
 TIMING = Timing()
 ME, OTHER = "me", "other"
@@ -172,4 +175,12 @@ def test_who_is_no_candidate_never_proposes() -> None:
 def test_a_write_has_its_whole_time_before_anybody_else_leads() -> None:
     """With the default timing, a write sent at the last allowed moment ends a second before the lease expires."""
     assert TIMING.renew + TIMING.margin < TIMING.lease
-    assert TIMING.retry + TIMING.request + TIMING.write + TIMING.margin <= TIMING.lease
+    assert not list(TIMING.faults())
+    assert TIMING.write >= WRITE_CONNECT_SECONDS + UNACKNOWLEDGED_SECONDS + SHORT_SECONDS
+
+
+def test_a_stuck_leader_writes_nothing_after_its_renew_deadline():
+    """The Lease would still cover the write, and the election loop has not run since."""
+    election = Election(ME, Timing(137, 107, 26))
+    won(election, "t", 0.0)
+    assert (election.may_write(106.9), election.may_write(107.0)) == (True, False)

@@ -7,6 +7,7 @@ import pytest
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.kube.election.elector import Elector
+from berth_server.objects.lease_timing import Timing
 from testkit.fakes.clock import FakeClock, rest
 from testkit.fakes.lease import FakeLease, LeaseWay
 from testkit.fakes.log import NullLog
@@ -15,11 +16,11 @@ from testkit.fakes.log import NullLog
 class Replica:
     """A running elector and its connection to the Lease."""
 
-    def __init__(self, name: str, lease: FakeLease, clock: FakeClock, *, candidate: bool = True) -> None:
+    def __init__(self, name: str, lease: FakeLease, clock: FakeClock, timing=None, *, candidate: bool = True) -> None:
         self.clock = clock
         self.way: LeaseWay = lease.way(clock.sleep)
         self.log = NullLog()
-        self.election = Election(name, candidate=candidate)
+        self.election = Election(name, timing, candidate=candidate)
         self.extra = 0
         self.elector = Elector(
             self.way, self.election, clock, self.log, sleep=clock.sleep, wanted_extra=lambda: self.extra
@@ -189,3 +190,54 @@ async def test_a_lease_of_somebody_else_is_waited_for() -> None:
     await clock.run_for(8)
     assert waiting.leads
     await waiting.kill()
+
+
+@pytest.mark.parametrize(
+    ("timing", "latency", "want_duration"),
+    [
+        pytest.param(Timing(), 2.0, 15, id="within the configured duration"),
+        pytest.param(Timing(), 3.3, 20, id="slow"),
+        pytest.param(Timing(), 4.9, 20, id="nearly half of the renew deadline"),
+        pytest.param(Timing(12, 8, 2), 0.5, 18, id="the shortest lease"),
+        pytest.param(Timing(137, 107, 26), 50.0, 137, id="long times"),
+    ],
+)
+async def test_a_leader_keeps_writing_while_every_answer_is_slow(timing, latency, want_duration):
+    lease, clock = FakeLease(), FakeClock()
+    leader = Replica("a", lease, clock, timing)
+    await clock.run_for(1)
+    leader.way.there = latency
+    await clock.run_for(2 * timing.renew)
+    for _ in range(100):
+        await clock.run_for(timing.renew / 37)
+        assert leader.election.may_write(clock.monotonic())
+    assert lease.record.duration == want_duration
+    leader.way.there = 0.0
+    await clock.run_for(2 * timing.renew)
+    assert lease.record.duration == timing.lease
+    await leader.kill()
+
+
+@pytest.mark.parametrize("fault", [("refusing", True), ("there", 3600.0)], ids=["refused", "hanging"])
+@pytest.mark.parametrize(
+    ("timing", "outage", "want_leads"),
+    [
+        pytest.param(Timing(), 5, True, id="short"),
+        pytest.param(Timing(), 25, False, id="beyond the default deadline"),
+        pytest.param(Timing(137, 107, 26), 75, True, id="within a long deadline"),
+        pytest.param(Timing(137, 107, 26), 107, False, id="beyond a long deadline"),
+    ],
+)
+async def test_the_renew_deadline_decides_which_outage_ends_a_leader(timing, outage, want_leads, fault):
+    """The standby has the default times, and waits for the duration that the leader states."""
+    lease, clock = FakeLease(), FakeClock()
+    first = Replica("a", lease, clock, timing)
+    await clock.run_for(1)
+    second = Replica("b", lease, clock)
+    setattr(first.way, *fault)
+    await clock.run_for(outage)
+    first.way.refusing, first.way.there = False, 0.0
+    await clock.run_for(timing.lease)
+    assert (first.leads, second.leads) == (want_leads, not want_leads)
+    await first.kill()
+    await second.kill()
