@@ -86,7 +86,7 @@ class WritableKubernetesStore(KubernetesStore):
     """The store under test, plus the writes that other components make."""
 
     def __init__(self, connection: Connection) -> None:
-        super().__init__(connection, SCHEME, new_metrics(), NullLog(), SystemClock().monotonic)
+        super().__init__(connection, SCHEME, new_metrics(), NullLog(), SystemClock())
         self.api = Api(connection)
 
     async def create(self, raw: JSON) -> JSON:

@@ -1,7 +1,6 @@
 """An observer, independent of Berth, that watches items from the start and checks every version of each."""
 
 import asyncio
-import time
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager
@@ -17,6 +16,7 @@ from berth_server.kinds.run.kind import run_kind
 from berth_server.kinds.run.objects import Run
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.scheme import Scheme
+from berth_server.objects.clock import SystemClock
 from berth_server.objects.resources import BasePod, Resource
 from testkit.cluster.api import JSON, connected
 from testkit.cluster.berth import until
@@ -131,7 +131,7 @@ async def changes(cluster: Cluster, kind: str, since: int) -> AsyncGenerator[Wat
     Pods are followed across a restart of the API server only if it runs with JSON_STORAGE.
     """
     async with connected(cluster.kubeconfig()) as api:
-        store = KubernetesStore(api.connection, SCHEME, new_metrics(KINDS), NullLog(), time.monotonic)
+        store = KubernetesStore(api.connection, SCHEME, new_metrics(KINDS), NullLog(), SystemClock())
         while True:
             try:
                 async for event in store.watch(kind, since):

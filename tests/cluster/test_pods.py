@@ -38,7 +38,7 @@ class TestContract(BindContract):
         metrics = new_metrics(kinds)
         scheme = Scheme(kinds.followed, kinds.decoder)
         async with admin(shared_cluster) as api:
-            store = KubernetesStore(api.connection, scheme, metrics, NullLog(), SystemClock().monotonic)
+            store = KubernetesStore(api.connection, scheme, metrics, NullLog(), SystemClock())
             namespace = await api.new_namespace()
             yield BindSubject(store, namespace, api.create, api.delete)
             await api.clear(namespace)

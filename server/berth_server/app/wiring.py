@@ -323,7 +323,7 @@ def _kubernetes(
         # Slow writes ask for a longer Lease at once, and get only the time that it already covers.
         timeout = WriteTimeout(clock.monotonic, election.covered, grown=renew_lease)
         elector = Elector(lease, election, boot, log, wanted_extra=timeout.wanted)
-    store = KubernetesStore(connection, scheme, metrics, log, clock.monotonic, write_timeout=timeout)
+    store = KubernetesStore(connection, scheme, metrics, log, clock, write_timeout=timeout)
     candidacy = None if elector is None else Candidacy(elector, replica, store.newest, boot, log, store.last_change)
     origin = f"the cluster of {source}"
     if not settings.events or reads_only:

@@ -6,7 +6,7 @@ during a write, the outcome is unknown and the caller must resolve it.
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from dataclasses import replace
 from math import inf
 from typing import Any, Final
@@ -31,6 +31,7 @@ from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.write_timeout import SHORT_SECONDS, WriteTimeout
 from berth_server.objects import wire
+from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.writes import CreateObject, DeleteObject, ExactPatch, ObjectWrite, PatchObject
@@ -73,19 +74,19 @@ class KubernetesStore(Store):
         scheme: Scheme,
         metrics: Metrics,
         log: Log,
-        monotonic: Callable[[], float],
+        clock: Clock,
         *,
         silence: float = SILENCE_SECONDS,
         write_timeout: WriteTimeout | None = None,
     ) -> None:
         self._connection = connection
         self._scheme = scheme
-        self._monotonic = monotonic
+        self._monotonic = clock.monotonic
         self._paused_until: dict[_Scope, float] = {}
         self._sent_at = deque([-inf] * BUSY_WRITES, BUSY_WRITES)
-        self._write_timeout = write_timeout or WriteTimeout(monotonic)
+        self._write_timeout = write_timeout or WriteTimeout(clock.monotonic)
         self._informers = {
-            name: Informer(followed, scheme.decoder, connection, metrics, log, monotonic, silence=silence)
+            name: Informer(followed, scheme.decoder, connection, metrics, log, clock, silence=silence)
             for name, followed in scheme.followed.items()
         }
 

@@ -1,10 +1,13 @@
 """What a 429 pauses, and when Events must wait."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from berth_server.api.ports import ObjectRef, ThrottledError
 from berth_server.kube.cluster import BUSY_SECONDS, BUSY_WRITES, KubernetesStore
 from testkit.builders import SCHEME
+from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.harness import new_metrics
 from tests.unit.kube.test_recorder import FakeConnection
@@ -25,7 +28,7 @@ async def test_a_429_pauses_only_what_got_it(monkeypatch, kind, namespace, want_
         pauses.append(seconds)
 
     monkeypatch.setattr("asyncio.sleep", sleep)
-    store = KubernetesStore(connection, SCHEME, new_metrics(), NullLog(), lambda: 100.0)
+    store = KubernetesStore(connection, SCHEME, new_metrics(), NullLog(), FakeClock())
     connection.codes = [429]
     with pytest.raises(ThrottledError):
         await store.bind(ObjectRef("Pod", "throttled", "a"), "n1", version=1)
@@ -36,7 +39,7 @@ async def test_a_429_pauses_only_what_got_it(monkeypatch, kind, namespace, want_
 @pytest.mark.parametrize(("pause", "want_busy"), [(0.005, True), (0.1, False)], ids=["a burst", "a trickle"])
 async def test_the_rate_of_writes_makes_the_store_busy(pause, want_busy):
     now = 0.0
-    store = KubernetesStore(FakeConnection(), SCHEME, new_metrics(), NullLog(), lambda: now)
+    store = KubernetesStore(FakeConnection(), SCHEME, new_metrics(), NullLog(), SimpleNamespace(monotonic=lambda: now))
     for number in range(2 * BUSY_WRITES):
         now += pause
         await store.bind(ObjectRef("Pod", "ns", f"p{number}"), "n1", version=1)

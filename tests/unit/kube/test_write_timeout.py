@@ -70,7 +70,7 @@ async def test_the_store_learns_from_a_failed_write(took, end, want_status, want
         return end
 
     scheme = Scheme(KINDS.followed, KINDS.decoder)
-    store = KubernetesStore(SimpleNamespace(request=request), scheme, new_metrics(), NullLog(), clock.monotonic)
+    store = KubernetesStore(SimpleNamespace(request=request), scheme, new_metrics(), NullLog(), clock)
     for _ in range(2):
         with pytest.raises(OutcomeUnknownError) as failure:
             await store.patch_status(ObjectRef("Run", "ns", "a"), {}, version=1)

@@ -34,6 +34,10 @@ class UnavailableError(KubeError):
         self.retry_after = retry_after
 
 
+class DisconnectedError(UnavailableError):
+    """The connection was closed or reset before the response was complete."""
+
+
 class _Details(msgspec.Struct, rename="camel"):
     retry_after_seconds: int | None = None
 

@@ -6,6 +6,7 @@ write that may have been applied, and leaves the meaning of status codes to the 
 
 import asyncio
 import socket
+import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
@@ -57,8 +58,18 @@ UNACKNOWLEDGED_SECONDS: Final = 2.0
 Without this limit, the kernel would retransmit for 15 minutes, even after the socket is closed. A former leader's write
 could then arrive when a network partition heals.
 """
-_USER_TIMEOUT: Final[int | None] = getattr(socket, "TCP_USER_TIMEOUT", None)
-"""The TCP user timeout option (RFC 5482), or None on systems that lack it."""
+_IDLE_SECONDS: Final = 10
+_TCP_OPTIONS: Final = {
+    "TCP_USER_TIMEOUT": round(UNACKNOWLEDGED_SECONDS * 1000),  # RFC 5482
+    # A watch sends nothing, so only keepalive probes show that its peer is gone. They do within 14 s.
+    "TCP_KEEPIDLE": _IDLE_SECONDS,
+    "TCP_KEEPALIVE": _IDLE_SECONDS,  # the same on macOS
+    "TCP_KEEPINTVL": 2,
+    "TCP_KEEPCNT": 2,
+}
+"""By name, because each system lacks some of them."""
+_NEARLY: Final = 0.95
+"""A request that fails after this share of its timeout has timed out. Its caller's own timeout may come just before."""
 _CLOSING_STEPS: Final = 100
 """A limit on the iterations of the event loop that `close` waits. The loop needs about three."""
 
@@ -72,8 +83,10 @@ class Sockets:
     def create(self, address: tuple[Any, ...]) -> socket.socket:
         """Return a new socket for a result of `getaddrinfo`."""
         created = socket.socket(*address[:3])
-        if _USER_TIMEOUT is not None:
-            created.setsockopt(socket.IPPROTO_TCP, _USER_TIMEOUT, round(UNACKNOWLEDGED_SECONDS * 1000))
+        created.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for name, value in _TCP_OPTIONS.items():
+            if hasattr(socket, name):
+                created.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
         self._created.add(created)
         return created
 
@@ -100,6 +113,7 @@ class _Session:
     """The connection pools for one TLS configuration. `running` counts the requests that use them."""
 
     credentials: Credentials
+    tls: ssl.SSLContext
     route: Route
     http: aiohttp.ClientSession
     reserved: aiohttp.ClientSession
@@ -115,9 +129,17 @@ class _Session:
         await self.sockets.close()
 
 
-def _session(credentials: Credentials) -> _Session:
-    """Create the connection pools for the credentials. Raises TlsError."""
-    tls, sockets = credentials.tls.context(), Sockets()
+@dataclass(slots=True, eq=False)
+class _Stream:
+    """An open watch. `age` returns the seconds since it last received data, and `abort` makes it fail."""
+
+    age: Callable[[], float]
+    abort: Callable[[], None]
+
+
+def _session(credentials: Credentials, tls: ssl.SSLContext) -> _Session:
+    """Create the connection pools for the credentials."""
+    sockets = Sockets()
 
     def pool(limit: int) -> aiohttp.ClientSession:
         # With `trust_env`, aiohttp looks up netrc and proxy settings in a thread for every request, which costs more
@@ -128,7 +150,7 @@ def _session(credentials: Credentials) -> _Session:
             read_bufsize=READ_BUFFER_BYTES,
         )
 
-    return _Session(credentials, Route(credentials), pool(CONNECTIONS), pool(RESERVED_CONNECTIONS), sockets)
+    return _Session(credentials, tls, Route(credentials), pool(CONNECTIONS), pool(RESERVED_CONNECTIONS), sockets)
 
 
 def _target(path: str, params: Mapping[str, str] | None) -> str:
@@ -172,6 +194,7 @@ class Connection:
         self._may_write = may_write
         self._session: _Session | None = None
         self._retired: list[_Session] = []
+        self._streams: set[_Stream] = set()
         self._renewing = asyncio.Lock()
         self._renewed_at = -_RENEW_PAUSE_SECONDS
         self._not_renewed = ""
@@ -246,27 +269,60 @@ class Connection:
             finally:
                 await self._leave(session)
 
+        loop = asyncio.get_running_loop()
+        used, began = self._current, loop.time()
         try:
             return await self._authorized(read if method == "GET" else write, lambda response: response.code)
-        except _OUTAGES as error:
+        except (*_OUTAGES, asyncio.CancelledError) as error:
+            if loop.time() - began >= seconds * _NEARLY:
+                self._reconnect(used, silent_seconds=seconds / 2)
+            if isinstance(error, asyncio.CancelledError):
+                raise
             raise self._outage(error) from None
+
+    def _reconnect(self, used: _Session, *, silent_seconds: float) -> None:
+        """After a request has timed out, stop relying on the other connections that show no sign of life.
+
+        A load balancer that has lost its API server still answers keepalive probes. Requests in flight are left alone,
+        because aborting a write would make its outcome unknown.
+        """
+        if used is not self._session or used.http.closed:
+            return  # many requests time out together, and the first one has done this
+        self._session = _session(used.credentials, used.tls)
+        self._retired.append(used)
+        for stream in [stream for stream in self._streams if stream.age() >= silent_seconds]:
+            self._streams.remove(stream)
+            stream.abort()
 
     @asynccontextmanager
     async def stream(
-        self, path: str, *, params: Mapping[str, str], accept: str, silence: float
+        self,
+        path: str,
+        *,
+        params: Mapping[str, str],
+        accept: str,
+        silence: float,
+        age: Callable[[], float] = lambda: 0.0,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Open a streaming GET and yield the response, whatever its status code.
 
-        Raises the same errors as `request`. A stream that receives nothing for `silence` seconds times out.
+        Raises the same errors as `request`. A stream that receives nothing for `silence` seconds times out. It
+        fails sooner if a request times out and `age`, the seconds since the caller last got data, shows it silent too.
         """
         # `sock_connect` ends once a proxy is connected, so `connect` must limit the wait for the proxy's response.
         limits = aiohttp.ClientTimeout(total=None, connect=silence, sock_connect=CONNECT_SECONDS, sock_read=silence)
         opened = partial(self._get, _target(path, params), {"Accept": accept}, limits)
         try:
             async with AsyncExitStack() as stack:
-                yield await self._authorized(
-                    lambda: stack.enter_async_context(opened()), lambda response: response.status
-                )
+                async with asyncio.timeout(None) as opening:
+                    stream = _Stream(age, abort=partial(opening.reschedule, 0.0))
+                    self._streams.add(stream)
+                    stack.callback(self._streams.discard, stream)
+                    response = await self._authorized(
+                        lambda: stack.enter_async_context(opened()), lambda response: response.status
+                    )
+                stream.abort = lambda: abort(response.connection)
+                yield response
         except _OUTAGES as error:
             raise self._outage(error) from None
 
@@ -361,7 +417,7 @@ class Connection:
             old.credentials, old.route = fresh, Route(fresh)
             return
         try:
-            self._session = _session(fresh)
+            self._session = _session(fresh, fresh.tls.context())
         except TlsError as error:
             raise CredentialsError(f"cannot load cluster credentials from {self._source}: {error}") from None
         if old is not None:
@@ -372,4 +428,4 @@ class Connection:
     async def _close_unused(self) -> None:
         while (unused := next((session for session in self._retired if not session.running), None)) is not None:
             self._retired.remove(unused)
-            await unused.close()
+            await asyncio.shield(unused.close())  # if the caller is cancelled, nobody else would close it

@@ -11,7 +11,7 @@ import aiohttp
 from aiohttp.http import HttpProcessingError
 
 from berth_server.api.ports import KubeError, RefusedError
-from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.api_errors import DisconnectedError, UnavailableError
 
 
 def outage(error: Exception, server: str, trusted_by: str, proxy: str | None) -> KubeError:
@@ -36,7 +36,7 @@ def outage(error: Exception, server: str, trusted_by: str, proxy: str | None) ->
         case aiohttp.ClientResponseError() | HttpProcessingError():
             return UnavailableError(f"the answer of {server} is not HTTP: {error.message!r}")
         case _:
-            return UnavailableError(f"the connection to {server} was lost: {error!r}")
+            return DisconnectedError(f"the connection to {server} was lost: {error!r}")
 
 
 def _unreachable(server: str, why: str) -> RefusedError:

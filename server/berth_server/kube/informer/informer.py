@@ -10,7 +10,7 @@ Berth can read, or if it is optional and Berth is forbidden to list it.
 
 import asyncio
 import random
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import Final
@@ -18,21 +18,21 @@ from typing import Final
 import aiohttp
 
 from berth_server.api.ports import EventType, GoneError, KubeError, Listing, NotFoundError, RefusedError, WatchEvent
-from berth_server.kube.client.api_errors import UnavailableError, read_failure
+from berth_server.kube.client.api_errors import DisconnectedError, UnavailableError, read_failure
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, METADATA_ONLY, Connection
 from berth_server.kube.client.discovery import absence, older_api
 from berth_server.kube.informer.pages import ListPage, page_of, pages_of
 from berth_server.kube.informer.watchlines import LineSplitter, event_of
+from berth_server.objects.clock import Clock
 from berth_server.objects.decode import Decoder
 from berth_server.objects.followed import Absence, Api, Followed, OlderApi
+from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
 PAGE: Final = 500
 PART: Final = 100
-"""The number of objects to decode and apply in one turn of the event loop. A Node with its images takes 0.2 ms."""
-TURN: Final = 16
-"""After this many events, a watch yields to the other tasks of the event loop."""
+"""The number of objects that are decoded in one call, which takes a few milliseconds."""
 WATCH_SECONDS: Final = 30
 """The timeout of a watch. Jitter varies it by up to a sixth.
 
@@ -113,7 +113,7 @@ class Informer:
         connection: Connection,
         metrics: Metrics,
         log: Log,
-        monotonic: Callable[[], float],
+        clock: Clock,
         *,
         silence: float = SILENCE_SECONDS,
     ) -> None:
@@ -123,10 +123,11 @@ class Informer:
         self._connection = connection
         self._metrics = metrics
         self._log = log
-        self._monotonic = monotonic
+        self._clock = clock
+        self._monotonic = clock.monotonic
         self._silence = silence
         self._reconnect = Reconnect()
-        self._complete_at = monotonic()
+        self._complete_at = clock.monotonic()
         self._logged = ""
         self._logged_at = 0.0
         self._absent: Absence | None = None
@@ -312,19 +313,17 @@ class Informer:
         }
         path = self._api.path()
         accept = METADATA_ONLY if self._followed.metadata_only else JSON_TYPE
-        async with self._connection.stream(path, params=params, accept=accept, silence=self._silence) as response:
+        stream = self._connection.stream(path, params=params, accept=accept, silence=self._silence, age=self.age)
+        async with stream as response:
             if response.status != _OK:
                 raise read_failure(response.status, await response.read(), response.headers.get("Retry-After"))
             self._succeed()
-            splitter, told, looked_at = LineSplitter(), 0, 0.0
+            splitter, pause, looked_at = LineSplitter(), ShortSteps(self._clock), 0.0
             while chunk := await response.content.readany():
                 self._complete_at = now = self._monotonic()
                 for line in splitter.feed(chunk):
                     yield event_of(self._kind, line, self._decoder)
-                    told += 1
-                    if told % TURN == 0:
-                        # A continuous stream of events must not starve other tasks.
-                        await asyncio.sleep(0)
+                    await pause()  # `readany` does not yield to other tasks while it has data
                 if now - looked_at < self._followed.moderation:
                     await self._let_more_come(response)
                 looked_at = self._monotonic()
@@ -342,11 +341,14 @@ class Informer:
 
     def _ended(self, cause: str, error: KubeError | None, opened: float) -> None:
         self._metrics.watch_restarts[self._kind, cause].inc()
-        if error is None:
-            now = self._monotonic()
-            self._reconnect.closed(now, chance=_chance(), lived=now - opened)
+        now = self._monotonic()
+        lived = now - opened
+        # A load balancer cuts a watch that is idle for its timeout. If more is wrong, the next request says so.
+        has_worked = self._complete_at >= opened and lived >= SHORT_SECONDS
+        if error is None or (has_worked and isinstance(error, DisconnectedError)):
+            self._reconnect.closed(now, chance=_chance(), lived=lived)
         else:
-            self._fail(error, lived=self._monotonic() - opened)
+            self._fail(error, lived=lived)
 
     # --- shared by list and watch ---------------------------------------------------------------------------------
 

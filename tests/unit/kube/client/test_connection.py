@@ -12,8 +12,9 @@ import pytest
 import trustme
 import yaml
 from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
-from berth_server.api.ports import FencedError
+from berth_server.api.ports import FencedError, KubeError
 from berth_server.kube.client.connection import Connection, Sockets
 from berth_server.kube.client.credentials import Source
 from berth_server.kube.election.election import LeaseRecord
@@ -110,6 +111,11 @@ async def test_what_is_not_acknowledged_is_given_up_by_the_system(tmp_path: Path
         assert response.connection.transport is not None
         opened = response.connection.transport.get_extra_info("socket")
         assert opened.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 2000
+        # A silent peer is probed, and given up within 15 s.
+        options = socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT
+        idle, interval, count = (opened.getsockopt(socket.IPPROTO_TCP, option) for option in options)
+        assert opened.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        assert idle + interval * count <= 15
     await gone.wait()
 
 
@@ -202,3 +208,52 @@ async def test_closing_leaves_no_socket_open(call, tmp_path, monkeypatch) -> Non
         done.set()
     assert opened
     assert left_open == []
+
+
+@pytest.mark.parametrize("watch", ["/open", "/unanswered"])
+@pytest.mark.parametrize(
+    ("method", "seconds", "callers_seconds", "age", "want_aborted", "want_new_pool"),
+    [
+        pytest.param("GET", 0.05, None, 9.0, True, True, id="a read times out"),
+        pytest.param("PUT", 0.05, None, 9.0, True, True, id="a write times out"),
+        pytest.param("PUT", 0.05, 0.05, 9.0, True, True, id="its caller times out first"),
+        pytest.param("PUT", 0.05, None, 0.0, False, True, id="the watch still receives data"),
+        pytest.param("PUT", 600.0, 0.05, 900.0, False, False, id="only cancelled"),
+    ],
+)
+async def test_a_timeout_ends_the_silent_connections(
+    tmp_path, watch, method, seconds, callers_seconds, age, want_aborted, want_new_pool
+):
+    watching, over, peers = asyncio.Event(), asyncio.Event(), []
+
+    async def answer(request):
+        if request.path == "/":
+            peers.append(request.transport)
+            return web.Response()
+        response = web.StreamResponse()
+        if request.path == "/open":
+            await response.prepare(request)
+        watching.set()
+        await over.wait()
+        return response
+
+    async def is_aborted(connection):
+        with suppress(KubeError):
+            async with connection.stream(watch, params={}, accept="*/*", silence=600.0, age=lambda: age) as response:
+                await response.read()
+            return False
+        return True
+
+    async with (
+        RawTestServer(answer) as server,
+        Connection(Source(str(_kubeconfig(server.port, tmp_path))), "berth-tests") as connection,
+    ):
+        aborted = asyncio.create_task(is_aborted(connection))
+        await watching.wait()
+        await connection.request("GET", "/")
+        with pytest.raises((KubeError, TimeoutError)):
+            async with asyncio.timeout(callers_seconds):
+                await connection.request(method, "/lease", seconds=seconds, reserved=True)
+        await connection.request("GET", "/")
+        over.set()
+        assert (await aborted, peers[0] is not peers[1]) == (want_aborted, want_new_pool)

@@ -3,7 +3,7 @@
 import asyncio
 import json
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, cast
 import pytest
 
 from berth_server.api.ports import GoneError
-from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.api_errors import DisconnectedError
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import WATCH_SECONDS, Informer
 from testkit.builders import SCHEME, run
@@ -38,6 +38,7 @@ class Watch:
     lines: list[bytes] = field(default_factory=list)
     lives: float = FULL
     lost: bool = False
+    is_answered: bool = True
 
 
 class Server:
@@ -67,9 +68,11 @@ class Server:
                 return lines.pop(0)
             await self._clock.sleep(watch.lives)
             if watch.lost:
-                raise UnavailableError("the connection was lost")
+                raise DisconnectedError("the connection was lost")
             return b""
 
+        if not watch.is_answered:
+            await readany()
         yield SimpleNamespace(status=200, content=SimpleNamespace(readany=readany), connection=None)
 
 
@@ -98,7 +101,7 @@ async def test_asks_before_it_goes_on(
         cast("Connection", server),
         new_metrics(),
         NullLog(),
-        clock.monotonic,
+        clock,
     )
 
     async def follow() -> None:
@@ -136,7 +139,42 @@ def modified(version: int) -> bytes:
 async def test_the_last_change_is_earlier_than_the_newest_version_only_with_proof(since, watch, want) -> None:
     clock = FakeClock()
     connection = cast("Connection", Server(clock, [watch], 20))
-    informer = Informer(SCHEME.followed["Run"], SCHEME.decoder, connection, new_metrics(), NullLog(), clock.monotonic)
+    informer = Informer(SCHEME.followed["Run"], SCHEME.decoder, connection, new_metrics(), NullLog(), clock)
     asking = asyncio.create_task(informer.last_change(since, 20))
     await clock.run_for(0.1)
     assert await asking == want
+
+
+@pytest.mark.parametrize(
+    ("watch", "want_warning"),
+    [
+        pytest.param(Watch(lives=4.0, lost=True), False, id="a short idle timeout"),
+        pytest.param(Watch(lives=20.0, lost=True), False, id="a long idle timeout"),
+        pytest.param(Watch(lives=0.1, lost=True), True, id="cut at once"),
+        pytest.param(Watch(lives=4.0, lost=True, is_answered=False), True, id="cut without an answer"),
+    ],
+)
+async def test_an_idle_timeout_causes_no_warning_and_no_backoff(monkeypatch, watch, want_warning):
+    clock, log = FakeClock(), NullLog()
+    monkeypatch.setattr("berth_server.kube.informer.informer.asyncio", SimpleNamespace(sleep=clock.sleep))
+    server = Server(clock, [watch] * 5, SEEN)
+    informer = Informer(SCHEME.followed["Run"], SCHEME.decoder, server, new_metrics(), log, clock)
+    clock.advance(1)
+    following = asyncio.ensure_future(anext(informer.watch(SEEN)))
+    await clock.run_for(5 * watch.lives)
+    following.cancel()
+    has_backed_off = server.asked.count(str(SEEN)) < 6
+    assert (bool(log.lines), has_backed_off) == (want_warning, want_warning)
+
+
+@pytest.mark.parametrize(("cost", "want_yields"), [(0.0, 0), (0.1, 39)], ids=["cheap events", "costly events"])
+async def test_a_busy_watch_yields_by_elapsed_time(cost, want_yields):
+    clock, turns, seen = FakeClock(), [], set()
+    server = Server(clock, [Watch([modified(9) * 40 + b'{"type":"ERROR","object":{"code":410}}\n'])], SEEN)
+    informer = Informer(SCHEME.followed["Run"], SCHEME.decoder, server, new_metrics(), NullLog(), clock)
+    with suppress(GoneError):
+        async for _ in informer.watch(SEEN):
+            seen.add(len(turns))
+            asyncio.get_running_loop().call_soon(turns.append, None)
+            clock.advance(cost)
+    assert len(seen) - 1 == want_yields

@@ -40,7 +40,7 @@ class Server:
 def informer_of(server: Server, log: NullLog, clock: FakeClock) -> Informer:
     """Build an informer of Runs on that server."""
     connection = cast("Connection", server)
-    return Informer(SCHEME.followed["Run"], SCHEME.decoder, connection, new_metrics(), log, clock.monotonic)
+    return Informer(SCHEME.followed["Run"], SCHEME.decoder, connection, new_metrics(), log, clock)
 
 
 def listing(version: Any = "7", token: str = "", items: Any = ()) -> dict[str, Any]:
