@@ -2950,9 +2950,10 @@ type ViewInfo struct {
 	// version of each, if any.
 	Undecodable int64 `protobuf:"varint,5,opt,name=undecodable,proto3" json:"undecodable,omitempty"`
 	// Why the server treats the kind as empty: `NotServed` (the cluster has no such API), `Forbidden` (the server may
-	// not list it) or `OtherVersion` (the server cannot read its API version). Empty if the server lists the kind.
+	// not list it), `OtherVersion` (the server cannot read its API version) or `Unavailable` (its list fails or hangs).
+	// Empty if the server lists the kind.
 	Absent string `protobuf:"bytes,6,opt,name=absent,proto3" json:"absent,omitempty"`
-	// With `Forbidden` or `OtherVersion`, what the server cannot do without the kind.
+	// With `Forbidden`, `OtherVersion` or `Unavailable`, what the server cannot do without the kind.
 	Limitation    string `protobuf:"bytes,7,opt,name=limitation,proto3" json:"limitation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

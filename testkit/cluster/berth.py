@@ -70,7 +70,7 @@ async def serving(
     async with built(kubeconfig, config, **settings) as berth:
         with reading_much():
             async with asyncio.timeout(PATIENCE):
-                await berth.service.start()
+                await berth.service.start(needs_all=False)
         tasks = [asyncio.create_task(begin(), name=name) for name, begin in berth.parts.background.items()]
         driving = asyncio.create_task(berth.driver.run(), name="driver") if driven else None
         try:

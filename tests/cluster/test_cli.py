@@ -332,7 +332,7 @@ def test_bad_credentials_are_one_error(cluster):
 
 @pytest.mark.parametrize(
     ("code", "retry_after", "times", "exit_code"),
-    [(429, "1", 1, 0), (429, "1", 4, 1), (500, "", 1, 1)],
+    [(429, "1", 1, 0), (429, "0", 11, 1), (500, "", 1, 1)],
     ids=["throttled-once", "throttled-always", "failure"],
 )
 async def test_only_throttling_is_retried(cluster, code, retry_after, times, exit_code):
@@ -344,6 +344,18 @@ async def test_only_throttling_is_retried(cluster, code, retry_after, times, exi
         result = await asyncio.to_thread(ask, "get pods", cluster.kubeconfig(server=proxy.url))
     assert result.exit_code == exit_code
     assert (f"cannot list pods: busy ({code})" in result.stderr) == bool(exit_code)
+
+
+@pytest.mark.parametrize(("plural", "want_code"), [("jobs", 0), ("nodes", 1)], ids=["optional", "required"])
+async def test_a_list_that_fails_is_named(cluster, plural, want_code):
+    async def refuse(exchange):
+        await exchange.reply(500, {"message": "damaged"})
+
+    async with proxying(cluster) as proxy:
+        proxy.always(lambda request: request.is_list_of(plural), refuse)
+        result = await asyncio.to_thread(ask, "why -A", cluster.kubeconfig(server=proxy.url))
+    assert result.exit_code == want_code
+    assert f"cannot list {plural}" in result.stderr
 
 
 async def test_a_terminal_shows_progress(cluster):

@@ -137,7 +137,8 @@ def health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
         yield Finding("view", State.OK, "complete and current")
     for view in info.views:
         if view.limitation:
-            says = f"the server may not list {view.kind} objects, so {view.limitation}"
+            cannot = "cannot" if view.absent == "Unavailable" else "may not"
+            says = f"the server {cannot} list {view.kind} objects, so {view.limitation}"
             yield Finding("view", State.WARNING, says, _SERVER_DOCTOR)
     if undecodable := sum(view.undecodable for view in info.views):
         yield Finding(

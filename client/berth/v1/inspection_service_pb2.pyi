@@ -1615,10 +1615,11 @@ class ViewInfo(_message.Message):
     """
     absent: _builtins.str
     """Why the server treats the kind as empty: `NotServed` (the cluster has no such API), `Forbidden` (the server may
-    not list it) or `OtherVersion` (the server cannot read its API version). Empty if the server lists the kind.
+    not list it), `OtherVersion` (the server cannot read its API version) or `Unavailable` (its list fails or hangs).
+    Empty if the server lists the kind.
     """
     limitation: _builtins.str
-    """With `Forbidden` or `OtherVersion`, what the server cannot do without the kind."""
+    """With `Forbidden`, `OtherVersion` or `Unavailable`, what the server cannot do without the kind."""
     @_builtins.property
     def age(self) -> _duration_pb2.Duration: ...
     def __init__(

@@ -105,18 +105,21 @@ class Candidacy:
     async def _promote(self, service: PlacementService, lead: Lead) -> None:
         await self._leads.wait()
         began = self._clock.monotonic()
+        optional: dict[str, asyncio.Task[None]] = {}
         if not self._elector.is_first:
             self._log.info("acquired the lease: waiting for the watches to catch up")
-            # The previous leader may also have written claims, if it could list them.
-            kinds = [
-                kind
-                for kind, followed in service.kinds.followed.items()
-                if followed.role is not Role.RELATED or (followed.writes and not service.ingest.views[kind].absent)
-            ]
-            await asyncio.gather(*(self._catch_up(service, kind) for kind in kinds))
+            required = []
+            for kind, followed in service.kinds.followed.items():
+                if followed.role is not Role.RELATED:
+                    required.append(self._catch_up(service, kind))
+                elif followed.writes and not service.ingest.views[kind].listed_absent:
+                    # The previous leader may also have written claims, if it could list them.
+                    optional[kind] = asyncio.create_task(self._catch_up(service, kind), name=f"catch up {kind}")
+            await asyncio.gather(*required, service.ingest.wait_for_optional(optional))
         self._replica.leader = True
         self._log.info("leading", after_seconds=round(self._clock.monotonic() - began, 3))
         await lead()
+        await asyncio.gather(*optional.values())  # raises the exception of one that ends late
 
     async def _catch_up(self, service: PlacementService, kind: str) -> None:
         # A quiet watch never shows that it is up to date, so wait no longer than a new list would take.
@@ -127,11 +130,14 @@ class Candidacy:
         await service.ingest.catch_up(kind, version, min(PATIENCE_SECONDS, list_seconds))
 
     async def _version_of(self, kind: str) -> int:
+        logged = ""
         while True:
             try:
                 return await self._newest(kind)
             except KubeError as error:
-                self._log.warning("cannot read the latest resource version", kind=kind, reason=str(error))
+                if str(error) != logged:
+                    logged = str(error)
+                    self._log.warning("cannot read the latest resource version", kind=kind, reason=logged)
             await asyncio.sleep(AGAIN_SECONDS)
 
     def _changed(self) -> None:

@@ -119,7 +119,7 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
 async def _start(parts: Parts) -> None:
     if parts.candidacy is not None:
         await parts.candidacy.look()
-    await parts.service.start()
+    await parts.service.start(needs_all=parts.connection is None)
 
 
 def _serve_metrics(parts: Parts, settings: Settings, address: TcpAddress) -> Exposition:

@@ -21,24 +21,54 @@ from berth_server.api.ports import (
     Store,
     WatchEvent,
 )
-from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.api_errors import DisconnectedError, UnavailableError, read_failure
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, Connection
 from berth_server.kube.client.discovery import older_api, serves
+from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import PAGE, listings_of
 from berth_server.kube.informer.pages import ListPage, page_of, pages_of
 from berth_server.kube.scheme import Scheme
-from berth_server.objects.followed import Absence, Followed, OlderApi
+from berth_server.objects.followed import Absence, Followed, OlderApi, Role
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.writes import ObjectWrite
 
-_RETRIES: Final = 3
-"""The maximum number of retries for a page when the API server sends Retry-After, as it does under load."""
+_RETRIES: Final = 10
+_RETRY_SECONDS: Final = 1.0
+"""The pause after a lost connection. Both figures are those of client-go."""
+_TOO_MANY_REQUESTS: Final = 429
 _FORBIDDEN: Final = 403
 _READ_ONLY: Final = "a snapshot of a cluster is read-only"
 
 
 _Parts = Iterable[Listing]
 """The parts of one page. They are decoded only when they are read, because decoded objects take more memory."""
+
+
+class RetryingConnection(Connection):
+    """Repeats a read when kubectl does: after a lost connection, and when a busy API server sends Retry-After."""
+
+    @override
+    async def request(self, method: str, path: str, **options: Any) -> Response:
+        for _ in range(_RETRIES if method == "GET" else 0):
+            try:
+                response = await super().request(method, path, **options)
+            except DisconnectedError:
+                await asyncio.sleep(_RETRY_SECONDS)
+                continue
+            if (seconds := _retry_after(response)) is None:
+                return response
+            await asyncio.sleep(seconds)
+        return await super().request(method, path, **options)
+
+
+def _retry_after(response: Response) -> float | None:
+    """Return the pause in seconds if the API server asks for a retry, otherwise None."""
+    if response.code < _TOO_MANY_REQUESTS:
+        return None
+    failure = read_failure(response.code, response.body, response.retry_after)
+    if isinstance(failure, UnavailableError) and (failure.retry_after or response.retry_after == "0"):
+        return failure.retry_after
+    return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,11 +79,13 @@ class Listed:
         absent: The reason why the resource could not be listed, or None if it was listed.
         namespace: Set if the user may list the resource only in that namespace.
         undecodable: The number of objects that cannot be decoded.
+        failure: If the resource is unavailable, a sentence that says why.
     """
 
     absent: Absence | None = None
     namespace: str = ""
     undecodable: int = 0
+    failure: str = ""
 
 
 class SnapshotStore(Store):
@@ -159,7 +191,10 @@ class Lister:
             else:
                 listed = await self._listed_as(replace(followed, api=followed.served_as(older)), older, put)
         except KubeError as error:
-            raise UnavailableError(f"cannot list {followed.api.resource}: {error}") from None
+            failure = f"cannot list {followed.api.resource}: {error}"
+            if followed.role in (Role.ITEM, Role.CANDIDATE):
+                raise UnavailableError(failure) from None
+            older, listed = None, Listed(Absence.UNAVAILABLE, failure=failure)
         if listed.absent:
             put([Listing(kind, 0, (), absent=listed.absent, older=older)])
         return listed
@@ -196,13 +231,4 @@ class Lister:
         wanted = {"limit": str(PAGE), "labelSelector": followed.selector, "continue": token}
         params = {name: value for name, value in wanted.items() if value}
         path, accept = followed.api.path(namespace), METADATA_LIST if followed.metadata_only else JSON_TYPE
-        retries = _RETRIES
-        while True:
-            answer = await self.connection.request("GET", path, params=params, accept=accept, seconds=self.seconds)
-            try:
-                return page_of(answer)
-            except UnavailableError as error:
-                if not retries or not 0 < error.retry_after <= self.seconds:
-                    raise
-                retries -= 1
-                await asyncio.sleep(error.retry_after)
+        return page_of(await self.connection.request("GET", path, params=params, accept=accept, seconds=self.seconds))

@@ -67,6 +67,8 @@ class Absence(Enum):
     """Berth may not list it. Objects may exist, so answers that depend on them get a caveat."""
     OTHER_VERSION = "OtherVersion"
     """The cluster serves it only in a version that Berth cannot read. Answers get the same caveats."""
+    UNAVAILABLE = "Unavailable"
+    """Its list fails or hangs. Answers get the same caveats."""
 
     @property
     def hides_objects(self) -> bool:

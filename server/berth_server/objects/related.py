@@ -17,7 +17,7 @@ FORBIDDEN: Final = "ForbiddenResource"
 """The `kind` of a marker object, which records that Berth may not list a resource.
 
 The marker's `name` is the kind of that resource. The marker is stored as a related object, so it wakes waiting items
-and is part of dumps, replays and simulations.
+and is part of dumps, replays and simulations. Its value is true if the resource is unavailable instead.
 """
 CANDIDATES: Final = "Candidates"
 """The name of a FORBIDDEN marker which says that the candidates, or some of the items on them, are not known."""

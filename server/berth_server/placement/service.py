@@ -224,9 +224,9 @@ class PlacementService(Service):
         self.timers.catch_up()
         self.ingest.pass_time(self.clock.monotonic())
 
-    async def start(self) -> None:
+    async def start(self, *, needs_all: bool = True) -> None:
         """List the cluster's objects and start watching them."""
-        await self.ingest.start()
+        await self.ingest.start(needs_all=needs_all)
 
     async def drain(self) -> None:
         """Wait until all writes in flight have finished, without cancelling any."""

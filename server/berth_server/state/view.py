@@ -315,6 +315,10 @@ class View:
         """Whether Berth cannot list this kind of object, so that `related` finds none even if some exist."""
         return (self.pool.key.kind, FORBIDDEN, "", kind) in self._around.related
 
+    def is_unavailable(self, kind: str) -> bool:
+        """Whether `is_forbidden` is due to a failure, and not to the rights that an administrator has chosen."""
+        return bool(self.related(FORBIDDEN, "", kind))
+
     def older_api(self, kind: str) -> OlderApi | None:
         """Return how the cluster serves this kind of object, if it is too old to serve it as Berth declares it."""
         older: OlderApi | None = self.related(OLDER_API, "", kind)

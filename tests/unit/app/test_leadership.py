@@ -13,11 +13,14 @@ from berth_server.app.leadership import Candidacy, drive
 from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.kube.election.elector import Elector
+from berth_server.objects.followed import Absence
+from berth_server.placement.context.ingest import OPTIONAL_SECONDS
 from testkit.builders import pod, run
 from testkit.fakes.clock import rest
 from testkit.fakes.lease import FakeLease
 from testkit.fakes.log import NullLog
 from testkit.harness import Harness
+from testkit.pods import stage
 
 
 @pytest.fixture(autouse=True)
@@ -121,6 +124,31 @@ async def test_a_large_resource_is_listed_again_only_if_it_has_changed(monkeypat
         await _until_led(harness, led)
         assert harness.item("a").holds_capacity
         assert store.lists == ["Run"]
+
+
+@pytest.mark.parametrize(
+    ("sick", "want_led", "want_absent"),
+    [
+        pytest.param("PersistentVolumeClaim", [True], Absence.UNAVAILABLE, id="optional"),
+        pytest.param("Pod", [], None, id="required"),
+    ],
+)
+async def test_a_successor_leads_without_an_optional_resource(sick, want_led, want_absent):
+    harness, healthy = await stage(), asyncio.Event()
+    store, view = Silent(harness), harness.service.ingest.views[sick]
+
+    async def newest(kind):
+        if kind == sick:
+            await healthy.wait()
+        return 0
+
+    store.newest = newest
+    async with candidate(harness, FakeLease(), store) as (_, led):
+        await harness.clock.run_for(2 * OPTIONAL_SECONDS)
+        assert (led, view.absent) == (want_led, want_absent)
+        healthy.set()
+        await rest()
+        assert (led, view.absent) == ([True], None)
 
 
 RELEASED = LeaseRecord("", 1.0, "before")

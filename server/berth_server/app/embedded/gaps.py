@@ -112,6 +112,8 @@ class Gaps:
                 return ""  # Pods can declare groups without that API
             hint = "; for a Pod, write pod/NAME" if subject == "Run" else ""
             return f"this cluster has no {kind}s: it does not serve {resource}{hint}"
+        if failure := self._listed[kind].failure:
+            return failure
         if subject in _LISTS:
             return f"you may not list {resource}: {_FIX}" if self._listed[kind].absent else ""
         missing = () if kind == _POD and self.is_blind else self._missing(kind)
@@ -132,10 +134,13 @@ class Gaps:
         forbidden: dict[str, list[str]] = {}
         for kind in dict.fromkeys(resource.kind for resource in followed):
             listed, resource = self._listed[kind], self._resource(kind)
+            effect = _EFFECTS.get(kind, "they count as absent")
             if listed.absent is Absence.FORBIDDEN:
-                forbidden.setdefault(_EFFECTS.get(kind, "they count as absent"), []).append(resource)
+                forbidden.setdefault(effect, []).append(resource)
             if listed.absent is Absence.OTHER_VERSION:
                 yield f"the cluster serves {resource} only in a version that Berth cannot read, so {_EFFECTS[kind]}"
+            if listed.failure:
+                yield f"{listed.failure}, so {effect}"
             if listed.undecodable:
                 yield f"{listed.undecodable} of the {resource} cannot be decoded, so the answer leaves them out"
         for effect, resources in forbidden.items():

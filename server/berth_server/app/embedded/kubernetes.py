@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from importlib.metadata import version as version_of
 from typing import Any, Final
 
-from berth_server.api.ports import KubeError, Listing, RefusedError
+from berth_server.api.ports import KubeError, RefusedError
 from berth_server.api.server_info import ClusterInfo
 from berth_server.app.embedded.gaps import GapError, Gaps
 from berth_server.app.embedded.log import StdlibLog
@@ -29,7 +29,7 @@ from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.discovery import serves
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.snapshot import Lister, SnapshotStore
+from berth_server.kube.snapshot import Lister, RetryingConnection, SnapshotStore
 from berth_server.objects.followed import Absence, Api
 from berth_server.objects.related import CANDIDATES
 from berth_server.objects.timestamps import instant
@@ -89,7 +89,7 @@ async def serving(
     question = Question.of(subjects, namespace)
     async with AsyncExitStack() as stack:
         try:
-            async with Connection(source, _USER_AGENT, may_write=lambda _: False) as connection:
+            async with RetryingConnection(source, _USER_AGENT, may_write=lambda _: False) as connection:
                 progress(f"connecting to {connection.server}")
                 as_of = await _server_time(connection)
                 config = replace(given, groups=await _served_groups(connection))
@@ -121,7 +121,7 @@ async def serving(
         progress(f"evaluating {total:,} objects")
         warnings += filter_warnings(service.reader.engines)
         if gaps.is_blind:
-            mark_absence(service.state, POD, Listing(CANDIDATES, 0, (), absent=Absence.FORBIDDEN))
+            mark_absence(service.state, POD, CANDIDATES, Absence.FORBIDDEN)
         await server.set_synced(synced=True)
         yield str(server.addresses[0]), warnings
 

@@ -53,6 +53,13 @@ def stored_group(related: _RelatedObjects, source: str, namespace: str, name: st
     return None if followed is None else related.get((BasePod.kind, followed.kind, namespace, name))
 
 
+def is_unavailable(related: _RelatedObjects, source: str) -> bool:
+    """Whether the list of another project's PodGroups fails, so that the terms of their gangs are unknown for now."""
+    followed = FOREIGN_GROUPS.get(source)
+    marker = None if followed is None else related.get((BasePod.kind, FORBIDDEN, "", followed.kind))
+    return marker is not None and bool(marker.value)
+
+
 def declared_group(
     related: _RelatedObjects,
     namespace: str,
@@ -70,6 +77,7 @@ def declared_group(
     minimum = max(own.minimum, terms.minimum)
     # A PodGroup that does not exist yet is no reason to split: some operators create it after the first Pod.
     is_awaited = not own.minimum and not own.refusal and sources[0] != LABEL
+    is_awaited = is_awaited or (own is not given and is_unavailable(related, sources[0]))
     refusal = own.refusal or _refusal(members, sources) or (_lacking(sources[0]) if is_awaited or not minimum else "")
     waiting = [member for member in members if member.waits]
     if not waiting or (not is_awaited and all(member.declaration.accepts_split for member in waiting)):
@@ -114,6 +122,8 @@ def _sources(members: Collection[Membership]) -> list[str]:
 
 def _pod_group(related: _RelatedObjects, source: str, namespace: str, name: str) -> Declaration:
     """Return what the gang's PodGroup says. That is nothing if it has none."""
+    if is_unavailable(related, source):
+        return Declaration(refusal=f"Berth cannot list {FOREIGN_GROUPS[source].api.resource}: check the API server")
     if stored := stored_group(related, source, namespace, name):
         declaration: Declaration = stored.value
         return declaration

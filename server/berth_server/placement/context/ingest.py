@@ -10,7 +10,8 @@ kind, and applies events synchronously.
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from functools import partial
 from typing import Final
 
 from msgspec import Struct
@@ -21,13 +22,14 @@ from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.objects.candidate import Candidate
-from berth_server.objects.clock import Clock, ScheduleWakeup
+from berth_server.objects.clock import Clock, ScheduleWakeup, sleep
 from berth_server.objects.decode import Undecodable
 from berth_server.objects.followed import Role
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Identity, Resource
+from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.placement.context.declared_groups import DeclaredGroups
 from berth_server.placement.context.listings import KindView, Named, assigned_first, key_of, mark_absence
@@ -37,6 +39,8 @@ from berth_server.state.cluster import ClusterState
 from berth_server.state.events import StateEvent
 
 RELIST_PAUSE_SECONDS: Final = 1.0
+OPTIONAL_SECONDS: Final = 10.0
+"""The server goes on without the optional kinds that have made no progress for this long."""
 RESTORED_LISTS: Final = 10
 """After this many consecutive lists older than the view, assume that etcd was restored from a backup."""
 
@@ -81,7 +85,7 @@ class Ingest(Timed):
         self._related = RelatedObjects(state, clock, schedule_wakeup)
         self._subscribers: list[Subscriber] = []
         self._rewound: list[Rewound] = []
-        self._tasks: list[asyncio.Task[None]] = []
+        self._tasks: list[asyncio.Task[object]] = []
         self._moved = asyncio.Event()
         self._watches: dict[str, asyncio.Timeout] = {}
         self._listing: set[str] = set()
@@ -91,11 +95,54 @@ class Ingest(Timed):
 
     # --- following the store --------------------------------------------------------------------------------------
 
-    async def start(self) -> None:
-        """List every kind and start watching it. Returns once the state is complete."""
+    async def start(self, *, needs_all: bool = True) -> None:
+        """List every kind and start watching it. Unless `needs_all`, an optional kind that fails is not waited for."""
+        optional = [] if needs_all else [kind for kind in self.views if self._kinds.followed[kind].optional]
         for kind in self.views:
-            await self.relist(kind)
-            self._tasks.append(asyncio.create_task(self._follow(kind), name=f"ingest {kind}"))
+            if kind not in optional:
+                await self.relist(kind)
+                self._tasks.append(asyncio.create_task(self._follow(kind), name=f"ingest {kind}"))
+        # All at once, so that one that hangs does not keep the others from being listed.
+        lists = {kind: asyncio.create_task(self.relist(kind), name=f"list {kind}") for kind in optional}
+        for kind, first_list in lists.items():
+            self._tasks.append(asyncio.create_task(self._follow(kind, first_list), name=f"ingest {kind}"))
+        await self.wait_for_optional(lists)
+
+    async def wait_for_optional(self, updates: Mapping[str, asyncio.Task[object]]) -> None:
+        """Wait for tasks that each bring an optional kind up to date, for as long as they make progress.
+
+        The rest keep running. Until one succeeds, its kind is unavailable, which holds back what depends on it.
+        """
+        self._tasks += updates.values()
+        views = [self.views[kind] for kind in updates]
+        awaited = [task for kind, task in updates.items() if not self.views[kind].overdue]
+        finished = asyncio.gather(*awaited, return_exceptions=True)
+        while not finished.done():
+            pages = sum(view.most_pages for view in views if not view.listed)
+            patience = asyncio.create_task(sleep(self._clock, OPTIONAL_SECONDS))
+            try:
+                await asyncio.wait((finished, patience), return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                patience.cancel()
+            if sum(view.most_pages for view in views if not view.listed) == pages:
+                break
+        for kind, task in updates.items():
+            if task.done():
+                task.result()
+                continue
+            resource = self._kinds.followed[kind].api.resource
+            self._log.warning(f"cannot list {resource}: going on without them, and trying again", kind=kind)
+            self.views[kind].overdue += 1
+            self._mark_absence(kind)
+            task.add_done_callback(partial(self._updated_late, kind))
+
+    def _updated_late(self, kind: str, update: asyncio.Task[object]) -> None:
+        if update.cancelled() or update.exception() is not None:
+            return  # the server is stopping
+        self.views[kind].overdue -= 1
+        self._mark_absence(kind)
+        if not self.views[kind].absent:
+            self._log.info(f"{self._kinds.followed[kind].api.resource} is available now", kind=kind)
 
     async def follow(self) -> None:
         """Wait for the watch tasks. If one crashes, raise its exception: the state is then no longer reliable."""
@@ -135,12 +182,13 @@ class Ingest(Timed):
 
     @property
     def synced(self) -> bool:
-        """Whether every kind has been listed."""
-        return all(view.listed for view in self.views.values())
+        """Whether every kind has been listed, or is known to be unavailable."""
+        return all(view.listed or view.overdue for view in self.views.values())
 
     def age(self, kind: str) -> float:
         """Return the seconds since the view of `kind` was last known to be up to date."""
-        return self._store.age(kind)
+        # No decision relies on an unavailable kind, so it must not make the whole view look stale.
+        return 0.0 if self.views[kind].overdue else self._store.age(kind)
 
     def subscribe(self, subscriber: Subscriber) -> None:
         """Call `subscriber` synchronously after every change, except for the quiet items of a kind's first list."""
@@ -150,7 +198,9 @@ class Ingest(Timed):
         """Call `rewound` when the store turns out to have been restored from a backup."""
         self._rewound.append(rewound)
 
-    async def _follow(self, kind: str) -> None:
+    async def _follow(self, kind: str, first_list: Awaitable[object] | None = None) -> None:
+        if first_list is not None:
+            await first_list
         gone, older = False, 0
         while True:
             try:
@@ -183,12 +233,13 @@ class Ingest(Timed):
         pages = self._store.list(kind)
         if self.views[kind].absent and self._kinds.followed[kind].role is Role.ITEM:
             pages = assigned_first(pages, self._kinds[kind])
+        pause = ShortSteps(self._clock)
         async for page in pages:
-            # A full list takes long, so yield to the event loop between pages.
-            await asyncio.sleep(0)
-            if not self.replace(page):
+            await pause()
+            if not self._open_page(page):
                 return False
-            await asyncio.sleep(0)
+            for _ in self._apply_page(page):
+                await pause()
         return True
 
     def _rewind(self, kind: str) -> None:
@@ -228,6 +279,13 @@ class Ingest(Timed):
 
     def replace(self, page: Listing) -> bool:
         """Apply one page of a list, or return False if it is outdated. The last page removes unlisted objects."""
+        if not self._open_page(page):
+            return False
+        for _ in self._apply_page(page):
+            pass
+        return True
+
+    def _open_page(self, page: Listing) -> bool:
         view = self.views[page.kind]
         if page.absent:
             view.absent_lists += 1
@@ -236,27 +294,37 @@ class Ingest(Timed):
             # Ignore a list from a lagging API server. It may lack recent assignments, whose capacity would look free.
             return False
         if page.first:
-            self._listing.add(page.kind)
+            # The list of an optional kind may never end, and overcommits must be counted all the same.
+            if not self._kinds.followed[page.kind].optional:
+                self._listing.add(page.kind)
             view.unlisted = view.held.copy()
-            view.nameless = 0
+            view.nameless = view.pages = 0
+        view.pages += 1
+        view.most_pages = max(view.most_pages, view.pages)
+        return True
+
+    def _apply_page(self, page: Listing) -> Iterator[None]:
+        """Yield after each change, where the caller may let other tasks run."""
+        view = self.views[page.kind]
         every: list[Resource | Undecodable] = [*page.resources, *page.undecodable]
         for resource in every:
             if view.unlisted and resource.metadata is not None:
                 view.unlisted.pop(key_of(resource.metadata), None)
             if not view.shows(resource):
                 self._take(page.kind, resource)
+                yield
         self._publish(None, None)  # the events of quiet items
         if page.last:
-            self._conclude(page)
-        return True
+            yield from self._conclude(page)
 
-    def _conclude(self, page: Listing) -> None:
+    def _conclude(self, page: Listing) -> Iterator[None]:
         view = self.views[page.kind]
         if not view.nameless:
             # Remove the objects that the list did not contain. This is skipped if an object's metadata was unreadable,
             # because that object could be any of them.
             for key in view.unlisted:
                 self._drop(page.kind, key)
+                yield
         view.unlisted = {}
         view.listed = True
         self._listing.discard(page.kind)
@@ -266,12 +334,15 @@ class Ingest(Timed):
     def _set_absence(self, page: Listing) -> None:
         """Record why a resource is treated as empty, and whether the cluster is too old to serve it as declared."""
         view = self.views[page.kind]
-        if (view.absent, view.older) == (page.absent, page.older):
-            return
-        view.absent, view.older = page.absent, page.older
-        for kind, _ in self._kinds.followers(page.kind):
-            mark_absence(self.state, kind.name, page)
-        self.declared.absence_changed(page.kind)
+        if (view.listed_absent, view.older) != (page.absent, page.older):
+            view.listed_absent, view.older = page.absent, page.older
+            self._mark_absence(page.kind)
+
+    def _mark_absence(self, resource: str) -> None:
+        view = self.views[resource]
+        for kind, _ in self._kinds.followers(resource):
+            mark_absence(self.state, kind.name, resource, view.absent, view.older)
+        self.declared.absence_changed(resource)
         self.flush_events()
 
     def apply(self, event: WatchEvent) -> None:

@@ -33,10 +33,21 @@ class KindView:
     nameless: int = 0
     """The number of objects with unreadable metadata, counted from the start of the last list."""
     older: OlderApi | None = None
-    absent: Absence | None = None
-    """Why the kind could not be listed and is treated as empty. None if it could be listed."""
+    listed_absent: Absence | None = None
+    """Why the last list found the kind absent. None if it could be listed."""
+    overdue: int = 0
+    """How many lists or catch-ups are still running that the server has stopped waiting for."""
+    pages: int = 0
+    """The number of pages that the latest list has delivered."""
+    most_pages: int = 0
+    """How far any list has got. It stops growing if each list fails at the same object."""
     absent_lists: int = 0
     """How many lists have found the resource absent."""
+
+    @property
+    def absent(self) -> Absence | None:
+        """Why the objects of this kind are not known, or None if they are."""
+        return Absence.UNAVAILABLE if self.overdue else self.listed_absent
 
     def shows(self, found: Resource | Undecodable) -> bool:
         """Whether the state already has this exact version, as is true for most objects in a relist."""
@@ -59,17 +70,18 @@ def key_of(metadata: Identity) -> Named:
     return metadata.namespace, metadata.name
 
 
-def mark_absence(state: ClusterState, kind: str, page: Listing) -> None:
+def mark_absence(
+    state: ClusterState, kind: str, resource: str, absent: Absence | None, older: OlderApi | None = None
+) -> None:
     """Record in the state why a resource is empty or served differently, if that affects the items of `kind`."""
-    resource, absent = page.kind, page.absent
     markers = {
         FORBIDDEN: absent is not None and absent.hides_objects,
-        OLDER_API: page.older is not None,
+        OLDER_API: older is not None,
         NOT_SERVED: absent is Absence.NOT_SERVED and resource in FOREIGN_KINDS,
     }
+    values = {OLDER_API: older, FORBIDDEN: True if absent is Absence.UNAVAILABLE else None}
     for name, applies in markers.items():
-        value = page.older if name == OLDER_API else None
-        marker = Related(PoolKey(kind, "", ""), name, "", resource, uid="", version=0, value=value)
+        marker = Related(PoolKey(kind, "", ""), name, "", resource, uid="", version=0, value=values.get(name))
         if applies:
             state.put_related(marker)
         else:

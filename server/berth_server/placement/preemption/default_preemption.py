@@ -18,6 +18,7 @@ from berth_server.config.preemption import PreemptionConfig
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import Rejected, refilter
 from berth_server.groups.model.assembly import MAX_DEPTH, ReadyTree, members_below
+from berth_server.groups.model.declared import is_unavailable
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
@@ -244,6 +245,8 @@ class DefaultPreemption(PostFilter):
             group = self._reader.state.groups.named(kind, item.namespace, name or "")
             if group is None:
                 return kind not in self._ingest.views or self._ingest.views[kind].absent is not None
+            if is_unavailable(self._reader.state.related, group.source):
+                return True
             kind, name = COMPOSITE_POD_GROUP, group.parent
             if not name:
                 break
@@ -258,7 +261,7 @@ class DefaultPreemption(PostFilter):
         if self._reader.view_age() > MAX_VIEW_AGE_SECONDS:
             return self._again(request, RECHECK_SECONDS, "the view of the cluster is too old")
         if not all(map(planner.knows_budgets, {item.kind for item in pending_of(preemptor)})):
-            return self._again(request, LATER_SECONDS, "Berth may not list poddisruptionbudgets")
+            return self._again(request, RECHECK_SECONDS, "Berth cannot list poddisruptionbudgets")
         if isinstance(preemptor, Item):
             plan = await planner.for_item(preemptor, profile=profile, pause=pause)
         else:
@@ -296,7 +299,8 @@ class DefaultPreemption(PostFilter):
             return self._again(request, SOON_SECONDS, plan.message, own=True)
         state, priority = self._reader.state, subject_of(request.preemptor).priority
         may_change = self._config.hard_budgets or self._config.min_run_time or plan.reason is Obstacle.CONTESTED
-        seconds = RECHECK_SECONDS if may_change else LATER_SECONDS
+        lacks_a_list = any(view.overdue for view in self._ingest.views.values())
+        seconds = RECHECK_SECONDS if may_change or lacks_a_list else LATER_SECONDS
         if any(state.groups.priority_of(state.items[uid]) < priority for uid in state.holds if uid in state.items):
             seconds = SOON_SECONDS  # an item that is being bound is no candidate yet, and its bind wakes nobody
         what = "pod" if isinstance(request.preemptor, Item) else "preemptor"

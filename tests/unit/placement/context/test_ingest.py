@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -108,6 +109,24 @@ def test_a_list_in_pages(pages: list[Listing], want: str) -> None:
         feed.ingest.replace(each)
     assert "".join(sorted(item.name for item in feed.state.items.values())) == want
     assert feed.ingest.views["Run"].version == (7 if pages[-1].last and pages[-1].version == 7 else 3)
+
+
+@pytest.mark.parametrize(("before", "after"), [(0, 50), (50, 0)], ids=["new objects", "vanished objects"])
+async def test_a_relist_yields_by_elapsed_time(before, after):
+    """Each change takes longer than a step here, so other tasks run between any two."""
+    runs = [run(f"r{number}") for number in range(50)]
+
+    async def pages(_kind):
+        yield listing(*runs[:after], version=2)
+
+    feed = Feed(SimpleNamespace(list=pages))
+    feed.lists(*runs[:before])
+    feed.ingest.subscribe(lambda _: feed.clock.advance(0.1))
+    relisting, sizes = asyncio.create_task(feed.ingest.relist("Run")), set()
+    while not relisting.done():
+        sizes.add(len(feed.state.items))
+        await asyncio.sleep(0)
+    assert sizes == set(range(51))
 
 
 def test_a_lagging_list_frees_nothing() -> None:

@@ -9,6 +9,7 @@ import numpy as np
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.volumes.facts import (
+    CLAIM,
     CSI_NODE,
     NodeDrivers,
     driver_named,
@@ -94,13 +95,16 @@ def by_csi_node(view: View, value: Callable[[NodeDrivers, str], int], name: str,
 
 def limit_blockers(item: Item, view: View) -> Iterator[str]:
     """Yield a caveat if the Pod has CSI volumes and the attach limits are unknown."""
-    if view.is_forbidden(CSI_NODE) and slots_of(view, needs_of(item).terms):
-        yield f"{_PLUGIN} (cannot list csinodes)"
+    counted_from = CSIDriver.kind, VolumeAttachment.kind, CLAIM, VOLUME
+    unknown = CSI_NODE if view.is_forbidden(CSI_NODE) else next(filter(view.is_unavailable, counted_from), "")
+    if unknown and slots_of(view, needs_of(item).terms):
+        yield f"{_PLUGIN} (cannot list {unknown.lower()}s)"
 
 
 def limit_caveats(item: Item, view: View) -> Iterator[str]:
     """Yield the caveats that do not stop a binding, so that a Berth with an older ClusterRole keeps scheduling."""
-    unseen = [f"{struct.kind.lower()}s" for struct in (CSIDriver, VolumeAttachment) if view.is_forbidden(struct.kind)]
+    kinds = CSIDriver.kind, VolumeAttachment.kind
+    unseen = [f"{kind.lower()}s" for kind in kinds if view.is_forbidden(kind) and not view.is_unavailable(kind)]
     if unseen and slots_of(view, needs_of(item).terms):
         yield f"{_PLUGIN} (cannot list {' or '.join(unseen)})"
 
