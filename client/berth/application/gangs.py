@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from berth.application.kinds import KindRule
-from berth.application.model import Entry, InputError, Origin
+from berth.application.model import Entry, Origin
 from berth.application.pod_sets import PodSet, Scope
 from berth.application.values import (
     JSON,
@@ -25,11 +25,11 @@ from berth.manifests.gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KE
 
 _KUEUE: Final = "kueue.x-k8s.io/"
 _REQUIRED: Final = f"{_KUEUE}podset-required-topology"
-_MAX_DOMAINS: Final = 1000
+_MAX_GANGS: Final = 1000
+"""The steps of a request. Each replica with a topology is one."""
 _MAX_BYTES: Final = 4 * 2**20
 """The size of a request. Jobs that take more could not be sent."""
-_BYTES_OF_A_JOB: Final = 64
-"""At least this much is around the template."""
+_FIX: Final = "give fewer workloads, or fewer replicas of them"
 
 
 @dataclass(slots=True)
@@ -51,17 +51,24 @@ class Names:
 
 
 class Expansion:
-    """Counts the Jobs that stand in for the custom objects of one input, before they are built."""
+    """Counts the Jobs that stand in for the custom objects of one input, while they still share their templates."""
 
     def __init__(self) -> None:
         self._bytes = 0
+        self._gangs = 0
 
-    def add(self, origin: Origin, pod_set: PodSet, content: object, jobs: int) -> None:
-        """Count Jobs that each repeat `content`. Raises InputError if no request could hold all of them."""
-        self._bytes += jobs * (_BYTES_OF_A_JOB + _least_size(content))
+    def add(self, where: Scope, content: object) -> None:
+        """Count a manifest. Raises InputError if no request could hold all of them."""
+        self._bytes += _least_size(content)
         if self._bytes > _MAX_BYTES:
-            problem = f"with this template, the workloads expand to more than the {_MAX_BYTES >> 20} MiB of a request"
-            raise InputError(origin.say(pod_set.path, f"{problem}; give fewer workloads, or fewer replicas of them"))
+            problem = f"the workloads expand to more than the {_MAX_BYTES >> 20} MiB of a request"
+            raise where.error(f"{problem}; {_FIX}")
+
+    def add_gang(self, where: Scope) -> None:
+        """Count a replica with a topology. Raises InputError if no request could hold all of them."""
+        self._gangs += 1
+        if self._gangs > _MAX_GANGS:
+            raise where.error(f"the workloads have more than {_MAX_GANGS:,} replicas with a topology; {_FIX}")
 
 
 def _least_size(content: object) -> int:
@@ -75,31 +82,31 @@ def _least_size(content: object) -> int:
 def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, expansion: Expansion) -> Iterator[Entry]:
     """Yield Jobs and PodGroups that need the same capacity as the Pod sets of an object. Raises InputError."""
     copies = whole.number(kind.copies, 1)
-    for pod_set in sets:  # also those without Pods: every TrainJob repeats all templates of its runtime
-        expansion.add(whole.origin, pod_set, [pod_set.template, name], 1)
     sets = [pod_set for pod_set in sets if pod_set.replicas * pod_set.size * copies]
     gangs: dict[str, _Gang] = {}
     loose: list[Entry] = []
     for number, pod_set in enumerate(sets):
         own, template = f"{name}-{pod_set.name}-{number}", _labelled(pod_set, kind, name)
+        where = Scope(template, pod_set.path, whole.origin)
         annotations = mapping(template, "metadata", "annotations")
         key = ("metadata", "annotations", kind.exclusive.annotation if kind.exclusive else "")
         exclusive = text(pod_set.parent, *key) or text(whole.value, *key)
         if not (topology := exclusive or text(annotations, _REQUIRED)):
             loose.append(_job(whole.origin, own, template, pod_set, copies * pod_set.replicas * pod_set.size))
+            expansion.add(where, loose[-1].manifest)
             continue
         whole.origin.exclusive |= bool(exclusive)
         # A copy is a unit of its own. Without copies, an exclusive topology applies to each replica.
         per_replica = bool(exclusive) and not kind.copies
         units, size = (pod_set.replicas, pod_set.size) if per_replica else (copies, pod_set.replicas * pod_set.size)
-        if units > _MAX_DOMAINS:
-            raise whole.error(f"has {units} replicas with a topology; at most {_MAX_DOMAINS} can be simulated")
         shared = "group" if exclusive and kind.copies else text(annotations, f"{_KUEUE}podset-group-name")
-        expansion.add(whole.origin, pod_set, [template, own, shared, topology], units - 1)
         for unit in range(units):
             group = f"{name}-{shared}-{unit}" if shared else f"{own}-{unit}"
             made = _apart(template, kind.exclusive.label, group, topology) if kind.exclusive and exclusive else template
             job = _job(whole.origin, f"{own}-{unit}", made, pod_set, size)
+            expansion.add(where, [job.manifest, group])
+            if group not in gangs:
+                expansion.add_gang(where)
             gangs.setdefault(group, _Gang(topology)).members.append(job)
     total = copies * sum(pod_set.replicas * pod_set.size for pod_set in sets)
     terms = _operator_terms(loose)

@@ -116,7 +116,8 @@ class Workload:
     @property
     def caveats(self) -> list[str]:
         """What the manifests ask for that the steps do not express."""
-        return list(dict.fromkeys(caveat for part in self.parts for entry in part for caveat in entry.origin.caveats))
+        origins = dict.fromkeys(entry.origin for part in self.parts for entry in part)
+        return list(dict.fromkeys(caveat for origin in origins for caveat in origin.caveats))
 
 
 @dataclass(frozen=True, slots=True)
@@ -250,12 +251,18 @@ def _parts(entries: Sequence[Entry]) -> Iterator[list[Entry]]:
     steps: dict[_Key | int, list[Entry]] = {}
     for number, entry in enumerate(entries):
         at = _own(entry.manifest) or _parent(entry.manifest) or _declared(entry.manifest, parents)
-        chain: list[_Key] = []
-        while at is not None and at not in chain:
-            chain.append(at)
-            at = parents.get(at)
-        steps.setdefault(chain[-1] if chain else number, []).append(entry)
+        steps.setdefault(number if at is None else _root(at, parents), []).append(entry)
     yield from steps.values()
+
+
+def _root(group: _Key, parents: dict[_Key, _Key | None]) -> _Key:
+    """Return the top of a group's tree. Link the groups on the way to it, so that a long chain is walked only once."""
+    below = set()
+    while group not in below and (parent := parents.get(group)) is not None:
+        below.add(group)
+        group = parent
+    parents.update(dict.fromkeys(below, group))
+    return group
 
 
 def _own(manifest: JSON) -> _Key | None:

@@ -82,7 +82,13 @@ class _Reader:
                 raise InputError(f"{source.document.where}: must be an object with kind, metadata and spec")
         self._origins = [Origin(source, text(source.body, "metadata", "namespace") or namespace) for source in found]
         self._runtimes = [source.body for source in found if source.kind in trainer.RUNTIMES]
-        self._autoscalers = [origin for origin in self._origins if origin.source.kind == "HorizontalPodAutoscaler"]
+        self._autoscalers: dict[tuple[str, str, str], list[Origin]] = {}
+        """By the namespace, kind and name of their target."""
+        for origin in self._origins:
+            if origin.source.kind == "HorizontalPodAutoscaler":
+                target = mapping(origin.source.body, "spec", "scaleTargetRef")
+                key = origin.namespace, text(target, "kind"), text(target, "name")
+                self._autoscalers.setdefault(key, []).append(origin)
         self._rules = rules
         self._entries: list[Entry] = []
         self._applied: list[Entry] = []
@@ -92,6 +98,8 @@ class _Reader:
         self._left_out: list[Origin] = []
         self._names = gangs.Names()
         self._expansion = gangs.Expansion()
+        self._job_sets = gangs.Expansion()
+        """Every TrainJob repeats all of its runtime, also the parts that become no Job."""
 
     def read(self) -> Application:
         for origin in self._origins:
@@ -161,16 +169,15 @@ class _Reader:
     def _scaled(self, entry: Entry) -> Entry:
         """Raise the replicas to the minimum of their autoscaler, which leaves a workload with 0 replicas alone."""
         own = entry.origin.namespace, entry.origin.source.kind, entry.origin.source.name
-        for autoscaler in self._autoscalers:
-            target = mapping(autoscaler.source.body, "spec", "scaleTargetRef")
-            if own == (autoscaler.namespace, target.get("kind"), target.get("name")):
-                least = Scope(autoscaler.source.body, (), autoscaler).number("spec.minReplicas", 1)
-                replicas = get(entry.manifest, "spec", "replicas")
-                entry.origin.autoscaled = replicas != 0
-                if entry.origin.translated:
-                    entry.origin.caveats.append("its HorizontalPodAutoscaler")
-                elif replicas is None or (type(replicas) is int and 0 < replicas < least):
-                    return replace(entry, manifest=put(entry.manifest, ("spec", "replicas"), max(least, 1)))
+        for autoscaler in self._autoscalers.get(own, ()):
+            least = Scope(autoscaler.source.body, (), autoscaler).number("spec.minReplicas", 1)
+            replicas = get(entry.manifest, "spec", "replicas")
+            entry.origin.autoscaled = replicas != 0
+            if entry.origin.translated:
+                entry.origin.caveats.append("its HorizontalPodAutoscaler")
+                break
+            if replicas is None or (type(replicas) is int and 0 < replicas < least):
+                return replace(entry, manifest=put(entry.manifest, ("spec", "replicas"), max(least, 1)))
         return entry
 
     def _misspelled(self, group: str, kind: str) -> str:
@@ -201,6 +208,7 @@ class _Reader:
 
     def _train_job(self, job: Scope, name: str, depth: int) -> None:
         job_set, is_gang = trainer.job_set(job, self._runtimes)
+        self._job_sets.add(job, job_set)
         rule = msgspec.structs.replace(self._rules["jobset.x-k8s.io", "JobSet"], gang=is_gang)
         job.origin.caveats += queues.queue_caveats(job_set)
         self._described(Scope(job_set, job.path, job.origin), rule, name, depth)
