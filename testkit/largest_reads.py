@@ -28,9 +28,9 @@ from berth_server.rpc.server import MAX_REQUEST_BYTES
 Json = dict[str, Any]
 HOST: Final = "kubernetes.io/hostname"
 ZONE: Final = "topology.kubernetes.io/zone"
+FREE_POINTS: Final = cost.MAX_POINTS - cost.RESOURCE - cost.CONTAINER
+"""The points that `plain_pod` leaves for constraints."""
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
-_CONTAINERS: Final = cost.MAX_COMPARED_BYTES // 1024
-"""As many as are accepted beside an ordinary LimitRange and ResourceQuota."""
 _CLAIM: Final = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
 
 
@@ -47,7 +47,7 @@ def largest_reads(namespace: str) -> dict[str, tuple[str, Message]]:
     urgent_gang = berth.inline_group((gang_member(urgent, MAX_MEMBERS), MAX_MEMBERS)).inline_group
     claims = [berth.manifest(claim(namespace, f"c{number}")).manifest for number in range(MAX_OBJECTS)]
     nodes = ClusterChange(add=AddCandidates(like=CandidateKey(kind="Pod"), count=MAX_ADDED))
-    templates = (cost.MAX_POINTS - cost.RESOURCE) // cost.CLAIM
+    templates = FREE_POINTS // cost.CLAIM
     database = stateful_set(plain, MAX_PLACED // (templates + 1), templates)
     requests: dict[str, Message] = {
         "filter": placement_pb.FilterRequest(item=largest, all_plugins=True, page_size=MAX_ROWS),
@@ -78,13 +78,11 @@ def plain_pod(namespace: str, name: str, cpu: str = "10m", **spec: Any) -> Json:
 
 def largest_pod(namespace: str, name: str) -> Json:
     """Return a Pod with all the points that constraints may have. A list of Nodes takes the values that are left."""
-    resources = {"requests": {"cpu": "1m"}}
-    containers = [{"name": f"c{number}", "resources": resources} for number in range(_CONTAINERS)]
     # Admission adds two tolerations.
     tolerations = [{"key": f"t{number}", "operator": "Exists"} for number in range(_MAX_TOLERATIONS - 2)]
     spread = {"maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": {"matchLabels": {"app": name}}}
     spreads = [spread | {"topologyKey": key} for key in (HOST, ZONE)]
-    points = cost.MAX_POINTS - cost.RESOURCE - len(spreads) * (cost.TERM + cost.REQUIREMENT) - cost.REQUIREMENT
+    points = FREE_POINTS - len(spreads) * (cost.TERM + cost.REQUIREMENT) - cost.REQUIREMENT
     term_count, points = divmod(points, cost.TERM_ACROSS_NAMESPACES + cost.REQUIREMENT)
     # Selectors that all differ, so that no result is shared among terms or among Pods.
     terms = [
@@ -99,7 +97,7 @@ def largest_pod(namespace: str, name: str) -> Json:
             "nodeAffinity": {_REQUIRED: {"nodeSelectorTerms": [{"matchExpressions": [*rules, avoided]}]}},
             "podAntiAffinity": {_REQUIRED: terms},
         }
-        spec: Json = {"containers": containers, "tolerations": tolerations, "topologySpreadConstraints": spreads}
+        spec: Json = {"tolerations": tolerations, "topologySpreadConstraints": spreads}
         return plain_pod(namespace, name, affinity=affinity, **spec)
 
     return filled(pod)

@@ -14,7 +14,7 @@ from berth_server.api.errors import PlacementError, Reason, invalid_field
 from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import CandidateRef
 
-MAX_VALUES: Final = 10_000
+MAX_VALUES: Final = 5000
 """The most values in one manifest, counting lists and objects too. A large Deployment has about 400.
 
 A manifest is decoded, admitted and evaluated without a pause, so this bounds a step of the event loop.

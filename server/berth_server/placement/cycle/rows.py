@@ -4,12 +4,17 @@ A row is the index of a candidate in those arrays. A code is the number of a rej
 candidate is feasible.
 """
 
+from typing import Final
+
 import numpy as np
 
 from berth_server.api import results
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle, Ranked
 from berth_server.objects.candidate import CandidateRef
+
+_MAX_DETAIL: Final = 2048
+"""A detail can quote any text of a manifest, and is repeated for up to 1,000 rows."""
 
 
 def candidate_at(cycle: Cycle, row: int) -> CandidateRef:
@@ -20,7 +25,7 @@ def candidate_at(cycle: Cycle, row: int) -> CandidateRef:
 def rejection_at(cycle: Cycle, row: int, code: int) -> results.Rejection:
     """Return the readable form of rejection `code` for `row`."""
     plugin, reason = cycle.profile.reasons[code - 1]
-    return results.Rejection(plugin, reason, cycle.detail(row, code), cycle.lacks(row, code))
+    return results.Rejection(plugin, reason, cycle.detail(row, code)[:_MAX_DETAIL], cycle.lacks(row, code))
 
 
 def best_rows(cycle: Cycle, ranked: Ranked, limit: int) -> list[results.ScoredCandidate]:

@@ -9,7 +9,6 @@ from typing import Final
 import msgspec
 
 from berth.v1 import simulation_pb2 as pb
-from berth_server.api.errors import invalid_field
 from berth_server.api.requests import ExistingItem, GroupRef, HypotheticalItem, InlineGroup, ItemRef
 from berth_server.api.simulation import (
     MAX_PLACED,
@@ -30,7 +29,8 @@ from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.inline_group import checked_tree, inline_group, of_template
-from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json, as_object
+from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json
+from berth_server.rpc.codec.related_objects import related_objects
 from berth_server.rpc.codec.template import JSON, TEMPLATES, at
 from berth_server.rpc.codec.violations import Violations
 
@@ -40,13 +40,6 @@ MAX_OBJECTS: Final = 5000
 MAX_ADDED: Final = 5000
 MAX_RESOURCES: Final = 16
 """The most distinct resource names in all changes. Each name costs memory for every candidate in the changed pool."""
-MAX_AFFINITY_BYTES: Final = 8 * 2**10
-"""About 60 zones. Each claim is matched with each pair of a volume's affinity and a Node that it selects."""
-_ONE_NODE: Final = re.compile(
-    rb'\{"nodeSelectorTerms":\[\{"matchExpressions":\['
-    rb'\{"key":"kubernetes\.io/hostname","operator":"In","values":\["[^"]*"\]\}\]\}\]\}'
-)
-"""The affinity of a local volume, which makes only one pair."""
 _SCALED: Final = ("Deployment", "StatefulSet", "ReplicaSet", "ReplicationController")
 _GROUPS: Final = {"pod_group": POD_GROUP, "composite_pod_group": COMPOSITE_POD_GROUP}
 _NONE, _ONE, _QUARTER = IntOrPercent(0), IntOrPercent(1), IntOrPercent(25, is_percent=True)
@@ -73,7 +66,7 @@ async def simulate_question(
         changes.append(_change(change, f"changes[{index}]", check))
         await pause()
     read = parts.read_options(request.read, deadline, check)
-    objects = await _related_objects(request, check, pause)
+    objects = await related_objects(request.objects, check, pause)
     valid = [change for change in changes if change is not None]
     return check.passed(
         SimulateRequest(
@@ -113,21 +106,6 @@ def _check_counts(request: pb.SimulateRequest, check: Violations) -> None:
     if len(resources) > MAX_RESOURCES:
         check.add("changes", f"must name at most {MAX_RESOURCES} resources")
     check.passed(None)
-
-
-async def _related_objects(request: pb.SimulateRequest, check: Violations, pause: ShortSteps) -> list[HypotheticalItem]:
-    objects, selectors = [], set[bytes]()
-    async for index, given in pause.each(enumerate(request.objects)):
-        whole = as_json(given, f"objects[{index}]", check)
-        whole.pop("status", None)
-        objects.append(as_object(whole, str(whole.get("kind"))))
-        selector = msgspec.json.encode(at(whole, "spec", "nodeAffinity", "required"), order="sorted")
-        if not _ONE_NODE.fullmatch(selector):
-            selectors.add(selector)
-        if sum(map(len, selectors)) > MAX_AFFINITY_BYTES:
-            problem = f"the different node affinities of all volumes exceed the limit of {MAX_AFFINITY_BYTES >> 10} KiB"
-            raise invalid_field(f"objects[{index}].spec.nodeAffinity", f"{problem}: send fewer PersistentVolumes")
-    return objects
 
 
 async def _step(step: pb.SimulationStep, field: str, check: Violations, pause: ShortSteps, *, updates: bool) -> Step:

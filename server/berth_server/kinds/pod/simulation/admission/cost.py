@@ -14,12 +14,21 @@ MAX_COMPARED_BYTES: Final = 256 * 2**10
 """The limit on the size of a namespace's LimitRanges and quotas, times the containers and claims of one manifest."""
 MAX_POINTS: Final = 256
 """The limit on the constraints of one Pod. A point is about half a millisecond with 1,000 Nodes and 20,000 Pods."""
-REQUIREMENT: Final = 1
+CONTAINER: Final = 1
+REQUIREMENT: Final = 2
 CLAIM: Final = 4
 RESOURCE: Final = 8
 TERM: Final = 8
-TERM_ACROSS_NAMESPACES: Final = 32
-_REQUIREMENTS: Final = ("nodeSelector", "matchLabels", "matchExpressions", "matchLabelKeys", "mismatchLabelKeys")
+COMPARISON: Final = 16
+TERM_ACROSS_NAMESPACES: Final = 48
+_REQUIREMENTS: Final = (
+    "nodeSelector",
+    "matchLabels",
+    "matchExpressions",
+    "matchFields",
+    "matchLabelKeys",
+    "mismatchLabelKeys",
+)
 
 
 def check_policies(spec: JSON, namespace: str, policies: Policies) -> None:
@@ -42,6 +51,7 @@ def check_constraints(pod: JSON) -> None:
     points["selector"] = _of_selectors("", at(pod, "metadata").get("ownerReferences"))
     points["volumes and volumeClaimTemplates"] = CLAIM * _volume_claims(spec)
     points["resourceClaims"] = CLAIM * len(entries(spec.get("resourceClaims")))
+    points["containers"] = CONTAINER * len(list(containers(spec)))
     points["resources"] = RESOURCE * len(_resource_names(spec))
     if points.total() > MAX_POINTS:
         ((field, most),) = points.most_common(1)
@@ -52,22 +62,27 @@ def check_constraints(pod: JSON) -> None:
 
 
 def _of_selectors(field: str, value: Any) -> int:
-    if field in _REQUIREMENTS and isinstance(value, list | dict):
-        return REQUIREMENT * len(value)
-    points = 0
+    points = REQUIREMENT * _length(value) if field in _REQUIREMENTS else 0
     for part in entries(value if isinstance(value, list) else [value]):
         if "topologyKey" in part:
             points += _of_term(part)
+        if part.get("operator") in ("Gt", "Lt"):
+            points += COMPARISON  # the label of every Node is parsed
         points += sum(_of_selectors(key, inner) for key, inner in part.items())
     return points
 
 
 def _of_term(term: JSON) -> int:
-    """The matching Pods are counted in each namespace that the term covers."""
+    """Each value of the selector is looked up in each namespace that the term covers."""
+    requirements = entries(at(term, "labelSelector").get("matchExpressions"))
+    values = sum(_length(requirement.get("values")) for requirement in requirements)
     if term.get("namespaceSelector") is not None:
-        return TERM_ACROSS_NAMESPACES
-    listed = term.get("namespaces")
-    return min(TERM + len(listed), TERM_ACROSS_NAMESPACES) if isinstance(listed, list) else TERM
+        return values + TERM_ACROSS_NAMESPACES
+    return values + min(TERM + _length(term.get("namespaces")), TERM_ACROSS_NAMESPACES)
+
+
+def _length(value: Any) -> int:
+    return len(value) if isinstance(value, list | dict) else 0
 
 
 def _volume_claims(spec: JSON) -> int:
