@@ -94,7 +94,13 @@ class Reader:
 
     async def locate_for_cycle(self, ref: ItemRef, read: ReadOptions, *, indexes_only: bool = False) -> Item:
         """Like `locate`, for a caller that evaluates the item on its whole pool next."""
+        pause = ShortSteps(self.clock)
         item = await self.locate(ref, read)
+        if isinstance(ref, HypotheticalItem) and not item.uid:
+            # Admitting a large manifest is a step of its own. No watch event can outdate this item.
+            await pause()
+            await self.warm_up(item, indexes_only=indexes_only)
+            return item
         return await self.locate(ref, read) if await self.warm_up(item, indexes_only=indexes_only) else item
 
     async def warm_up(self, item: Item, *, indexes_only: bool = False) -> bool:

@@ -263,6 +263,15 @@ def pre_bound(index: StorageIndex, use: ClaimUse, uid: str, claim: ClaimFacts) -
     return None
 
 
+def _next_of_site(free: FreeVolumes, positions: Rows) -> Rows:
+    """Map each of the rising `positions` to the next one with the same site, or to NO_VOLUME."""
+    by_site = positions[np.argsort(free.site_of[positions], kind="stable")]
+    has_next = np.diff(free.site_of[by_site]) == 0
+    following = np.full(len(free.site_of), NO_VOLUME, np.intp)
+    following[by_site[:-1][has_next]] = by_site[1:][has_next]
+    return following
+
+
 def smallest(view: View, free: FreeVolumes, claim: ClaimFacts, assumed: Iterable[str], earlier: Sequence[Rows]) -> Rows:
     """Return for each row the position of the smallest free volume that satisfies the claim, or NO_VOLUME.
 
@@ -274,13 +283,14 @@ def smallest(view: View, free: FreeVolumes, claim: ClaimFacts, assumed: Iterable
     left = np.flatnonzero(suitable)
     sites, rows = cached(view, ("volumes", claim.storage_class), free, lambda: pairs(view, free.sites))
     best = np.full(len(view.columns), NO_VOLUME, np.intp)
-    # Each site offers its smallest volume. The earlier claims may have taken that, so it also offers the next ones.
-    for _ in range(len(earlier) + 1):
-        first = np.full(len(free.sites), NO_VOLUME, np.intp)
-        np.minimum.at(first, free.site_of[left], left)
-        offers = first[sites]
-        for taken in earlier:
-            offers[offers == taken[rows]] = NO_VOLUME
-        np.minimum.at(best, rows, offers)
-        left = left[first[free.site_of[left]] != left]
+    # Each site offers its smallest volume. If an earlier claim has taken that on a row, it offers the next one there.
+    first = np.full(len(free.sites), NO_VOLUME, np.intp)
+    np.minimum.at(first, free.site_of[left], left)
+    offers = first[sites]
+    if earlier:
+        following = _next_of_site(free, left)
+        for taken in np.sort(earlier, axis=0):  # in rising order, so that one pass skips all of them
+            is_taken = (offers == taken[rows]) & (offers != NO_VOLUME)
+            offers[is_taken] = following[offers[is_taken]]
+    np.minimum.at(best, rows, offers)
     return best
