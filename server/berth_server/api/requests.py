@@ -20,7 +20,7 @@ MAX_VALUES: Final = 5000
 A manifest is decoded, admitted and evaluated without a pause, so this bounds a step of the event loop.
 """
 MAX_CREATED_BYTES: Final = 64 * 2**20
-"""The limit on the objects that one request creates from its templates. Equal copies are one object."""
+"""The limit on the objects that one request creates from its templates."""
 
 
 class Consistency(Enum):
@@ -226,7 +226,7 @@ class BindRequest:
 def check_created(size: int, field: str) -> None:
     """Raise PlacementError INVALID_FIELD if the copies that `field` asks for take more than MAX_CREATED_BYTES."""
     if size > MAX_CREATED_BYTES:
-        problem = f"its copies, with their claims and devices, exceed the limit of {MAX_CREATED_BYTES >> 20} MiB"
+        problem = f"its copies, with their claims, terms and devices, exceed the limit of {MAX_CREATED_BYTES >> 20} MiB"
         raise invalid_field(field, f"{problem}: ask for fewer or smaller ones")
 
 

@@ -7,12 +7,12 @@ from typing import Final
 
 APPLIED: Final = "applied:"
 """The UID prefix of an object that exists only in a simulation."""
-_SMALLEST_OBJECT: Final = 1024
+SMALLEST_OBJECT: Final = 1024
 
 
 def size_of(content: Sized) -> int:
     """Return the bytes that an object counts toward a limit. Even an empty one takes memory."""
-    return max(len(content), _SMALLEST_OBJECT)
+    return max(len(content), SMALLEST_OBJECT)
 
 
 class TooCostlyError(Exception):
@@ -69,7 +69,7 @@ class Admitted:
     @property
     def size(self) -> int:
         """The bytes that the object counts toward a limit. Each charge is summed in one step with all the others."""
-        return size_of(self.manifest) + _SMALLEST_OBJECT * len(self.charges)
+        return size_of(self.manifest) + SMALLEST_OBJECT * len(self.charges)
 
     def of_part(self, title: str) -> "Admitted":
         """Return the result with the object's title in its refusal, for `with_parts`."""

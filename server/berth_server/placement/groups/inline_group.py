@@ -18,7 +18,7 @@ from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree,
 from berth_server.groups.model.declared import declared_group, membership_of
 from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.groups.model.tree import Leaf, Tree
-from berth_server.objects.admission import Admitted
+from berth_server.objects.admission import SMALLEST_OBJECT, Admitted
 from berth_server.objects.declarations import FOREIGN_KINDS, Declaration, ForeignGroup, declaration_of_group
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
@@ -94,6 +94,8 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
             fields.setdefault((group.kind, group.name), inline_object.field)
             continue
         item = _member(reader, inline_object)
+        # Copies share their manifest, but the terms, ports and claims of each are indexed, and undone in one step.
+        created += (inline_object.copies or 1) * len(item.terms) * SMALLEST_OBJECT
         created = _counted(created, [item.admitted], inline_object.field)
         item = replace(item, group=generated.get(inline_object.job, item.group))
         fields.setdefault((POD_GROUP, item.group or ""), inline_object.field)

@@ -16,11 +16,14 @@ MAX_POINTS: Final = 256
 """The limit on the constraints of one Pod. A point is about half a millisecond with 1,000 Nodes and 20,000 Pods."""
 CONTAINER: Final = 1
 REQUIREMENT: Final = 2
+PORT_OR_DISK: Final = 2
 CLAIM: Final = 4
 RESOURCE: Final = 8
 TERM: Final = 8
-COMPARISON: Final = 16
+COMPARISON: Final = 32
 TERM_ACROSS_NAMESPACES: Final = 48
+_DISKS: Final = frozenset(("awsElasticBlockStore", "gcePersistentDisk", "iscsi", "rbd"))
+"""The volumes that can conflict with those of other Pods."""
 _REQUIREMENTS: Final = (
     "nodeSelector",
     "matchLabels",
@@ -51,6 +54,10 @@ def check_constraints(pod: JSON) -> None:
     points["selector"] = _of_selectors("", at(pod, "metadata").get("ownerReferences"))
     points["volumes and volumeClaimTemplates"] = CLAIM * _volume_claims(spec)
     points["resourceClaims"] = CLAIM * len(entries(spec.get("resourceClaims")))
+    disks = sum(not _DISKS.isdisjoint(volume) for volume in entries(spec.get("volumes")))
+    points["volumes"] = PORT_OR_DISK * disks
+    ports = [port for container in containers(spec) for port in entries(container.get("ports"))]
+    points["ports"] = PORT_OR_DISK * sum(bool(port.get("hostPort")) for port in ports)
     points["containers"] = CONTAINER * len(list(containers(spec)))
     points["resources"] = RESOURCE * len(_resource_names(spec))
     if points.total() > MAX_POINTS:

@@ -1,6 +1,7 @@
 """The ResourceQuota admission plugin: which quotas cover a Pod, and what the Pod counts against them."""
 
 from collections.abc import Iterator, Mapping
+from functools import cache, partial
 from typing import Any, Final
 
 from berth_server.kinds.pod.model.objects import POD
@@ -15,7 +16,14 @@ _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 
 def covering(spec: JSON, quotas: Mapping[str, JSON]) -> dict[str, JSON]:
     """Return the quotas whose scopes all match the Pod."""
-    return {name: quota for name, quota in quotas.items() if all(_in_scope(spec, scope) for scope in _scopes(quota))}
+    # These walk the whole Pod, and a caller's quotas can repeat a scope thousands of times.
+    has_trait = cache(partial(_has_trait, spec))
+
+    def in_scope(scope: JSON) -> bool:
+        name = str(scope.get("scopeName"))
+        return _selects(scope, spec.get("priorityClassName")) if name == "PriorityClass" else has_trait(name)
+
+    return {name: quota for name, quota in quotas.items() if all(map(in_scope, _scopes(quota)))}
 
 
 def covers_claim(quota: JSON, attributes_class: str) -> bool:
@@ -76,8 +84,8 @@ def _counted(limit: str) -> tuple[str, str]:
     return "requests", PODS if limit in (PODS, "count/pods") else ""
 
 
-def _in_scope(spec: JSON, scope: JSON) -> bool:
-    match scope.get("scopeName"):
+def _has_trait(spec: JSON, scope: str) -> bool:
+    match scope:
         case "Terminating" | "NotTerminating" as name:
             return (spec.get("activeDeadlineSeconds") is not None) == bool(name == "Terminating")
         case "BestEffort" | "NotBestEffort" as name:
@@ -85,8 +93,6 @@ def _in_scope(spec: JSON, scope: JSON) -> bool:
                 of_pod(spec, field).get(resource) for field in ("requests", "limits") for resource in (CPU, MEMORY)
             )
             return asks == bool(name == "NotBestEffort")
-        case "PriorityClass":
-            return _selects(scope, spec.get("priorityClassName"))
         case "CrossNamespacePodAffinity":
             return any(term.get("namespaces") or term.get("namespaceSelector") is not None for term in _terms(spec))
     return False
