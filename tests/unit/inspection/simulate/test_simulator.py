@@ -98,12 +98,18 @@ async def test_limits_give_a_lower_bound(what: Any, monkeypatch: pytest.MonkeyPa
     ]
 
 
+async def until_forked() -> None:
+    """With a negative STEP_SECONDS, a simulation of one step yields once to decode it and once to look it up."""
+    for _ in range(3):
+        await asyncio.sleep(0)
+
+
 async def test_the_cluster_moves_on_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
     """The event loop runs between any two copies, but the result reflects a single snapshot."""
     monkeypatch.setattr("berth_server.objects.steps.STEP_SECONDS", -STEP_SECONDS)
     harness = await stage(ROOMY, *(run(f"r{number}", on=ROOMY) for number in range(10)))
     running, turns = asyncio.create_task(simulate(harness, RUNS)), 0
-    await asyncio.sleep(0)
+    await until_forked()
     for uid in list(harness.service.state.items):
         harness.service.state.remove_item(uid)
     harness.service.state.remove_candidate("ns/p1")
@@ -131,7 +137,7 @@ async def test_forks_are_few_and_freed_at_once(monkeypatch: pytest.MonkeyPatch) 
     harness = await stage(ROOMY)
     gc.collect()  # the tracebacks of earlier tests
     calls = [asyncio.create_task(simulate(harness, RUNS)) for _ in range(AT_ONCE + 3)]
-    await asyncio.sleep(0)
+    await until_forked()
     forks = open_forks()
     for call in calls[:-1]:
         call.cancel()

@@ -9,9 +9,12 @@ from google.protobuf.struct_pb2 import Struct
 from hypothesis import given
 from hypothesis import strategies as st
 
+import berth
 from berth_server.api.errors import PlacementError
+from berth_server.rpc.codec.decode_groups import plan_group_question
 from berth_server.rpc.codec.manifest import hypothetical
 from berth_server.rpc.codec.violations import Violations
+from testkit.fakes.clock import no_pause
 
 EXACT = 2**53
 
@@ -90,8 +93,9 @@ def test_the_largest_exact_number_passes(sign: int) -> None:
     assert _decoded({"kind": "Run", "spec": {"n": sign * (EXACT - 1)}})["spec"] == {"n": sign * (EXACT - 1)}
 
 
-def test_violations_take_bounded_memory() -> None:
+async def test_violations_take_bounded_memory() -> None:
     """Each violation's path repeats its parent keys, so without a limit memory is quadratic in the request size."""
+    manifest = {"kind": "Run", "k" * 10_000: [math.nan] * 4000}
     with pytest.raises(PlacementError, match="10000 fields are wrong") as caught:
-        _decoded({"kind": "Run", "k" * 10_000: [math.nan] * 20_000})
+        await plan_group_question(berth.inline_group(*[manifest] * 5), no_pause(), deadline=None)
     assert sum(len(each.field) for each in caught.value.violations) < 2**23
