@@ -11,6 +11,7 @@ from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.volumes.facts import (
     CLAIM,
     CSI_NODE,
+    VOLUME,
     NodeDrivers,
     driver_named,
     drivers_on,
