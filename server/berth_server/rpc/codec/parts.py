@@ -9,7 +9,7 @@ from typing import Final
 from google.protobuf.duration_pb2 import Duration
 
 from berth.v1 import resources_pb2 as pb
-from berth_server.api.requests import Consistency, ExistingItem, GroupRef, ItemRef, ReadOptions
+from berth_server.api.requests import Consistency, ExistingItem, GroupRef, HypotheticalItem, ItemRef, ReadOptions
 from berth_server.objects.candidate import CandidateRef
 from berth_server.rpc.codec import fields
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, hypothetical
@@ -32,6 +32,10 @@ def item_ref(item: pb.Item, field: str, check: Violations, *, uid_required: bool
             return _existing(RUN, item.run, f"{field}.run", check, uid_required=uid_required)
         case "pod":
             return _existing(POD, item.pod, f"{field}.pod", check, uid_required=uid_required)
+        case "manifest" if uid_required:
+            # `existing` refuses it. Writes are not throttled, so no time is spent on decoding it.
+            kind = item.manifest.fields["kind"].string_value
+            return HypotheticalItem(RUN if kind == RUN else POD, b"")
         case "manifest":
             return hypothetical(item.manifest, f"{field}.manifest", check)
         case _:
