@@ -28,8 +28,8 @@ from berth_server.rpc.server import MAX_REQUEST_BYTES
 Json = dict[str, Any]
 HOST: Final = "kubernetes.io/hostname"
 ZONE: Final = "topology.kubernetes.io/zone"
-FREE_POINTS: Final = cost.MAX_POINTS - cost.RESOURCE - cost.CONTAINER
-"""The points that `plain_pod` leaves for constraints."""
+FREE_POINTS: Final = cost.MAX_POINTS - cost.RESOURCE - cost.CONTAINER - 4 * cost.LABEL
+"""The points that `plain_pod` leaves for constraints, also with the three labels of a StatefulSet."""
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _CLAIM: Final = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
 

@@ -1,6 +1,6 @@
 """What the API server would do with a manifest that was never submitted, as predicted by a `Kind`."""
 
-from collections.abc import Iterable, Sized
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from typing import Final
@@ -8,11 +8,12 @@ from typing import Final
 APPLIED: Final = "applied:"
 """The UID prefix of an object that exists only in a simulation."""
 SMALLEST_OBJECT: Final = 1024
+_SMALLEST_VALUE: Final = 32
 
 
-def size_of(content: Sized) -> int:
-    """Return the bytes that an object counts toward a limit. Even an empty one takes memory."""
-    return max(len(content), SMALLEST_OBJECT)
+def size_of(content: bytes) -> int:
+    """Return the bytes that an object counts toward a limit. Even an empty object or value takes memory."""
+    return max(len(content), _SMALLEST_VALUE * content.count(b","), SMALLEST_OBJECT)
 
 
 class TooCostlyError(Exception):

@@ -91,7 +91,7 @@ class Editor:
     async def _count_related(self, of_one_copy: Iterable[Related], change: Add) -> None:
         """A request can give a Node thousands of ResourceSlices, and then copy the Node thousands of times."""
         async for thing in self._pause.each(of_one_copy):
-            self._created += change.count * size_of(repr(thing.value))
+            self._created += change.count * size_of(repr(thing.value).encode())
         check_created(self._created, f"{change.field}.count")
 
     def _drain(self, candidate: Candidate) -> None:

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
+from typing import Final
 
 from berth_server.api.requests import HypotheticalItem, InlineGroup, InlineObject, check_created
 from berth_server.inspection.simulate.budget import SimulationLimits
@@ -11,6 +12,9 @@ from berth_server.objects.admission import size_of
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
+
+_INDEXED_LABEL: Final = 128
+"""What a label counts, in bytes. Numbered copies differ in their labels, so the state indexes those of each."""
 
 
 class Creator:
@@ -38,7 +42,7 @@ class Creator:
         """Create an item without its claims. It counts with what admission has added to it."""
         item = self._reader.hypothetical(what, field, is_copy=True)
         assert item.admitted is not None
-        self._budget.created += item.admitted.size
+        self._budget.created += max(item.admitted.size, _INDEXED_LABEL * len(item.labels))
         return item
 
     async def tree(self, inline: InlineGroup) -> InlineGroup:

@@ -2,8 +2,6 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import reduce
-from operator import and_
 from typing import Final
 
 from berth_server.kinds.pod.model.affinity import HOSTNAME, Spread
@@ -25,7 +23,11 @@ def default_selector(item: Item, view: View) -> Selector | None:
         selector = controller.selector or view.related(controller.kind, item.namespace, controller.name)
         if selector is not None:
             selecting.append(selector)
-    return reduce(and_, selecting) if selecting else None
+    if len(selecting) < 2:
+        return selecting[0] if selecting else None
+    # One conjunction for all, because each sorts its result. Only the last, the controller's, can be NOTHING.
+    *services, last = selecting
+    return Selector(tuple(rule for service in services for rule in service.requirements or ())) & last
 
 
 def with_required_defaults(item: Item, view: View, required: Sequence[Spread]) -> Item:

@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from operator import iadd, isub
 from typing import Any, ClassVar, Final
 
 import msgspec
@@ -54,11 +53,15 @@ class _ClaimUsage:
         """By namespace, VolumeAttributesClass, and key of a quota's `spec.hard`."""
 
     def apply(self, before: Related | None, after: Related | None) -> None:
-        for claim, change in ((before, isub), (after, iadd)):
+        for claim, is_added in ((before, False), (after, True)):
             if claim is None or claim.uid.startswith(APPLIED):
                 continue
             by_class = self.totals.setdefault(claim.namespace, {})
-            change(by_class.setdefault(_attributes_class(claim), Counter()), _usage(claim))
+            total = by_class.setdefault(_attributes_class(claim), Counter())
+            if is_added:
+                total += _usage(claim)
+            else:
+                total -= _usage(claim)
             if not any(by_class.values()):
                 del self.totals[claim.namespace]
 

@@ -14,6 +14,7 @@ MAX_COMPARED_BYTES: Final = 256 * 2**10
 """The limit on the size of a namespace's LimitRanges and quotas, times the containers and claims of one manifest."""
 MAX_POINTS: Final = 256
 """The limit on the constraints of one Pod. A point is about half a millisecond with 1,000 Nodes and 20,000 Pods."""
+LABEL: Final = 1
 CONTAINER: Final = 1
 REQUIREMENT: Final = 2
 PORT_OR_DISK: Final = 2
@@ -58,6 +59,7 @@ def check_constraints(pod: JSON) -> None:
     points["volumes"] = PORT_OR_DISK * disks
     ports = [port for container in containers(spec) for port in entries(container.get("ports"))]
     points["ports"] = PORT_OR_DISK * sum(bool(port.get("hostPort")) for port in ports)
+    points["labels"] = LABEL * len(at(pod, "metadata", "labels"))
     points["containers"] = CONTAINER * len(list(containers(spec)))
     points["resources"] = RESOURCE * len(_resource_names(spec))
     if points.total() > MAX_POINTS:
