@@ -106,6 +106,7 @@ REFUSED = {
     "labels": (simulation(POD | {"metadata": {"labels": names(256)}}), "in labels"),
     "containers": (filtering(initContainers=[{}] * 256), "in containers"),
     "resources": (filtering(containers=[{"resources": {"limits": names(32)}}]), "in resources"),
+    "resources-of-a-run": (simulation({"kind": "Run", "spec": {"resources": {"requests": names(33)}}}), "33 entries"),
     "host-ports": (filtering(hostNetwork=True, containers=[{"ports": [{"containerPort": 1}] * 128}]), "in ports"),
     "disks": (filtering(volumes=[{"rbd": {}}] * 128), "in volumes"),
     "device-claims": (filtering(resourceClaims=[{}] * 64), "in resourceClaims"),

@@ -2,7 +2,9 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import Final
 
+import msgspec
 from typing_extensions import override
 
 from berth_server.framework.kind import Kind, KindDecoding, KindPreemption, Seen
@@ -16,11 +18,13 @@ from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.kinds.run.spec import RUNS, TOPOLOGY_KEY
 from berth_server.kinds.run.workspace import workspace_of
 from berth_server.kinds.run.writes import RunWrites
+from berth_server.objects.admission import Admitted, TooCostlyError
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import whole_units
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import BaseNode, BasePod, Resource
+from berth_server.state.indexes import Indexes
 
 
 def run_kind(*, required: bool = False) -> Kind:
@@ -68,7 +72,21 @@ class _RunPreemption(KindPreemption):
         return RunEligibility().is_unclaimed(item)
 
 
+_MAX_RESOURCES: Final = 32
+"""The most requests in the manifest of a Run. A result lists what each Runtime Pod lacks of each."""
+
+
 class _RunSimulation(KindSimulation):
+    @override
+    def admit(
+        self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes
+    ) -> Admitted:
+        match msgspec.json.decode(manifest) if resource == RUN else None:
+            case {"spec": {"resources": {"requests": dict(requests)}}} if len(requests) > _MAX_RESOURCES:
+                problem = f"spec.resources.requests has {len(requests):,} entries, and the limit is {_MAX_RESOURCES}"
+                raise TooCostlyError(f"{problem}: request fewer resources")
+        return Admitted(manifest)
+
     @override
     def replica(
         self, candidate: Candidate, name: str, related: Mapping[RelatedKey, Related]
