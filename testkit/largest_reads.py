@@ -10,13 +10,22 @@ from google.protobuf.message import Message
 
 import berth
 from berth import whatif
-from berth.manifests.gangs import LABEL, MIN_COUNT
+from berth.manifests import gangs
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1.inspection_service_pb2 import ExplainRequest
 from berth.v1.preemption_pb2 import PreviewPreemptionRequest
 from berth.v1.simulation_pb2 import AddCandidates, CandidateKey, ClusterChange, SimulateRequest
 from berth_server.api.requests import MAX_MEMBERS, MAX_VALUES
 from berth_server.api.simulation import MAX_PLACED
+from berth_server.kinds.pod.model.points import (
+    CLAIM,
+    CONTAINER,
+    LABEL,
+    REQUIREMENT,
+    RESOURCE,
+    TERM,
+    TERM_ACROSS_NAMESPACES,
+)
 from berth_server.kinds.pod.model.taints import _MAX_TOLERATIONS
 from berth_server.kinds.pod.simulation.admission import cost
 from berth_server.rpc.codec import inline_group
@@ -28,7 +37,7 @@ from berth_server.rpc.server import MAX_REQUEST_BYTES
 Json = dict[str, Any]
 HOST: Final = "kubernetes.io/hostname"
 ZONE: Final = "topology.kubernetes.io/zone"
-FREE_POINTS: Final = cost.MAX_POINTS - cost.RESOURCE - cost.CONTAINER - 4 * cost.LABEL
+FREE_POINTS: Final = cost.MAX_POINTS - RESOURCE - CONTAINER - 4 * LABEL
 """The points that `plain_pod` leaves for constraints, also with the three labels of a StatefulSet."""
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _CLAIM: Final = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
@@ -47,7 +56,7 @@ def largest_reads(namespace: str) -> dict[str, tuple[str, Message]]:
     urgent_gang = berth.inline_group((gang_member(urgent, MAX_MEMBERS), MAX_MEMBERS)).inline_group
     claims = [berth.manifest(claim(namespace, f"c{number}")).manifest for number in range(MAX_OBJECTS)]
     nodes = ClusterChange(add=AddCandidates(like=CandidateKey(kind="Pod"), count=MAX_ADDED))
-    templates = FREE_POINTS // cost.CLAIM
+    templates = FREE_POINTS // CLAIM
     database = stateful_set(plain, MAX_PLACED // (templates + 1), templates)
     requests: dict[str, Message] = {
         "filter": placement_pb.FilterRequest(item=largest, all_plugins=True, page_size=MAX_ROWS),
@@ -82,14 +91,14 @@ def largest_pod(namespace: str, name: str) -> Json:
     tolerations = [{"key": f"t{number}", "operator": "Exists"} for number in range(_MAX_TOLERATIONS - 2)]
     spread = {"maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": {"matchLabels": {"app": name}}}
     spreads = [spread | {"topologyKey": key} for key in (HOST, ZONE)]
-    points = FREE_POINTS - len(spreads) * (cost.TERM + cost.REQUIREMENT) - cost.REQUIREMENT
-    term_count, points = divmod(points, cost.TERM_ACROSS_NAMESPACES + cost.REQUIREMENT)
+    points = FREE_POINTS - len(spreads) * (TERM + REQUIREMENT) - REQUIREMENT
+    term_count, points = divmod(points, TERM_ACROSS_NAMESPACES + REQUIREMENT)
     # Selectors that all differ, so that no result is shared among terms or among Pods.
     terms = [
         {"topologyKey": HOST, "labelSelector": {"matchLabels": {"app": f"{name}-{number}"}}, "namespaceSelector": {}}
         for number in range(term_count)
     ]
-    rules = [{"key": f"{name}-{number}", "operator": "DoesNotExist"} for number in range(points // cost.REQUIREMENT)]
+    rules = [{"key": f"{name}-{number}", "operator": "DoesNotExist"} for number in range(points // REQUIREMENT)]
 
     def pod(count: int) -> Json:
         avoided = {"key": HOST, "operator": "NotIn", "values": [f"{name}-{number}" for number in range(count)]}
@@ -112,8 +121,8 @@ def filled(build: Callable[[int], Json]) -> Json:
 
 def gang_member(pod: Json, minimum: int) -> Json:
     """Return the Pod as a member of a gang that needs no Workload API."""
-    labels = pod["metadata"]["labels"] | {LABEL: "largest"}
-    return pod | {"metadata": pod["metadata"] | {"labels": labels, "annotations": {MIN_COUNT: str(minimum)}}}
+    labels = pod["metadata"]["labels"] | {gangs.LABEL: "largest"}
+    return pod | {"metadata": pod["metadata"] | {"labels": labels, "annotations": {gangs.MIN_COUNT: str(minimum)}}}
 
 
 def claim(namespace: str, name: str) -> Json:

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
+from berth_server.kinds.pod.model import points
 from berth_server.kinds.pod.model.affinity import (
     Affinities,
     Spread,
@@ -222,7 +223,7 @@ def _parse(manifest: _Manifest) -> PodNeeds:
     node_affinity = mapping(affinity.get("nodeAffinity"), path, faults)
     hard, soft = parse_spreads(spec.topology_spread_constraints, owner, faults)
     volumes = manifest.spec.volumes or []
-    return PodNeeds(
+    needs = PodNeeds(
         asked=asked_by(spec, manifest.kubelet, faults),
         selector=_node_selector(spec.node_selector, faults),
         nodes=compile_node_selector(
@@ -256,6 +257,26 @@ def _parse(manifest: _Manifest) -> PodNeeds:
         ephemeral=_claims(manifest, [volume for volume in volumes if volume.ephemeral is not None]),
         disks=inline_disks(volumes),
     )
+    too_costly = None if needs.fault else _too_costly(spec, needs)
+    return needs if too_costly is None else replace(needs, fault=too_costly)
+
+
+def _too_costly(spec: PodSpec, needs: PodNeeds) -> Fault | None:
+    by_field = {
+        "nodeSelector": points.REQUIREMENT * len(needs.selector),
+        "affinity": points.selector_points("", spec.affinity),
+        "topologySpreadConstraints": points.selector_points("", spec.topology_spread_constraints),
+        "volumes": points.CLAIM * len(needs.claims) + points.PORT_OR_DISK * len(needs.disks),
+        "resourceClaims": points.CLAIM * len(needs.resource_claims),
+        "containers": points.RESOURCE * len(needs.requests) + points.PORT_OR_DISK * len(needs.host_ports),
+    }
+    total = sum(by_field.values())
+    if total <= points.MAX_STORED_POINTS:
+        return None
+    faults, largest = Faults(), max(by_field, key=by_field.__getitem__)
+    problem = f"the Pod's constraints count {total:,} points, and the limit is {points.MAX_STORED_POINTS:,}"
+    faults.invalid(INVALID_SPEC, f"spec.{largest}", f"{problem}: use fewer entries here")
+    return faults.first()
 
 
 def image_name(name: str) -> str:

@@ -4,8 +4,9 @@ The size of a manifest does not bound that time, because some entries are compar
 """
 
 from collections import Counter
-from typing import Any, Final
+from typing import Final
 
+from berth_server.kinds.pod.model.points import CLAIM, CONTAINER, LABEL, PORT_OR_DISK, RESOURCE, selector_points
 from berth_server.kinds.pod.simulation.admission.policies import JSON, LimitRange, Policies, ResourceQuota
 from berth_server.kinds.pod.simulation.admission.values import at, containers, entries
 from berth_server.objects.admission import TooCostlyError
@@ -13,26 +14,9 @@ from berth_server.objects.admission import TooCostlyError
 MAX_COMPARED_BYTES: Final = 256 * 2**10
 """The limit on the size of a namespace's LimitRanges and quotas, times the containers and claims of one manifest."""
 MAX_POINTS: Final = 256
-"""The limit on the constraints of one Pod. A point is about half a millisecond with 1,000 Nodes and 20,000 Pods."""
-LABEL: Final = 1
-CONTAINER: Final = 1
-REQUIREMENT: Final = 2
-PORT_OR_DISK: Final = 2
-CLAIM: Final = 4
-RESOURCE: Final = 8
-TERM: Final = 8
-COMPARISON: Final = 32
-TERM_ACROSS_NAMESPACES: Final = 48
+"""The limit on the constraints of a manifest's Pod. A caller can send any number of manifests, so it is low."""
 _DISKS: Final = frozenset(("awsElasticBlockStore", "gcePersistentDisk", "iscsi", "rbd"))
 """The volumes that can conflict with those of other Pods."""
-_REQUIREMENTS: Final = (
-    "nodeSelector",
-    "matchLabels",
-    "matchExpressions",
-    "matchFields",
-    "matchLabelKeys",
-    "mismatchLabelKeys",
-)
 
 
 def check_policies(spec: JSON, namespace: str, policies: Policies) -> None:
@@ -50,9 +34,9 @@ def check_constraints(pod: JSON) -> None:
     """Raise TooCostlyError if the constraints of a Pod, with those that admission has added, are above MAX_POINTS."""
     spec, points = pod["spec"], Counter[str]()
     for field in ("nodeSelector", "affinity", "topologySpreadConstraints"):
-        points[field] = _of_selectors(field, spec.get(field))
+        points[field] = selector_points(field, spec.get(field))
     # Default spreading uses the selector of the controller.
-    points["selector"] = _of_selectors("", at(pod, "metadata").get("ownerReferences"))
+    points["selector"] = selector_points("", at(pod, "metadata").get("ownerReferences"))
     points["volumes and volumeClaimTemplates"] = CLAIM * _volume_claims(spec)
     points["resourceClaims"] = CLAIM * len(entries(spec.get("resourceClaims")))
     disks = sum(not _DISKS.isdisjoint(volume) for volume in entries(spec.get("volumes")))
@@ -68,30 +52,6 @@ def check_constraints(pod: JSON) -> None:
             f"the constraints of its Pod count {points.total():,} points, and the limit is {MAX_POINTS}:"
             f" use fewer entries in {field} ({most:,} points)"
         )
-
-
-def _of_selectors(field: str, value: Any) -> int:
-    points = REQUIREMENT * _length(value) if field in _REQUIREMENTS else 0
-    for part in entries(value if isinstance(value, list) else [value]):
-        if "topologyKey" in part:
-            points += _of_term(part)
-        if part.get("operator") in ("Gt", "Lt"):
-            points += COMPARISON  # the label of every Node is parsed
-        points += sum(_of_selectors(key, inner) for key, inner in part.items())
-    return points
-
-
-def _of_term(term: JSON) -> int:
-    """Each value of the selector is looked up in each namespace that the term covers."""
-    requirements = entries(at(term, "labelSelector").get("matchExpressions"))
-    values = sum(_length(requirement.get("values")) for requirement in requirements)
-    if term.get("namespaceSelector") is not None:
-        return values + TERM_ACROSS_NAMESPACES
-    return values + min(TERM + _length(term.get("namespaces")), TERM_ACROSS_NAMESPACES)
-
-
-def _length(value: Any) -> int:
-    return len(value) if isinstance(value, list | dict) else 0
 
 
 def _volume_claims(spec: JSON) -> int:

@@ -1,0 +1,59 @@
+"""Estimates what a Pod's constraints cost in a scheduling cycle, which cannot pause.
+
+A point is about half a millisecond with 1,000 Nodes and 20,000 Pods.
+"""
+
+from typing import Any, Final
+
+MAX_STORED_POINTS: Final = 2048
+"""The limit for a Pod of the cluster. The API server has none, so one Pod could otherwise cost the leader its Lease."""
+LABEL: Final = 1
+CONTAINER: Final = 1
+REQUIREMENT: Final = 2
+PORT_OR_DISK: Final = 2
+CLAIM: Final = 4
+RESOURCE: Final = 8
+TERM: Final = 8
+COMPARISON: Final = 32
+TERM_ACROSS_NAMESPACES: Final = 48
+_REQUIREMENTS: Final = (
+    "nodeSelector",
+    "matchLabels",
+    "matchExpressions",
+    "matchFields",
+    "matchLabelKeys",
+    "mismatchLabelKeys",
+)
+
+
+def selector_points(field: str, value: Any) -> int:
+    """Return the points of all selectors and terms in the JSON value of a field, whatever its shape."""
+    points, left = 0, [(field, value)]
+    while left:
+        name, part = left.pop()
+        if name in _REQUIREMENTS:
+            points += REQUIREMENT * _length(part)
+        if isinstance(part, list) and name != "values":
+            left += [("", entry) for entry in part]
+        elif isinstance(part, dict):
+            if "topologyKey" in part:
+                points += _of_term(part)
+            if part.get("operator") in ("Gt", "Lt"):
+                points += COMPARISON  # the label of every Node is parsed
+            left += part.items()
+    return points
+
+
+def _of_term(term: dict[str, Any]) -> int:
+    """Each value of the selector is looked up in each namespace that the term covers."""
+    values = 0
+    match term:
+        case {"labelSelector": {"matchExpressions": list(requirements)}}:
+            values = sum(_length(rule.get("values")) for rule in requirements if isinstance(rule, dict))
+    if term.get("namespaceSelector") is not None:
+        return values + TERM_ACROSS_NAMESPACES
+    return values + min(TERM + _length(term.get("namespaces")), TERM_ACROSS_NAMESPACES)
+
+
+def _length(value: Any) -> int:
+    return len(value) if isinstance(value, list | dict) else 0
