@@ -10,6 +10,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +21,6 @@ from benchmarks.live import on_api_server
 from benchmarks.lived_in.callers import PATIENCE_SECONDS, Callers
 from benchmarks.lived_in.step_meter import Step
 from benchmarks.measure import Figure
-from berth.manifests.gangs import LABEL, MIN_COUNT
 from berth_server.api.ports import NotFoundError
 from berth_server.kube.client.connection import MERGE_PATCH
 from berth_server.placement.recovery import sweep
@@ -30,12 +30,11 @@ from testkit.cluster.processes import Cluster
 from testkit.e2e.process import ANY_PORT, Process, process
 from testkit.lived_in import loading
 from testkit.lived_in.cluster import LivedIn
-from testkit.lived_in.workloads import PRIORITIES
 
 NODES, WAITING, FITTING, GANG, PREEMPTORS = 1_000, 1_000, 500, 200, 20
 RENEW_DEADLINE: Final = 10.0
 UPDATES_A_SECOND: Final = 25
-CONFIG: Final = {"kinds": {"pod": {"mode": "schedule"}}, "preemption": {"enabled": True}}
+CONFIG: Final = {"kinds": {"pod": {"mode": "schedule", "allocateDevices": True}}, "preemption": {"enabled": True}}
 _ARRIVED: Final = "example.com/arrived"
 
 
@@ -85,20 +84,15 @@ def _waiting(world: LivedIn) -> list[Json]:
 
 def _arriving(world: LivedIn) -> list[Json]:
     """Return the workloads that must be bound, with the label _ARRIVED on their Pods."""
+    # All have one priority, so that the preemptors evict none of the others.
+    workload = partial(world.workload, priority="urgent")
     objects: list[Json] = []
     while len(_pods(objects)) < FITTING:
-        objects += world.workload().pending()
-    objects += world.workload(kind="Job", replicas=20, gpus=2).pending()
-    gang = world.workload(kind="StatefulSet", replicas=GANG, anti_affinity="required", spreading="").pending()
-    for member in _pods(gang):
-        member["metadata"]["labels"][LABEL] = "gang"
-        member["metadata"]["annotations"][MIN_COUNT] = str(GANG)
-    objects += gang
-    # They must not evict the Pods that are counted.
-    for pod in _pods(objects):
-        pod["spec"] |= {"priorityClassName": "urgent", "priority": PRIORITIES["urgent"]}
+        objects += workload().pending()
+    objects += workload(kind="Job", replicas=20, gpus=2).pending()
+    objects += workload(kind="StatefulSet", replicas=GANG, anti_affinity="required", is_gang=True).pending()
     for number in range(PREEMPTORS):
-        objects += world.workload(replicas=1, cpu=56_000 + number, priority="urgent").pending()
+        objects += workload(replicas=1, cpu=56_000 + number).pending()
     for pod in _pods(objects):
         pod["metadata"]["labels"][_ARRIVED] = "yes"
     return objects

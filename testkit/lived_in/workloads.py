@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final, Literal
 
+from berth.manifests.gangs import LABEL, MIN_COUNT
 from testkit.builders import Json
 from testkit.devices import device_claim
 from testkit.lived_in.nodes import DISK_DRIVER, ZONES, Node
@@ -63,6 +64,7 @@ class Workload:
     disks: int
     gpus: int = 0
     """Only pending Pods can ask for GPUs."""
+    is_gang: bool = False
     scheduler: str = OURS
 
     @property
@@ -116,6 +118,9 @@ class Workload:
             "ownerReferences": controlled_by(kind, owner, self.namespace),
             "managedFields": self._managed_fields,
         }
+        if self.is_gang:
+            labels[LABEL] = self.name
+            meta["annotations"][MIN_COUNT] = str(self.replicas)
         status = {"phase": "Pending"} if node is None else self._running(name)
         return [*claims, stored("Pod", name, self.namespace, meta, spec=spec, status=status)]
 

@@ -94,9 +94,9 @@ def test_the_recheck_equals_one_by_one(chunk, monkeypatch):
     for number, rng, state, tree in worlds(chunk):
         members = next(iter(leaves(tree))).pending[:3]
         placed = [((), Placed(each, rng.choice(list(state.candidates)))) for each in members]
-        got = still_fit(pods_context(state), placed)
+        got = still_fit(pods_context(state), placed, lambda: False) == len(placed)
         with monkeypatch.context() as patch:
             patch.setattr(Shapes, "extend", lambda *_: False)
-            assert got == still_fit(pods_context(state), placed), f"world {number}"
+            assert got == (still_fit(pods_context(state), placed, lambda: False) == len(placed)), f"world {number}"
         answers.add(got)
     assert answers == {True, False}

@@ -11,10 +11,12 @@ import pytest
 
 from berth_server.api.explanation import ExplainPendingRequest
 from berth_server.api.paging import ListQuery
-from berth_server.api.requests import ExistingItem, PlanRequest
+from berth_server.api.preemption import PreviewRequest
+from berth_server.api.requests import ExistingItem, PlanRequest, ReadOptions
 from berth_server.objects.steps import STEP_SECONDS
+from testkit import group_objects
 from testkit.lived_in.cluster import LivedIn
-from testkit.pods import pod_json, stage
+from testkit.pods import budget_json, named, node_json, pod_json, stage
 
 SIZE = 24
 FEW = 3
@@ -136,3 +138,44 @@ async def test_a_pod_keeps_its_turn_while_the_cluster_is_indexed(needs, slow, mo
     assert sum(calls) >= 30
     assert [decision.name for decision in harness.service.decisions] == [f"{first.name}-0", f"{second.name}-0"]
     await harness.service.stop()
+
+
+@pytest.mark.parametrize(
+    ("disks", "slow"),
+    [
+        pytest.param(0, "groups.algorithm.shapes.Shapes._index", id="classifying members"),
+        pytest.param(1, "kinds.pod.eligibility.PodEligibility.blockers", id="their caveats"),
+        pytest.param(1, "kinds.pod.plugins.node_volumes.crowded", id="every filter, up to the last bind"),
+    ],
+)
+async def test_a_slow_gang_yields_on_a_changing_cluster(disks, slow, monkeypatch) -> None:
+    world = LivedIn(SIZE, pods_per_node=0)
+    gang = world.workload(kind="Job", replicas=SIZE, disks=disks, is_gang=True)
+    harness = await group_objects.stage(*world.objects, *gang.pending())
+    state = harness.service.state
+
+    async def drive_during_changes(_):
+        driving = asyncio.create_task(harness.drive())
+        while not driving.done():
+            state.put_candidate(next(iter(state.candidates.values())), monotonic=0.0, wall=0)
+            await asyncio.sleep(0)
+        await driving
+
+    calls = await calls_in_each_step(harness, drive_during_changes, f"berth_server.{slow}", monkeypatch)
+    assert sum(item.assigned for item in state.items.values()) == SIZE
+    assert sum(calls) >= SIZE
+    assert max(calls) <= FEW
+
+
+async def test_a_slow_search_for_victims_yields(monkeypatch) -> None:
+    nodes = [node_json(f"n{number}") for number in range(SIZE)]
+    running = [pod_json(f"low{number}", cpu="2", on=f"n{number}") for number in range(SIZE)]
+    harness = await stage(*nodes, *running, budget_json(), pod_json("high", priority=10))
+
+    async def preview(_):
+        await harness.inspector.preview_preemption(PreviewRequest(named("high"), ReadOptions()))
+
+    slow = "berth_server.placement.preemption.contest.Contest.allows"
+    calls = await calls_in_each_step(harness, preview, slow, monkeypatch)
+    assert sum(calls) >= SIZE
+    assert max(calls) <= FEW

@@ -40,9 +40,15 @@ class ShortSteps:
         """Yield to the event loop if the current step is used up. Return whether it yielded."""
         if not self.is_used_up():
             return False
-        await NEXT_STEP.get()()
-        self._until = self._clock.monotonic() + STEP_SECONDS
-        return True
+        while True:
+            ended = self._until
+            await NEXT_STEP.get()()
+            # Tasks can share an instance. The first to wake begins the next step, and the others get what it leaves.
+            if self._until == ended:
+                self._until = self._clock.monotonic() + STEP_SECONDS
+                return True
+            if not self.is_used_up():
+                return True
 
     async def each(self, values: Iterable[T]) -> AsyncIterator[T]:
         """Iterate over `values` in short steps. They must not change during the iteration."""

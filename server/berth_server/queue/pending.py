@@ -147,8 +147,8 @@ class PendingQueue:
         A key for which `parks` returns a message is not returned, but backs off until `resume` is called. If no key
         is active, the key whose backoff ends first is taken early, with the exceptions of `SubQueues.take_next`.
 
-        If a key's class is waiting for an event, the key joins that class and is not returned. If `must_pause()` after
-        such a key, the call returns early, even if `ready` is still true.
+        If a key's class is waiting for an event, the key joins that class and is not returned. Finding the class takes
+        time, so the call returns early once `must_pause()`, even if `ready` is still true.
         """
         self.pass_time(now)
         popped: list[Popped] = []
@@ -167,6 +167,8 @@ class PendingQueue:
             if self._turns.has_successor(entry):
                 # End the batch. The next key of this class may outrank the other active keys, and popping those first
                 # would let them take the capacity that it needs.
+                break
+            if entry.signature is not None and must_pause():
                 break
         return popped
 

@@ -29,7 +29,7 @@ from berth_server.rpc import errors
 from berth_server.rpc.admission import CallLimiter, shutting_down
 from berth_server.rpc.callers import identity_of, token_of
 from berth_server.rpc.deadlines import CallDeadlines, time_remaining
-from berth_server.rpc.method_rights import PATIENT_READS, READS, RIGHTS
+from berth_server.rpc.method_rights import READS, RIGHTS, SERVER_INFO
 from berth_server.rpc.read_throttle import ReadThrottle
 
 DEADLINE_KEY: Final = "berth-deadline-seconds"
@@ -136,7 +136,7 @@ class CallGuard:
             with gate:
                 if method in READS:
                     await self.turns.take()
-                elif method in PATIENT_READS:
+                elif method == SERVER_INFO:
                     await self.turns.wait()
                 return await behaviour(_decoded(handler, request), context)
 
@@ -153,8 +153,6 @@ class CallGuard:
             if authenticator is not None:
                 await self._admit(authenticator, context, request)
             with gate:
-                if method in PATIENT_READS:
-                    await self.turns.wait()
                 answer: Any = behaviour(_decoded(handler, request), context)
                 if isasyncgen(answer):
                     answer = _write_all(answer, context)

@@ -42,7 +42,7 @@ An empty tuple admits any authenticated caller. If there are several rights, the
 """
 
 _READING: Final = frozenset({rights.READ, rights.ITEMS, rights.CANDIDATES, rights.RESERVATIONS, rights.PENDING})
-PATIENT_READS: Final = frozenset(f"/berth.v1.InspectionService/{name}" for name in ("GetServerInfo", "Dump"))
-"""The reads that a busy server delays but does not reject, because they are used to diagnose it."""
-READS: Final = frozenset(method for method, needed in RIGHTS.items() if _READING.issuperset(needed)) - PATIENT_READS
+SERVER_INFO: Final = "/berth.v1.InspectionService/GetServerInfo"
+"""A busy server delays this read but does not reject it, because it is used to diagnose the server."""
+READS: Final = frozenset(method for method, needed in RIGHTS.items() if _READING.issuperset(needed)) - {SERVER_INFO}
 """The other read-only RPCs, which are throttled."""

@@ -52,6 +52,6 @@ class Indexes:
         """Apply a change of one object to the indexes that follow its kind."""
         for index_type, index in self._built.items():
             if kind in index.KINDS:
-                if before is not None and self._backlogs.get(index_type, {}).pop(before.key, None):
-                    index.apply(None, before)
+                if before is not None and before.key in self._backlogs.get(index_type, ()):
+                    index.apply(None, self._backlogs[index_type].pop(before.key))
                 index.apply(before, after)

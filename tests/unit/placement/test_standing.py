@@ -372,3 +372,10 @@ async def test_a_check_takes_short_steps(waiting, monkeypatch):
         await checking
     assert kept(harness)
     assert 0 < max(steps) < 1.5 * STEP_SECONDS
+
+
+async def test_an_owner_gets_its_try_behind_many_that_can_never_fit(monkeypatch):
+    monkeypatch.setattr("berth_server.placement.standing.keeper.TRIES_A_CHECK", 1)
+    too_large = [pod_json(f"a{number}", cpu="100") for number in range(30)]
+    harness = await stage(*serving("a"), *too_large, *large(6))
+    assert kept(await checked_for(harness, 170)) == {"large0": ["a"]}

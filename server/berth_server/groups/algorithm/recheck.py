@@ -6,7 +6,7 @@ would never be placed.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -80,32 +80,54 @@ def is_same(now: Item, then: Item) -> bool:
     )
 
 
-def still_fit(context: PlacementContext, members: Sequence[tuple[Region, Placed]], *, any_claims: bool = False) -> bool:
-    """Whether the members, placed in order, still fit their candidates, and each candidate is still in its region.
+def still_fit(
+    context: PlacementContext, members: Sequence[tuple[Region, Placed]], must_pause: Callable[[], bool]
+) -> int:
+    """Check members in order until `must_pause()`. Return how many were checked, or 0 if one no longer fits.
 
-    Unless `any_claims`, they must also get the same volumes and devices. `members` must not be empty. This modifies
-    `context.trial`, so discard the trial afterwards. Raises PluginError.
+    `members` must not be empty. This modifies `context.trial`, so discard the trial afterwards. Raises PluginError.
     """
-    (region, *others), placed = {region for region, _ in members}, [member for _, member in members]
-    shapes = Shapes(context, placed[0].item)
-    if not others and shapes.extend(member.item for member in placed) and len(shapes.distinct) == 1:
-        # The members are alike and independent of each other, so one pass over their rows checks them all.
-        kind, view = context.kinds.of(placed[0].item), context.trial.view(placed[0].item)
-        if any(unjudged(kind, member.item, view, context.profile_of(member.item)) for member in placed):
-            return False
-        counts = Counter(shapes.view.columns.row_of_uid.get(member.candidate, -1) for member in placed)
-        if not counts.keys() <= set(context.rows(shapes.view, region).tolist()):
-            return False
-        return not filter_after(shapes, np.array(list(counts)), np.array(list(counts.values())) - 1).any()
-    for region, member in members:
-        cycle = context.cycle(member.item)
-        if recheck(context.kinds.of(member.item), cycle, member.candidate) is not None:
-            return False
-        row = cycle.view.columns.row_of_uid[member.candidate]
-        assumed = cycle.reserve(row)
-        if row not in context.rows(cycle.view, region) or not (any_claims or assumed == member.assumed):
-            return False
-        context.trial.place(member.item, member.candidate, assumed)
+    region, first = members[0]
+    shapes, alike = Shapes(context, first.item), list[Placed]()
+    for own_region, member in members:
+        if own_region != region or not shapes.add(member.item) or len(shapes.distinct) > 1:
+            break
+        alike.append(member)
+        if len(alike) == len(members) or must_pause():
+            return len(alike) if _all_fit(context, shapes, region, alike) else 0
+
+    for checked, (region, member) in enumerate(members, 1):
+        if not place_again(context, region, member):
+            return 0
+        if must_pause():
+            return checked
+    return len(members)
+
+
+def _all_fit(context: PlacementContext, shapes: Shapes, region: Region, alike: Sequence[Placed]) -> bool:
+    """The members are alike and independent of each other, so one pass over their rows checks them all."""
+    kind, view = context.kinds.of(alike[0].item), context.trial.view(alike[0].item)
+    if any(unjudged(kind, member.item, view, context.profile_of(member.item)) for member in alike):
+        return False
+    counts = Counter(shapes.view.columns.row_of_uid.get(member.candidate, -1) for member in alike)
+    if not counts.keys() <= set(context.rows(shapes.view, region).tolist()):
+        return False
+    return not filter_after(shapes, np.array(list(counts)), np.array(list(counts.values())) - 1).any()
+
+
+def place_again(context: PlacementContext, region: Region, member: Placed, *, any_claims: bool = False) -> bool:
+    """Place a member in the trial if it still fits its candidate, and that is still in its region.
+
+    Unless `any_claims`, it must also get the same volumes and devices. Raises PluginError.
+    """
+    cycle = context.cycle(member.item)
+    if recheck(context.kinds.of(member.item), cycle, member.candidate) is not None:
+        return False
+    row = cycle.view.columns.row_of_uid[member.candidate]
+    assumed = cycle.reserve(row)
+    if row not in context.rows(cycle.view, region) or not (any_claims or assumed == member.assumed):
+        return False
+    context.trial.place(member.item, member.candidate, assumed)
     return True
 
 

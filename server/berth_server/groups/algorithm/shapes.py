@@ -7,7 +7,7 @@ The shapes of a group share a snapshot of the pool, so they stay valid while oth
 neither the cluster state nor the tentative placements.
 """
 
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, Final, cast
 
@@ -18,7 +18,7 @@ from berth_server.framework.contracts import Codes, Prepared, Score
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded, on_feasible
 from berth_server.framework.fast_paths import Comparable, IncrementalScore
-from berth_server.groups.algorithm.context import PlacementContext, chunks
+from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.pool import Int64s
@@ -204,15 +204,13 @@ class Shapes:
         self.of_member: list[int] = []
         """The index in `distinct` of each member's shape, in member order."""
 
-    def extend(self, members: Iterable[Item]) -> bool:
-        """Classify more members. Return False if they must be tried one by one instead. Raises PluginError."""
-        pool = self.view.pool.key
-        for item in members:
-            is_comparable = item.pool == pool and self._context.profile_of(item) is self._profile
-            index = self._index(item) if is_comparable and not self._context.has_own_place(item) else None
-            if index is None:
-                return False
-            self.of_member.append(index)
+    def add(self, item: Item) -> bool:
+        """Classify the next member. Return False if they must be tried one by one instead. Raises PluginError."""
+        is_comparable = item.pool == self.view.pool.key and self._context.profile_of(item) is self._profile
+        index = self._index(item) if is_comparable and not self._context.has_own_place(item) else None
+        if index is None:
+            return False
+        self.of_member.append(index)
         return True
 
     def reset(self) -> None:
@@ -241,8 +239,8 @@ async def shapes_of(context: PlacementContext, members: Sequence[Item]) -> Shape
     if not members:
         return None
     shapes = Shapes(context, members[0])
-    for some in chunks(members):
+    for member in members:
         await context.pause()
-        if not shapes.extend(some):
+        if not shapes.add(member):
             return None
     return shapes

@@ -4,6 +4,7 @@ Capturing copies object references without an await, so the state is consistent.
 cluster, so it yields to the event loop between chunks.
 """
 
+import asyncio
 import re
 from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -25,7 +26,7 @@ from berth_server.objects.faults import shown
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
-from berth_server.objects.steps import NEXT_STEP, ShortSteps
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.service import PlacementService
 from berth_server.queue.key import PendingRow
 from berth_server.state.journal import Table, Undo
@@ -147,7 +148,7 @@ async def write(dump: Dump, registry: Registry) -> AsyncGenerator[str, None]:
         if len(chunk) >= CHUNK_BYTES:
             yield chunk.decode()
             chunk.clear()
-            await NEXT_STEP.get()()
+            await asyncio.sleep(0)
     yield chunk.decode()
 
 

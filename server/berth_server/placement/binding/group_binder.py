@@ -21,6 +21,7 @@ from berth_server.groups.model.headcount import headcount
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.binder import Binder
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.attempts import Attempts
@@ -160,14 +161,17 @@ class GroupBinder:
 
     async def _all(self, held: Sequence[Reservation]) -> BindGroupResult:
         results: dict[str, MemberBound] = {}
-        left = iter(held)
-        await asyncio.gather(*(self._some(left, results) for _ in range(min(AT_ONCE, len(held)))))
+        left, pause = iter(held), ShortSteps(self._reader.clock)
+        await asyncio.gather(*(self._some(left, results, pause) for _ in range(min(AT_ONCE, len(held)))))
         return BindGroupResult([results[reservation.id] for reservation in held])
 
-    async def _some(self, left: Iterator[Reservation], results: dict[str, MemberBound]) -> None:
+    async def _some(self, left: Iterator[Reservation], results: dict[str, MemberBound], pause: ShortSteps) -> None:
+        # Each bind filters its member again. Pause before taking a member, so that they keep their order.
+        await pause()
         for reservation in left:
             results[reservation.id] = await self._one(reservation, reservation.attempt_id)
             self._attempts.extend(reservation.attempt_id, self._reader.clock.monotonic())
+            await pause()
 
     async def _one(self, held: Reservation, attempt_id: str = "") -> MemberBound:
         try:

@@ -5,6 +5,7 @@ fits, the earlier ones are released. No member may be bound until the commit has
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -106,37 +107,43 @@ class GroupCommitter:
         )
         # Keep the order of the decision, in which a member follows its affinity target even across PodGroups.
         regions = {member.item.uid: leaf.region for leaf in placed_leaves(outcome) for member in leaf.placed}
-        *first, last = chunks([(regions[member.item.uid], member) for member in outcome.placed])
+        left = deque(chunks([(regions[member.item.uid], member) for member in outcome.placed]))
 
         def moved() -> bool:
             """Whether the state has changed since the evaluation started, apart from these reservations."""
             return state.generation != decision.generation + len(held)
 
-        for some in first:
-            if moved() and not self._fit(some, profile):
+        while True:
+            some = left.popleft()
+            fitting = self._fitting(some, profile, pause) if moved() else len(some)
+            if not fitting:
                 return False
-            held += self._reservations.hold_some(self._assignments(some, request.attempt_id), terms)
+            if fitting < len(some):
+                left.appendleft(some[fitting:])
+            if not left:
+                break
+            held += self._reservations.hold_some(self._assignments(some[:fitting], request.attempt_id), terms)
             await pause()
         if moved() and not (
             all(self._reservations.get(reservation.id) for reservation in held)
             and tree_holds(state, ready.objects, outcome)
-            and self._fit(last, profile)
         ):
             return False
-        held[:] = self._reservations.hold_all(self._assignments(last, request.attempt_id), terms, held)
+        held[:] = self._reservations.hold_all(self._assignments(some, request.attempt_id), terms, held)
         return True
 
-    def _fit(self, members: Sequence[_Member], profile: str) -> bool:
+    def _fitting(self, members: Sequence[_Member], profile: str, step: ShortSteps) -> int:
+        """Return how many of the members were checked in this step, or 0 if one no longer fits."""
         for _, member in members:
             now = self._reader.state.items.get(member.item.uid)
             if now is None or now.uid in self._reader.state.holds or not is_same(now, member.item):
-                return False
+                return 0
             if self._reader.member_ineligibility(now):
-                return False
+                return 0
         try:
-            return still_fit(self._trees.context(profile), members)
+            return still_fit(self._trees.context(profile), members, step.is_used_up)
         except PluginError:
-            return False  # the next evaluation reports it
+            return 0  # the next evaluation reports it
 
     def _assignments(self, members: Sequence[_Member], attempt_id: str) -> list[MemberAssignment]:
         attempt = self._attempts.of(attempt_id)

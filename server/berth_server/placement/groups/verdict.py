@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from berth_server.api.group_results import GroupOutcome, GroupResult, MemberResult, PlanGroupResult
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.eligibility import IneligibleReason
-from berth_server.groups.algorithm.context import Pause, chunks
+from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
@@ -48,16 +48,16 @@ async def if_unjudged(reader: Reader, members: Sequence[Placed], profile: str, p
 
 async def if_any_unjudged(reader: Reader, members: Sequence[Item], profile: str, pause: Pause) -> Verdict | None:
     """Return NOT_JUDGED if one of the items has a constraint that Berth cannot evaluate."""
-    for some in chunks(members):
-        await pause()
-        views: dict[PoolKey, View] = {}
-        for item in some:
-            if item.pool not in views:
-                views[item.pool] = reader.state.view(item)
-            eligibility = reader.kind(item).eligibility
-            if blockers := eligibility.blockers(item, views[item.pool], reader.profile_of(item, profile)):
-                message = f"{item.title} has constraints that Berth does not evaluate: {', '.join(blockers)}"
-                return Verdict(VerdictCode.NOT_JUDGED, IneligibleReason.NOT_JUDGED.value, message)
+    views: dict[PoolKey, View] = {}
+    for item in members:
+        if await pause():
+            views.clear()
+        if item.pool not in views:
+            views[item.pool] = reader.state.view(item)
+        eligibility = reader.kind(item).eligibility
+        if blockers := eligibility.blockers(item, views[item.pool], reader.profile_of(item, profile)):
+            message = f"{item.title} has constraints that Berth does not evaluate: {', '.join(blockers)}"
+            return Verdict(VerdictCode.NOT_JUDGED, IneligibleReason.NOT_JUDGED.value, message)
     return None
 
 

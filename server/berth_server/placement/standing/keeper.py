@@ -17,7 +17,7 @@ from berth_server.framework.contracts import PluginError
 from berth_server.groups.algorithm.bounds import classify
 from berth_server.groups.algorithm.context import Pause, PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.algorithm.recheck import placed_leaves, still_fit
+from berth_server.groups.algorithm.recheck import place_again, placed_leaves
 from berth_server.groups.model.assembly import ReadyTree, seat_of
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Leaf, Tree, leaves
@@ -225,14 +225,17 @@ class StandingKeeper:
         skipped = {*self._hopeless, *(standing.uid for standing in taken)}
         keys = (key for key in self._queue.short_of_capacity() if key.arrival <= due and key.uid not in skipped)
         turns = (self._in_turn(key) for key in keys if key.priority > above_priority)
-        for key in sorted(turns, key=lambda key: key.order)[:TRIES_A_CHECK]:
+        line = sorted(turns, key=lambda key: key.order)
+        # A hopeless key returns only after all others have had their try. Otherwise the first ones would take them all.
+        passed_over = HOPELESS_SECONDS + PERIOD_SECONDS * (len(line) // TRIES_A_CHECK)
+        for key in line[:TRIES_A_CHECK]:
             if last is not None and key.order > last.order:
                 return
             owner = await self._owner(key, check.pause)
             since = min(item.arrival for item in owner.members) if owner is not None else due
             plan = None if owner is None or since > due else await self._soonest(owner, check)
             if owner is None or plan is None:
-                seconds = (since - due) / SECOND if since > due else HOPELESS_SECONDS
+                seconds = (since - due) / SECOND if since > due else passed_over
                 self._hopeless[key.uid] = self._reader.clock.monotonic() + seconds
                 continue
             standing = _standing(owner, plan, self._reader.clock.wall())
@@ -375,11 +378,8 @@ async def _still_fits(context: PlacementContext, plan: _Plan) -> bool:
     """Whether the members, placed in order, pass the filters where they are to go. Raises PluginError."""
     for region, member in plan.placed:
         await context.pause()
-        before = len(context.trial)
-        if not still_fit(context, [(region, member)], any_claims=True):
+        if not place_again(context, region, member, any_claims=True):
             return False
-        if len(context.trial) == before:  # a member without claims or affinity is checked without being placed
-            context.trial.place(member.item, member.candidate)
     return True
 
 

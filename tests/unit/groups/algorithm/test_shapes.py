@@ -33,7 +33,7 @@ def context(state: ClusterState) -> PlacementContext:
 def alike(where: PlacementContext, found: Sequence[Item]) -> Shapes | None:
     """Return the members' Shapes if all have the same shape, else None."""
     shapes = Shapes(where, found[0])
-    return shapes if shapes.extend(found) and len(shapes.distinct) == 1 else None
+    return shapes if all(map(shapes.add, found)) and len(shapes.distinct) == 1 else None
 
 
 async def sequence(them: Shapes | None) -> list[str] | None:

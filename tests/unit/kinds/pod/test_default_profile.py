@@ -127,7 +127,7 @@ def test_members_of_a_service_are_counted_at_once_and_placed_one_by_one():
     state = state_of(node("a", room={"cpu": "500m"}), node("b", room={"cpu": "250m"}), selecting(ServiceResource, WEB))
     members = [replace(replica(name), labels=WEB | {"index": name}) for name in "0123"]
     shapes = Shapes(PlacementContext(state, {"Pod": Engine(profile())}, PODS, Trial(state)), members[0])
-    assert shapes.extend(members)
+    assert all(map(shapes.add, members))
     assert room(shapes, slice(None)).tolist() == [2, 1]
     with pytest.raises(IncomparableError):
         shapes.distinct[0].keys(np.arange(2))

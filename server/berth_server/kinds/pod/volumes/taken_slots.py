@@ -13,7 +13,7 @@ from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import StorageClass, VolumeAttachment
 from berth_server.kinds.pod.volumes.slots import Slot, attached_slots, slots_of
 from berth_server.objects.related import Related
-from berth_server.state.pool import Columns, Int64s
+from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
 VOLUME_TERMS: Final = (ClaimUse, NewClaim, InlineDisk)
@@ -40,7 +40,8 @@ class TakenSlots:
         self._by_row: dict[str, Int64s] = {}
         self._stale: set[str] = set()
         """The Nodes whose entries in `_by_row` may be wrong."""
-        self._columns: Columns | None = None
+        self._names: tuple[str, ...] = ()
+        """Each layout of the pool has a new tuple, which its snapshots share."""
         self._position = 0
 
     def apply(self, before: Related | None, after: Related | None) -> None:
@@ -81,14 +82,14 @@ class TakenSlots:
     def _follow_pool(self, view: View) -> None:
         """Mark the Nodes whose Pods or whose row may have changed."""
         columns = view.columns
-        changed = view.pool.changed_since(self._position) if columns is self._columns else None
+        changed = view.pool.changed_since(self._position) if columns.names is self._names else None
         if changed is None:
             for node in self._counts.keys() - columns.names:
                 self._forget(node)
             self._by_row, self._stale = {}, set(columns.names)
         else:
             self._stale.update(columns.names[row] for row in changed)
-        self._columns, self._position = columns, view.pool.position()
+        self._names, self._position = columns.names, view.pool.position()
 
     def _refresh(self, view: View, node: str) -> None:
         row = view.columns.row_of_name[node]

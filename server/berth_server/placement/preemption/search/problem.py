@@ -163,6 +163,7 @@ class Problem:
             ]
 
         candidate, scenario = self.capacity.columns.uids[row], self.scenario
+        await scenario.context.pause()  # finding the units of a row can take a cycle for each
         deficit = self.capacity.deficit(self.capacity.amounts(member.item), row)
         if self.simple:
             return self._for_capacity(row, deficit, admitted(scenario.units.on(candidate)) if any(deficit) else [])
