@@ -4,6 +4,7 @@ The proxy sees every request, so tests can check on the wire that an old leader 
 """
 
 import asyncio
+import json
 import queue
 import signal
 import sys
@@ -25,8 +26,8 @@ from testkit.cluster.proxy import Exchange, Fault, Proxy, Request, passing, pool
 from testkit.e2e.process import Process
 
 _TIMING = Timing()
-FENCE_SECONDS = _TIMING.lease - _TIMING.margin - _TIMING.write + WRITE_CONNECT_SECONDS + UNACKNOWLEDGED_SECONDS
-"""How long after a renewal a write may still arrive: the fence, plus the transit time that the election allows."""
+CLOSED_SECONDS = _TIMING.margin + _TIMING.write - WRITE_CONNECT_SECONDS - UNACKNOWLEDGED_SECONDS
+"""No write may arrive in this last part of a Lease: the fence, less the transit time that the election allows."""
 
 
 def is_write(request: Request) -> bool:
@@ -42,7 +43,7 @@ def is_of_lease(request: Request) -> bool:
 class Replica:
     """One replica. `writes`: the arrival time at the proxy, and the method and target, of each write.
 
-    `lease_fault`: the fault for its Lease requests. `renewed`: when its last renewal was forwarded. `renewals`: the
+    `lease_fault`: the fault for its Lease requests. `expires`: when its last forwarded renewal ends. `renewals`: the
     number accepted. `late`: the number of writes that arrived after its fence time.
     """
 
@@ -53,7 +54,7 @@ class Replica:
     forward: Fault
     writes: list[tuple[float, str]] = field(default_factory=list)
     lease_fault: Fault = passing
-    renewed: float = -inf
+    expires: float = -inf
     renewals: int = 0
     late: int = 0
 
@@ -100,18 +101,19 @@ class Replica:
     async def carry_write(self, exchange: Exchange) -> None:
         """Record a write, and forward it."""
         self.writes.append((time.monotonic(), f"{exchange.request.method} {exchange.request.target}"))
-        self.late += time.monotonic() > self.renewed + FENCE_SECONDS
+        self.late += time.monotonic() > self.expires - CLOSED_SECONDS
         await self.forward(exchange)
 
     async def carry_lease(self, exchange: Exchange) -> None:
         """Apply `lease_fault` to a Lease request, and record renewals."""
-        before = self.renewed
+        before = self.expires
         if exchange.request.method != "GET" and self.lease_fault is passing:
-            self.renewed = time.monotonic()
+            stated = json.loads(exchange.request.body)["spec"]["leaseDurationSeconds"]
+            self.expires = time.monotonic() + max(stated, _TIMING.lease)
         await self.lease_fault(exchange)
         self.renewals += exchange.request.method != "GET" and exchange.code == 200
         if exchange.code == 409:
-            self.renewed = before
+            self.expires = before
 
     def skew(self) -> float:
         """Return how many seconds its wall clock is ahead."""
