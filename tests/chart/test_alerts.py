@@ -27,7 +27,7 @@ HEALTHY: Final = {
     'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le="+Inf"}': "0+60x60",
     'berth_preemptions_total{result="scheduled"}': "0+1x60",
     'berth_event_loop_lag_seconds_bucket{le="2.5"}': "0+240x60",
-    'berth_event_loop_lag_seconds_bucket{le="+Inf"}': "0+240x60",
+    "berth_event_loop_lag_seconds_count": "0+240x60",
     "berth_overcommitted_candidates": "0x60",
     'berth_undecodable_objects{resource="runs"}': "0x60",
 }

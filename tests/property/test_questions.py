@@ -62,7 +62,7 @@ def ask(monkeypatch, tmp_path):
 
     def answer(harness, name):
         server = ApiServer(harness)
-        monkeypatch.setattr(kubernetes, "Connection", lambda *_, **__: nullcontext(server))
+        monkeypatch.setattr(kubernetes, "RetryingConnection", lambda *_, **__: nullcontext(server))
         result = berth("why", f"pod/{name}", "-n", "ns", "--kubeconfig", str(kubeconfig), "-o", "json")
         return (result.exit_code, result.stderr, without_versions(json.loads(result.stdout or "{}"))), server.listed
 

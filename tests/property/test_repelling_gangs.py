@@ -84,7 +84,7 @@ async def test_counting_equals_one_by_one(chunk, monkeypatch):
             want = await evaluate(pods_context(state), tree, explain, search=False)
         assert first_refusals(got) == first_refusals(want), f"world {number}"
         members = next(iter(leaves(tree))).pending
-        counted += bool(members[0].terms) and Shapes(pods_context(state), members[0]).extend(members)
+        counted += bool(members[0].terms) and all(map(Shapes(pods_context(state), members[0]).add, members))
     assert counted >= WORLDS // 5
 
 
@@ -96,7 +96,7 @@ def test_the_recheck_equals_one_by_one(chunk, monkeypatch):
         placed = [((), Placed(each, rng.choice(list(state.candidates)))) for each in members]
         got = still_fit(pods_context(state), placed, lambda: False) == len(placed)
         with monkeypatch.context() as patch:
-            patch.setattr(Shapes, "extend", lambda *_: False)
+            patch.setattr(Shapes, "add", lambda *_: False)
             assert got == (still_fit(pods_context(state), placed, lambda: False) == len(placed)), f"world {number}"
         answers.add(got)
     assert answers == {True, False}

@@ -60,7 +60,7 @@ groups:
           description: Berth has too little CPU for this cluster. Raise the container's CPU request and remove any CPU limit.
       - alert: BerthEventLoopStalls
         expr: >-
-          sum(increase(berth_event_loop_lag_seconds_bucket{le="+Inf",job="berth-metrics",namespace="berth"}[15m]))
+          sum(increase(berth_event_loop_lag_seconds_count{job="berth-metrics",namespace="berth"}[15m]))
           - sum(increase(berth_event_loop_lag_seconds_bucket{le="2.5",job="berth-metrics",namespace="berth"}[15m])) > 0.5
         labels: {severity: warning}
         annotations:

@@ -37,6 +37,7 @@ WANT_FAMILIES = {
     "berth_standing_reservation_changes": "counter",
     "berth_partly_bound_groups": "gauge",
     "berth_partly_bound_oldest_age_seconds": "gauge",
+    "berth_event_loop_lag_seconds": "histogram",
     "berth_leader": "gauge",
     "berth_overcommitted_candidates": "gauge",
     "berth_device_conflicts": "gauge",

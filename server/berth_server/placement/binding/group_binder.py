@@ -16,12 +16,12 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.group_results import BindGroupResult, MemberBound
 from berth_server.api.requests import BindGroupRequest, BindRequest, ExistingItem
 from berth_server.api.results import BindOutcome, BindResult, Failure
+from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import fault_of
 from berth_server.groups.model.headcount import headcount
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
-from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.binder import Binder
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.attempts import Attempts
@@ -161,11 +161,11 @@ class GroupBinder:
 
     async def _all(self, held: Sequence[Reservation]) -> BindGroupResult:
         results: dict[str, MemberBound] = {}
-        left, pause = iter(held), ShortSteps(self._reader.clock)
+        left, pause = iter(held), self._attempts.steps(held[0].attempt_id)
         await asyncio.gather(*(self._some(left, results, pause) for _ in range(min(AT_ONCE, len(held)))))
         return BindGroupResult([results[reservation.id] for reservation in held])
 
-    async def _some(self, left: Iterator[Reservation], results: dict[str, MemberBound], pause: ShortSteps) -> None:
+    async def _some(self, left: Iterator[Reservation], results: dict[str, MemberBound], pause: Pause) -> None:
         # Each bind filters its member again. Pause before taking a member, so that they keep their order.
         await pause()
         for reservation in left:

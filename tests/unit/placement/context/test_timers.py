@@ -88,8 +88,7 @@ async def test_a_hold_ends_on_time(look: Look, after: float, *, is_due: bool, ke
         await harness.advance(after)
     else:
         harness.clock._move_to(harness.clock.monotonic() + after)
-    # ListCandidates yields to the loop, so the timer task runs meanwhile.
-    want = is_due and (kept or look in WRITES or look is _candidates)
+    want = is_due and (kept or look in WRITES)
     assert await look(harness) is want
 
 
