@@ -1,4 +1,7 @@
-"""Callers of every read RPC, with requests at the server's size limits."""
+"""Callers of every read RPC, with requests at the server's size limits.
+
+Any response is an answer, also that of a simulation which has run out of time.
+"""
 
 import asyncio
 from collections import Counter
