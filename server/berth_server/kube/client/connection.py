@@ -318,9 +318,13 @@ class Connection:
                     stream = _Stream(age, abort=partial(opening.reschedule, 0.0))
                     self._streams.add(stream)
                     stack.callback(self._streams.discard, stream)
-                    response = await self._authorized(
-                        lambda: stack.enter_async_context(opened()), lambda response: response.status
-                    )
+                    try:
+                        response = await self._authorized(
+                            lambda: stack.enter_async_context(opened()), lambda response: response.status
+                        )
+                    except BaseException:
+                        self._streams.discard(stream)  # now, because `opening` ends before the stack has unwound
+                        raise
                 stream.abort = lambda: abort(response.connection)
                 yield response
         except _OUTAGES as error:

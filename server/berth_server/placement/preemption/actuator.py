@@ -7,6 +7,7 @@ No victim is removed unless all the earlier steps have succeeded for all victims
 times. If it keeps failing, or the plan no longer holds, the remaining evictions are called off.
 """
 
+import asyncio
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import InitVar, dataclass, field
@@ -85,8 +86,6 @@ class Ongoing:
     is_writing: bool = False
     """Whether the writes are under way, or will be retried."""
     failures: int = 0
-    is_admitted: bool = False
-    """Whether the dry run of its binding has succeeded."""
     has_victims: bool = False
     """Whether its plan has victims, or continues a plan that had some. The metric counts only those."""
     has_progress: bool = False
@@ -123,6 +122,8 @@ class Actuator:
     """By the UID of the preemptor's queue key."""
     _of_member: dict[str, Ongoing] = field(default_factory=dict)
     _awaiting: dict[str, list[Ongoing]] = field(default_factory=dict)
+    _dry_runs: set[asyncio.Task[str]] = field(default_factory=set)
+    """Those in flight. Their preemptions hold capacity already, but no other may evict or lose its place for that."""
 
     def __post_init__(self, timers: Timers) -> None:
         self._timers = timers.deadlines(self._retry_or_end)
@@ -155,18 +156,28 @@ class Actuator:
         for eviction in evictions:
             self._evictor.begin(eviction)
         self._limits.take(len(plan.items), self._reader.clock.monotonic())
-        ongoing = self.follow(preemptor, plan, profile)
+        ongoing = self._track(preemptor, plan, profile)
         ongoing.evictions, ongoing.is_writing, ongoing.has_victims = evictions, True, has_victims
-        self._tasks.start(self._write(ongoing), f"preempt for {ongoing.uid}")
+        dry_run = asyncio.create_task(self._bind_check.dry_run(ongoing.uid, plan))
+        self._tasks.add(dry_run)
+        self._tasks.start(self._write(ongoing, [dry_run, *self._dry_runs]), f"preempt for {ongoing.uid}")
+        self._dry_runs.add(dry_run)
 
     def follow(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
         """Wait for the victims and the awaited items of a plan whose members are nominated."""
+        ongoing = self._track(preemptor, plan, profile)
+        self._taint(ongoing)
+        return ongoing
+
+    def _taint(self, ongoing: Ongoing) -> None:
+        if self._tainter is not None and self._tainter.is_allowed:
+            ongoing.tainted = frozenset(member.candidate for member in ongoing.plan.placed)
+            self._tainter.want(ongoing.tainted)
+
+    def _track(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
         awaited = set(filter(self._departures.is_leaving, (item.uid for item in (*plan.items, *plan.awaited))))
         ongoing = Ongoing(preemptor, plan, profile, {member.item.uid for member in plan.placed}, awaited, bool(awaited))
         self.ongoing[ongoing.uid] = ongoing
-        if self._tainter is not None and self._tainter.is_allowed:
-            ongoing.tainted = frozenset(member.candidate for member in plan.placed)
-            self._tainter.want(ongoing.tainted)
         self._of_member.update(dict.fromkeys(ongoing.waiting, ongoing))
         for uid in awaited:
             self._awaiting.setdefault(uid, []).append(ongoing)
@@ -203,9 +214,9 @@ class Actuator:
 
     # --- the writes -----------------------------------------------------------------------------------------------
 
-    async def _write(self, ongoing: Ongoing) -> None:
+    async def _write(self, ongoing: Ongoing, dry_runs: Sequence[asyncio.Task[str]] = ()) -> None:
         try:
-            why = "" if ongoing.is_admitted else await self._try_binding(ongoing)
+            why = await self._admit(ongoing, *dry_runs) if dry_runs else ""
             if why == "":
                 why = await self._try_writes(ongoing)
         except Exception:
@@ -213,13 +224,20 @@ class Actuator:
             raise
         self._written(ongoing, why)
 
-    async def _try_binding(self, ongoing: Ongoing) -> str | None:
-        """Send the dry run, and return as `_try_writes` does. No other item loses its place before it succeeds."""
-        why = await self._bind_check.dry_run(ongoing.plan)
+    async def _admit(self, ongoing: Ongoing, own: asyncio.Task[str], *earlier: asyncio.Task[str]) -> str | None:
+        """Wait for the dry runs, and return as `_try_writes` does."""
+        try:
+            why = await own
+        finally:
+            self._dry_runs.discard(own)
+            self._review_soon()
+        # The plan counts on the victims of the earlier preemptions, and avoids their places.
+        if not why and ongoing.evictions and any([await other for other in earlier]):
+            why = "it was planned beside a preemption that was called off"
         if not self._is_current(ongoing):
             return None
-        if why == "":
-            ongoing.is_admitted = True
+        if not why:
+            self._taint(ongoing)
             self._reservations.drop_all(self._validator.yielding(ongoing.plan), End.YIELDED)
         return why
 
@@ -324,7 +342,7 @@ class Actuator:
             if ongoing.is_writing:
                 continue  # it checks its own plan, and asks for a review when it has written
             why = await self._validator.lost_place(ongoing.preemptor, ongoing.plan, ongoing.profile, pause)
-            if why and self._is_current(ongoing):
+            if why and self._is_current(ongoing) and not self._dry_runs:  # each asks for a review when it ends
                 self.end(ongoing, why)
                 self._wakeups.now(ongoing.uid, skip_backoff=bool(ongoing.awaited))
         self._next_review = began + (clock.monotonic() - began) / _REVIEW_SHARE

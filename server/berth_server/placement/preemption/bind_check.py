@@ -4,10 +4,13 @@ A dry run of a binding passes through authorization and admission, so a webhook 
 awaited in a scheduling cycle, which only reads the last result.
 """
 
+import asyncio
 from dataclasses import dataclass, field
+from typing import Final
 
 from berth_server.api.ports import KubeError, OutcomeUnknownError, RefusedError
 from berth_server.groups.model.outcome import Placed
+from berth_server.objects.item import Item
 from berth_server.objects.writes import Binding
 from berth_server.placement.binding.retries import Retries
 from berth_server.placement.context.api_client import ApiClient, outgoing
@@ -16,6 +19,9 @@ from berth_server.placement.preemption.nominator import is_waiting
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.preemption.writes import WriteTasks
+
+HOLD_SECONDS: Final = 2.0
+"""How long a preemption may hold capacity without an answer. Then it is called off, and the dry run goes on alone."""
 
 
 @dataclass(eq=False)
@@ -29,8 +35,12 @@ class BindCheck:
     _wakeups: Wakeups
     _failed: dict[str, str] = field(default_factory=dict)
     """Why the last dry run of a waiting item failed, by its UID."""
-    _repeating: set[str] = field(default_factory=set)
-    """The UIDs of the preemptors whose dry run is being repeated."""
+    _admitted: dict[str, int] = field(default_factory=dict)
+    """The items whose dry run has succeeded, each with its number of failed binds then. Another failure voids it."""
+    _running: dict[str, asyncio.Event] = field(default_factory=dict)
+    """The dry runs in flight, by the UID of the item. The event is set by the answer, or after HOLD_SECONDS."""
+    _late: dict[str, str] = field(default_factory=dict)
+    """The namespace of each of those that has taken longer."""
 
     def objection(self, preemptor: str, plan: Preemption) -> str:
         """Return why the plan's members are not expected to be bound, or "".
@@ -43,41 +53,71 @@ class BindCheck:
         # A dry run tells nothing about claims, and other assignments have none. So their history must decide.
         if failures.is_persistent and (failures.in_pre_bind or not self._target(member)):
             return f"the last {failures.count} binds of {member.item.title} have failed"
-        why = self._failed.get(member.item.uid, "")
-        if why and preemptor not in self._repeating:
-            self._repeating.add(preemptor)
-            self._tasks.start(self._repeat(preemptor, plan), f"repeat the dry run of {preemptor}")
-        return why
-
-    async def dry_run(self, plan: Preemption) -> str | None:
-        """Return "" if the API server would bind, None if it has not decided, or else why it refuses."""
-        member = self._most_doubtful(plan)
-        item, target = member.item, self._target(member)
-        if not target:
+        item = member.item
+        # While one dry run of a namespace hangs, its other preemptors must not hold the capacity in turns.
+        is_doubtful = item.uid in self._failed or item.namespace in self._late.values()
+        if not is_doubtful or self._is_admitted(member):
             return ""
+        self._start(preemptor, member)
+        return self._failed.setdefault(item.uid, _not_accepted(item))
+
+    async def dry_run(self, preemptor: str, plan: Preemption) -> str:
+        """Return "" if the API server would bind, or else why not. This takes at most HOLD_SECONDS."""
+        member = self._most_doubtful(plan)
+        if not self._is_admitted(member):
+            await self._start(preemptor, member).wait()
+        return "" if self._is_admitted(member) else self._failed.get(member.item.uid, _not_accepted(member.item))
+
+    def forget(self, uid: str) -> None:
+        """Forget the dry runs of an item."""
+        self._failed.pop(uid, None)
+        self._admitted.pop(uid, None)
+
+    def _is_admitted(self, member: Placed) -> bool:
+        uid = member.item.uid
+        return not self._target(member) or self._admitted.get(uid) == self._retries.failures(uid).count
+
+    def _start(self, preemptor: str, member: Placed) -> asyncio.Event:
+        item = member.item
+        if item.uid not in self._running:
+            self._running[item.uid] = asyncio.Event()
+            self._tasks.start(self._run(preemptor, item, self._target(member)), f"dry run of {item.uid}")
+        return self._running[item.uid]
+
+    async def _run(self, preemptor: str, item: Item, target: str) -> None:
+        def stop_waiting() -> None:
+            self._late[item.uid] = item.namespace
+            self._running[item.uid].set()
+
+        clock = self._reader.clock
+        timer = clock.call_at(clock.monotonic() + HOLD_SECONDS, stop_waiting)
+        try:
+            why = await self._send(item, target)
+            was_put_off = item.uid in self._failed or item.uid in self._late
+        finally:
+            timer.cancel()
+            self._late.pop(item.uid, None)
+            self._running.pop(item.uid).set()
+
+        self.forget(item.uid)
+        if not is_waiting(self._reader.state.items.get(item.uid)):
+            return  # nothing would forget the result
+        if why:
+            self._failed[item.uid] = why
+            return
+        self._admitted[item.uid] = self._retries.failures(item.uid).count
+        if was_put_off:
+            self._wakeups.now(preemptor, skip_backoff=True)
+
+    async def _send(self, item: Item, target: str) -> str:
         try:
             # They are a tenant of their own, because other preemptors may have victims in this namespace.
             async with self._tasks.slots.take(("dry runs", item.namespace)):
                 await self._api.store.dry_run_bind(outgoing(item).ref, target)
         except KubeError as error:
             status = _refusal(error)
-            refusal = f"the API server refuses to bind {item.title}: {status}" if status else None
-            if is_waiting(self._reader.state.items.get(item.uid)):  # otherwise nothing would forget it
-                self._failed[item.uid] = refusal or f"the API server has not accepted a dry run to bind {item.title}"
-            return refusal
-        self.forget(item.uid)
+            return f"the API server refuses to bind {item.title}: {status}" if status else _not_accepted(item)
         return ""
-
-    def forget(self, uid: str) -> None:
-        """Forget the failed dry run of an item."""
-        self._failed.pop(uid, None)
-
-    async def _repeat(self, preemptor: str, plan: Preemption) -> None:
-        try:
-            if await self.dry_run(plan) == "":
-                self._wakeups.now(preemptor, skip_backoff=True)
-        finally:
-            self._repeating.discard(preemptor)
 
     def _most_doubtful(self, plan: Preemption) -> Placed:
         def doubt(member: Placed) -> tuple[bool, int]:
@@ -92,6 +132,10 @@ class BindCheck:
             return ""
         assignment = self._reader.kind(member.item).writes.assignment(candidate)
         return candidate.name if isinstance(assignment, Binding) else ""
+
+
+def _not_accepted(item: Item) -> str:
+    return f"the API server has not accepted a dry run to bind {item.title}"
 
 
 def _refusal(error: KubeError) -> str:

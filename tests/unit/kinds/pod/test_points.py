@@ -14,6 +14,11 @@ def node_terms(count, operator="In", prefix="n"):
     return {"affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": terms}}}}
 
 
+def node_names(count):
+    rules = [{"key": "metadata.name", "operator": "In", "values": [f"n{number}"]} for number in range(count)]
+    return {"affinity": {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": [{"matchFields": [r]} for r in rules]}}}}
+
+
 def pod_terms(count, **scope):
     selectors = [{"matchLabels": {"app": str(number)}} for number in range(count)]
     terms = [{"topologyKey": HOSTNAME, "labelSelector": selector, **scope} for selector in selectors]
@@ -28,6 +33,7 @@ def host_ports(count):
     ("spec", "want_field"),
     [
         pytest.param(node_terms(1_000), "", id="a term for each of 1,000 Nodes"),
+        pytest.param(node_names(5_000), "", id="5,000 Nodes by name"),
         pytest.param(pod_terms(64), "", id="terms in its own namespace"),
         pytest.param(host_ports(1_000), "", id="a range of ports"),
         pytest.param(node_terms(1_100), "affinity", id="node terms"),

@@ -175,7 +175,7 @@ def delay_dry_runs(harness, seconds, error=None):
 
 
 async def drive_without_draining(harness, seconds):
-    for _ in range(seconds * 10):
+    for _ in range(round(seconds * 10)):
         harness.pump()
         await harness.driver.step(wait=0)
         await harness.advance(0.1)
@@ -197,6 +197,62 @@ async def test_the_victims_wait_for_a_slow_dry_run(stage, preemptor, error, want
     assert (harness.evicted, harness.condition("victim", "DisruptionTarget")) == ([], {})
     await drive_without_draining(harness, 3)
     assert harness.evicted == want_evicted
+
+
+LATE_REFUSALS = [
+    pytest.param(0.5, FORBIDDEN, id="refused"),
+    pytest.param(10, WEBHOOK, id="refused late"),
+    pytest.param(6, OutcomeUnknownError("timed out"), id="never answered"),
+]
+
+
+@pytest.mark.parametrize(("seconds", "error"), LATE_REFUSALS)
+async def test_no_plan_counts_on_the_victims_of_a_refused_preemptor(stage, seconds, error):
+    running = pod_json("middle", on="n1", cpu="4", priority=7), pod_json("low", on="n1", cpu="2")
+    waiting = pod_json("refused", cpu="3", priority=10), pod_json("b", namespace="other", cpu="3", priority=5)
+    harness = await stage(node_json(cpu="6"), *running, *waiting)
+    delay_dry_runs(harness, seconds, error)
+    await drive_without_draining(harness, 12)
+    assert harness.evicted == []
+    delay_dry_runs(harness, 0)
+    await drive_without_draining(harness, 30)
+    assert "middle" in harness.evicted
+
+
+@pytest.mark.parametrize(("seconds", "error"), LATE_REFUSALS)
+@pytest.mark.parametrize("victim_ends", [False, True], ids=["its victim terminates", "its victim goes meanwhile"])
+async def test_a_refused_preemptor_displaces_no_other(stage, seconds, error, victim_ends):
+    running = pod_json("first", on="n1", cpu="2"), pod_json("second", on="n2", cpu="2", priority=1)
+    running += (pod_json("above-b", on="n1", cpu="2", priority=7),)
+    harness = await stage(
+        node_json(cpu="4"), node_json("n2"), *running, pod_json("b", namespace="other", cpu="2", priority=5)
+    )
+    await harness.run_for(2)
+    delay_dry_runs(harness, seconds, error)
+    harness.put(pod_json("refused", cpu="4", priority=10))
+    await drive_without_draining(harness, 0.1)
+    if victim_ends:
+        await harness.delete("Pod", "first")
+    await drive_without_draining(harness, 12)
+    assert (harness.evicted, node_of(harness, "b", "other")) == (["first"], "n1" if victim_ends else "")
+
+
+@pytest.mark.parametrize(("seconds", "error"), LATE_REFUSALS)
+async def test_refused_replicas_do_not_keep_free_capacity_in_turns(stage, seconds, error):
+    replicas = [pod_json(f"refused{number}", cpu="4", priority=10) for number in range(6)]
+    small = pod_json("small", namespace="other")
+    harness = await stage(node_json(cpu="4"), pod_json("victim", on="n1", cpu="3"), *replicas, small)
+    delay_dry_runs(harness, seconds, error)
+    await drive_without_draining(harness, 8)
+    assert (node_of(harness, "small", "other"), harness.evicted) == ("n1", [])
+
+
+async def test_a_node_is_tainted_only_after_the_dry_run():
+    harness = await Preempting(node_json(), pod_json("victim", on="n1"), *PREEMPTORS["a Pod"], taint_nodes=True).start()
+    delay_dry_runs(harness, 1.5)
+    for want_taints in (0, 1):
+        await drive_without_draining(harness, 1)
+        assert len(harness.api.get(harness.ref("Node", "n1", ""))["spec"].get("taints", ())) == want_taints
 
 
 async def test_slow_dry_runs_do_not_delay_another_namespace(stage):

@@ -7,11 +7,12 @@ from berth_server.objects.budget import BUDGET
 from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle
-from berth_server.placement.preemption.search.units import InFlight
+from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules
 from berth_server.state.trial import Trial
 from testkit.builders import ago, pod, run
 from testkit.group_objects import member_pod, member_run, pod_group, stage
 from testkit.pods import budget_json, node_json, pod_json
+from testkit.preempting import ALL, Preempting
 
 JOB = pod_json("job", cpu="2", priority=9)
 LOW = pod_json("low", cpu="2", on="n1", labels={"app": "low"})
@@ -124,3 +125,13 @@ async def test_a_view_shows_the_assigned_items_that_its_trial_has_removed():
     assert dict(trial.view(job).removed) == {"ns/low": state.items["ns/low"]}
     trial.undo(0)
     assert not trial.view(job).removed
+
+
+async def test_a_unit_is_not_offered_where_a_member_has_come_since():
+    nodes = node_json(), node_json("n2")
+    harness = await Preempting(*nodes, pod_group("g", 1, disruptionMode=ALL), member_pod("old", on="n1")).start()
+    units = Units(harness.service.state, 10, VictimRules())
+    assert len(units.on("node/n1")) == 1
+    harness.put(member_pod("new", on="n2"))
+    harness.pump()
+    assert units.on("node/n2") == []

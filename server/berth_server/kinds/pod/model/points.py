@@ -16,11 +16,12 @@ RESOURCE: Final = 8
 TERM: Final = 8
 COMPARISON: Final = 32
 TERM_ACROSS_NAMESPACES: Final = 48
+_NAMES_A_POINT: Final = 16
+"""A list of Nodes needs a term with `matchFields` for each, which costs only a lookup."""
 _REQUIREMENTS: Final = (
     "nodeSelector",
     "matchLabels",
     "matchExpressions",
-    "matchFields",
     "matchLabelKeys",
     "mismatchLabelKeys",
 )
@@ -28,11 +29,12 @@ _REQUIREMENTS: Final = (
 
 def selector_points(field: str, value: Any) -> int:
     """Return the points of all selectors and terms in the JSON value of a field, whatever its shape."""
-    points, left = 0, [(field, value)]
+    points, names, left = 0, 0, [(field, value)]
     while left:
         name, part = left.pop()
         if name in _REQUIREMENTS:
             points += REQUIREMENT * _length(part)
+        names += _length(part) if name == "matchFields" else 0
         if isinstance(part, list) and name != "values":
             left += [("", entry) for entry in part]
         elif isinstance(part, dict):
@@ -41,7 +43,7 @@ def selector_points(field: str, value: Any) -> int:
             if part.get("operator") in ("Gt", "Lt"):
                 points += COMPARISON  # the label of every Node is parsed
             left += part.items()
-    return points
+    return points + names // _NAMES_A_POINT
 
 
 def _of_term(term: dict[str, Any]) -> int:

@@ -110,7 +110,9 @@ class Units:
         if ordered is None:
             items = filter(None, map(self.state.items.get, self.state.occupancy.ledger.items_on(candidate)))
             units = {self.of(item) for item in items}
-            ordered = self._on[candidate] = sorted((unit for unit in units if unit is not None), key=importance)
+            # A member may have come here since its unit was built. A plan with that unit fails its validation.
+            here = (unit for unit in units if unit is not None and candidate in unit.candidates)
+            ordered = self._on[candidate] = sorted(here, key=importance)
         return ordered
 
     def of(self, item: Item) -> Unit | None:
