@@ -3,6 +3,7 @@
 import json
 import os
 from collections import Counter
+from math import inf
 from random import Random
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from berth import whatif
 from berth.v1 import simulation_pb2 as pb
 from berth.v1.simulation_pb2 import SimulateResponse
+from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_question
@@ -70,8 +72,8 @@ async def _predicted(harness, manifest):
     """Return as many Pods as a simulation requests, from the Creator that a simulation uses."""
     request = await simulate_question(pb.SimulateRequest(steps=[whatif.step(manifest)]), no_pause(), deadline=None)
     (result,) = encoded(SimulateResponse, await harness.inspector.simulate(request)).results
-    creator = Creator(harness.service.reader)
-    made = [creator.item(request.steps[0].what, "step").admitted for _ in range(result.requested)]
+    creator = Creator(harness.service.reader, SimulationLimits(harness.clock, no_pause(), inf), lambda _: False)
+    made = [(await creator.item(request.steps[0].what, "step")).admitted for _ in range(result.requested)]
     assert not any(each.refusal or each.caveats for each in made)
     return [json.loads(each.manifest) for each in made]
 
