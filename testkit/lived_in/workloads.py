@@ -147,6 +147,7 @@ class Workload:
         spec = {
             "schedulerName": self.scheduler,
             "priorityClassName": self.priority,
+            "serviceAccountName": "default",
             "restartPolicy": "Never" if self.kind == "Job" else "Always",
             "terminationGracePeriodSeconds": 0,  # no kubelet confirms a deletion
             "nodeSelector": {"kubernetes.io/os": "linux"},
