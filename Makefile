@@ -199,6 +199,8 @@ test-all: test-programs test test-heavy ## Also the long random runs and the clu
 # The heavy tests in these folders run on the real clock and often wait, so there are more workers than cores. The
 # others only compute, and use the time that is left. A file stays on one worker, which sets up its fixtures once.
 WAITING := tests/chart tests/cluster tests/e2e tests/endurance tests/image tests/node
+# This one times a failover. Beside the other clusters, it would measure how long its processes wait for a core.
+ALONE := tests/cluster/test_leadership.py::test_leaders_fail
 HEAVY_TESTS := $(BIN)/pytest -q -m "$(HEAVY) and not $(APART)"
 
 .PHONY: test-heavy test-waiting test-computing
@@ -206,7 +208,8 @@ test-heavy: test-programs ## Only the tests that test-all adds to test
 	@$(MAKE) --no-print-directory --keep-going --jobs=2 test-waiting test-computing
 
 test-waiting: venv
-	@$(HEAVY_TESTS) -n $(WORKERS) --dist loadfile --no-loadscope-reorder $(WAITING)
+	@$(HEAVY_TESTS) -n $(WORKERS) --dist loadfile --no-loadscope-reorder --deselect $(ALONE) $(WAITING)
+	@$(HEAVY_TESTS) -n 0 $(ALONE)
 
 test-computing: venv
 	@said=$$(nice -n 10 $(HEAVY_TESTS) -n auto --timeout 1800 $(WAITING:%=--ignore=%) 2>&1) && code=0 || code=$$?; echo "$$said"; exit $$code
