@@ -51,8 +51,8 @@ class MessageEncoder:
         A text that the value shares among thousands of parts is copied for each, so the size is checked on the way.
         """
         message, size = message_type(), 0
-        for added in self._fill(message, value):
-            size += added
+        for part in self._fill(message, value):
+            size += part.ByteSize()
             if size > MAX_RESPONSE_BYTES:
                 problem = f"The response would be larger than the limit of {MAX_RESPONSE_BYTES >> 20} MiB"
                 raise PlacementError(Reason.INVALID_FIELD, f"{problem}: send fewer or smaller manifests.")
@@ -64,13 +64,13 @@ class MessageEncoder:
         assert field.containing_type is not None
         return self.sources.get(field.containing_type.name, {}).get(field.name, field.name)
 
-    def _fill(self, message: Any, value: object) -> Iterator[int]:
-        """Fill a message and those in it. After each, yield the bytes that it takes without its parts."""
+    def _fill(self, message: Any, value: object) -> Iterator[Message]:
+        """Fill a message and those in it. Yield each before its parts are filled, so that their sizes add up."""
         message.SetInParent()  # a message whose fields are all zero is still present
         descriptor: Descriptor = message.DESCRIPTOR
         if fill := self.by_hand.get(descriptor.name):
             fill(message, value)
-            yield message.ByteSize()
+            yield message
             return
         if descriptor.name not in self._steps:
             self._steps[descriptor.name] = [(self._reader(field), self._writer(field)) for field in descriptor.fields]
@@ -79,7 +79,7 @@ class MessageEncoder:
             content = read(value)
             if content is not None and (parts := write(message, content)) is not None:
                 inner.append(parts)
-        yield message.ByteSize()
+        yield message
         for part, content in chain.from_iterable(inner):
             yield from self._fill(part, content)
 
