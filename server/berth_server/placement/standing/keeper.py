@@ -66,7 +66,7 @@ class _Progress:
     priority: int
     review_at: float
     counted_until: float
-    """Up to when `Patience` knows of it."""
+    """The end of the time that has been added to `Patience`."""
     least_missing: float
     """The lowest share of its capacity that was in use so far. A new low is progress."""
     promised: float

@@ -1,4 +1,4 @@
-"""Counts how long each candidate has been kept without progress, whoever it was kept for.
+"""Counts how long standing reservations have held each candidate without progress, summed over their owners.
 
 If each owner had its own count, two that never fit would hand a candidate to each other for ever. Each priority does
 have its own, so that a low one cannot use up the time of a high one. Times are monotonic seconds.
