@@ -150,6 +150,23 @@ async def test_ordinary_volumes_are_not_limited(harness, objects):
     assert (await call(harness, simulation(objects=objects))).fits
 
 
+LONG_TEXTS = dict.fromkeys(("example.com/ssh-key", "publicKey", "name"), "x" * 700)
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        pytest.param(simulation(POD | {"metadata": {"annotations": LONG_TEXTS}}), id="annotations"),
+        pytest.param(filtering(volumes=[{"name": "v", "csi": {"volumeAttributes": LONG_TEXTS}}]), id="attributes"),
+        pytest.param(filtering(volumes=[{"name": "v", "flexVolume": {"options": LONG_TEXTS}}]), id="options"),
+        pytest.param(simulation(objects=related("StorageClass", parameters=LONG_TEXTS)), id="parameters"),
+        pytest.param(simulation(objects=related("StorageClass", parameters={"a": [LONG_TEXTS]})), id="nested"),
+    ],
+)
+async def test_free_text_is_no_name(harness, request_):
+    assert not (await call(harness, request_)).verdict.invalid_fields
+
+
 largest = cache(largest_reads)
 
 

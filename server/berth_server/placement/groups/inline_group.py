@@ -56,7 +56,10 @@ class Draft:
         """Return what could not be predicted about the admission of the manifests."""
         admissions = (*self.new_groups, *(item.admitted for item in self.new_members if item.admitted is not None))
         caveats = dict.fromkeys(caveat for admitted in admissions for caveat in admitted.caveats)
-        return list(caveats)[:_MAX_CAVEATS]
+        if len(caveats) <= _MAX_CAVEATS:
+            return list(caveats)
+        shown = list(caveats)[: _MAX_CAVEATS - 1]
+        return [*shown, f"{len(caveats) - len(shown)} more constraints of its members"]
 
 
 def shown_uid(uid: str) -> str:

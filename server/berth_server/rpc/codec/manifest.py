@@ -32,6 +32,8 @@ _EXACT: Final = 2.0**53  # from here up neighbouring integers share a double
 _MAX_PATH: Final = 512  # a path is copied for every value below it
 MAX_KEY: Final = 512
 """A result can repeat a key or a name for every candidate. Those of Kubernetes have up to 317 characters."""
+_FREE_TEXT: Final = re.compile(r"\.(annotations|volumeAttributes|options|parameters|data)\b")
+"""Users choose the keys below these fields, so a key such as `ssh-key` does not make its value a name."""
 _PLAIN_KEY: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
@@ -118,7 +120,7 @@ class _Converter:
         members = {key: self._plain(fields[key], _member_path(path, key)) for key in fields}
         for key, value in members.items():
             is_long_name = isinstance(value, str) and len(value) > MAX_KEY and key.lower().endswith(("name", "key"))
-            if is_long_name or len(key) > MAX_KEY:
+            if (is_long_name and not _FREE_TEXT.search(path)) or len(key) > MAX_KEY:
                 self._check.add(_member_path(path, key), f"a key or a name must have at most {MAX_KEY} characters")
         return members
 

@@ -15,6 +15,7 @@ from berth_server.api.requests import HypotheticalItem
 from berth_server.rpc import errors
 from berth_server.rpc.codec import fields
 from berth_server.rpc.codec.violations import Violations
+from berth_server.rpc.read_throttle import ReadThrottle
 from berth_server.rpc.stream.verbs import PLAN, Verb
 
 MAX_TIMEOUT: Final = 300
@@ -52,12 +53,12 @@ class Call:
         except Exception as error:  # noqa: BLE001 - see fail
             self.fail(error)
 
-    @property
-    def is_read(self) -> bool:
-        """Whether the decoded call waits for the read throttle."""
-        if self.verb == PLAN:
-            return isinstance(self.question.item, HypotheticalItem)
-        return self.verb in ("filter", "score")
+    async def wait_for_turn(self, turns: ReadThrottle) -> None:
+        """Throttle a decoded read as its unary RPC is. A Plan may have to wait, but is never rejected."""
+        if self.verb in ("filter", "score"):
+            await turns.take()
+        elif self.verb == PLAN and isinstance(self.question.item, HypotheticalItem):
+            await turns.wait()
 
     def fail(self, error: Exception) -> None:
         """Fail the call. Any error but a PlacementError is a bug, which is logged and hidden from the caller."""

@@ -185,8 +185,7 @@ class StreamSession:
             return
         try:
             with self._rules.admission:
-                if call.is_read:
-                    await self._rules.turns.take()
+                await call.wait_for_turn(self._rules.turns)
                 call.result = await self._verbs[call.verb].ask(call.question)
         except Exception as error:  # noqa: BLE001 - see Call.fail
             call.fail(error)
