@@ -109,11 +109,12 @@ def _evaluate(report: Report, outcomes: Outcomes, state: State, guard: str) -> N
     report.counts |= {f"preemptors {result}": count for result, count in sorted(preemptions.items())}
     report.counts |= {f"evictions for preemptors {result}": count for result, count in sorted(evictions.items())}
     report.counts |= {f"given twice: {what}": count for what, count in outcomes.twice.items()}
-    # A higher priority may take what was freed, with or without another scheduler.
-    judged = evictions if guard == "none" else preemptions
-    if judged[LOST] > _MOST_IN_VAIN * (judged[BOUND] + judged[LOST] + judged[OUTRANKED]):
+    report.counts |= {"preemptors bound": preemptions[BOUND], "evictions in vain": evictions[LOST]}
+    # A higher priority may take what was freed, with or without another scheduler. Without a guard, any Pod may.
+    ended = preemptions[BOUND] + preemptions[LOST] + preemptions[OUTRANKED]
+    if guard != "none" and preemptions[LOST] > _MOST_IN_VAIN * ended:
         report.problems.append(f"more than {_MOST_IN_VAIN:.0%} were in vain")
-    if guard != "none" and not preemptions[BOUND]:
+    if not preemptions[BOUND]:
         report.problems.append("no preemptor was bound")
     if guard != "none" and outcomes.twice["Nodes by a preemption"]:
         report.problems.append("a preemption over-committed a Node")

@@ -246,9 +246,10 @@ class Metrics:
         )
         self.preemptions_limited = self._counters(
             "berth_preemptions_limited_total",
-            "Preemptions that were put off by the limit on one preemptor's repeats or on the rate of evictions.",
+            "Preemptions that were put off by one preemptor's repeats, the rate of evictions, or a place that another"
+            " scheduler took.",
             "limit",
-            ("repeats", "rate"),
+            ("repeats", "rate", "lost_place"),
         )
         self.preemptions_ongoing = self._gauge(
             "berth_preemptions_ongoing", "Preemptors for which capacity is being freed or held."

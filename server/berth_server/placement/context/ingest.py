@@ -355,6 +355,13 @@ class Ingest(Timed):
                 self._take(event.kind, resource)
         self._advance_to(event.kind, event.version)
 
+    def put_own(self, related: Related, seconds: float | None = None) -> None:
+        """Store a decision of this process, such as a hold. With `seconds`, it is removed after that time."""
+        self.state.put_related(related)
+        if seconds is not None:
+            self._related.deadlines.set(related.key, self._clock.monotonic() + seconds)
+        self.flush_events()
+
     def flush_events(self) -> None:
         """Publish state events that no watch caused. Timers and `Reservations` call this after their changes."""
         if not self._publishing:

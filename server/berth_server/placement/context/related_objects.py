@@ -17,7 +17,7 @@ class RelatedObjects:
     def __init__(self, state: ClusterState, clock: Clock, schedule_wakeup: ScheduleWakeup) -> None:
         self._state, self._clock = state, clock
         self._lapsed: dict[RelatedKey, Related] = {}
-        """What replaces each object that has a deadline."""
+        """What replaces an object at its deadline. One that has no replacement is removed."""
         self.deadlines: Deadlines[RelatedKey] = Deadlines(self._lapse, schedule_wakeup)
 
     def put(self, kind: Kind, related: Related) -> None:
@@ -47,4 +47,7 @@ class RelatedObjects:
         return self._state.related.get(key)
 
     def _lapse(self, key: RelatedKey) -> None:
-        self._state.put_related(self._lapsed.pop(key))
+        if key in self._lapsed:
+            self._state.put_related(self._lapsed.pop(key))
+        else:
+            self._state.remove_related(key)

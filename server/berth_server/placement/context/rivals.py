@@ -35,12 +35,6 @@ MAX_YIELD_SECONDS: Final = 10.0
 """How long one key gives way in all. On a busy candidate, one head start follows another."""
 MAX_CYCLES: Final = 64
 """How many rivals one attempt evaluates, which it does in one step. If there are more, it assumes a race."""
-RECENT_SECONDS: Final = 60.0
-"""For this long after it has appeared, a rival stands for those that may come next."""
-RUSH_SECONDS: Final = 5.0
-"""New workloads that come this often are a rush."""
-_MAX_RECENT: Final = 64
-"""Each costs a cycle in every plan."""
 _SCORE_MARGIN: Final = 10
 """Another scheduler breaks ties at random and sees a slightly different cluster, so this close a score may win."""
 
@@ -64,8 +58,6 @@ class Rivals:
         self._alike: dict[Hashable, dict[str, Item]] = {}
         """The rivals by template and UID. One evaluation answers for all that do not fit."""
         self._template_of: dict[str, Hashable] = {}
-        self._recent: dict[Hashable, tuple[float, Item]] = {}
-        """The last rival of each workload, and when it appeared, the earliest first."""
         self._freed_at: dict[str, float] = {}
         """When capacity was last freed while a rival was pending, by the candidate's UID."""
         self._yielding_since: dict[str, float] = {}
@@ -95,26 +87,6 @@ class Rivals:
             shape = (after.owners, id(after.spec), after.requests, after.priority) if after.owners else after.template
             template = self._template_of[after.uid] = after.namespace, shape
             self._alike.setdefault(template, {})[after.uid] = after
-            if before is None:
-                self._note_arrival(after)
-
-    def _note_arrival(self, rival: Item) -> None:
-        workload = workload_key(rival)
-        self._recent.pop(workload, None)
-        self._recent[workload] = self._reader.clock.monotonic(), rival
-        if len(self._recent) > _MAX_RECENT:
-            del self._recent[next(iter(self._recent))]
-
-    def recent(self) -> list[Item]:
-        """Return one rival of each workload that has had a new one lately, whether or not it is still pending."""
-        since = self._reader.clock.monotonic() - RECENT_SECONDS
-        return [rival for appeared, rival in self._recent.values() if appeared > since]
-
-    def is_rush(self) -> bool:
-        """Whether the latest workloads, two or more, came at an average of at least one in RUSH_SECONDS."""
-        now = self._reader.clock.monotonic()
-        ages = [now - appeared for appeared, _ in reversed(self._recent.values())]
-        return any(age < min(number * RUSH_SECONDS, RECENT_SECONDS) for number, age in enumerate(ages[1:], 2))
 
     def pending(self, pool: PoolKey) -> list[Collection[Item]]:
         """Return the rivals in a pool, by template, the highest priority first. Valid until the next await."""
@@ -202,11 +174,6 @@ def is_foreign(reader: Reader, item: Item) -> bool:
 def _competes(reader: Reader, item: Item) -> bool:
     """Daemons do not count: every Node has them, and they rarely wait for capacity."""
     return item.holds_capacity and not reader.kind(item).simulation.is_daemon(item)
-
-
-def workload_key(item: Item) -> Hashable:
-    """Return what the items of one workload share. Items without a controller count as one if they request the same."""
-    return item.namespace, item.owners[:1] or item.requests
 
 
 def place_rival(

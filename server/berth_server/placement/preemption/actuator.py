@@ -10,24 +10,29 @@ times. If it keeps failing, or the plan no longer holds, the remaining evictions
 import asyncio
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import InitVar, dataclass, field
+from dataclasses import InitVar, dataclass, field, replace
+from functools import partial
 from math import inf
 from typing import Final
 
+from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
-from berth_server.placement.context.ingest import Update
+from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.rivals import is_foreign
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.departures import BudgetCharge, Departures
 from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
+from berth_server.placement.preemption.lost_places import lost_place
 from berth_server.placement.preemption.marks import mark_of
 from berth_server.placement.preemption.nominator import Nominator, is_waiting
 from berth_server.placement.preemption.search.result import Preemption
@@ -83,6 +88,8 @@ class Ongoing:
     tainted: frozenset[str] = frozenset()
     """The candidates that must have a taint before a victim is touched."""
     evictions: list[Eviction] = field(default_factory=list)
+    intruders: dict[str, set[str]] = field(default_factory=dict)
+    """The items that another scheduler has bound to its candidates meanwhile, by candidate."""
     is_writing: bool = False
     """Whether the writes are under way, or will be retried."""
     failures: int = 0
@@ -106,6 +113,7 @@ class Actuator:
     """Subscribe `updated` to `Ingest`. Not thread-safe."""
 
     _reader: Reader
+    _ingest: Ingest
     _telemetry: Telemetry
     _tasks: WriteTasks
     _bind_check: BindCheck
@@ -342,10 +350,23 @@ class Actuator:
             if ongoing.is_writing:
                 continue  # it checks its own plan, and asks for a review when it has written
             why = await self._validator.lost_place(ongoing.preemptor, ongoing.plan, ongoing.profile, pause)
+            if why:
+                await self.pause_lost_places(ongoing, pause)
             if why and self._is_current(ongoing) and not self._dry_runs:  # each asks for a review when it ends
                 self.end(ongoing, why)
                 self._wakeups.now(ongoing.uid, skip_backoff=bool(ongoing.awaited))
         self._next_review = began + (clock.monotonic() - began) / _REVIEW_SHARE
+
+    async def pause_lost_places(self, ongoing: Ongoing, pause: Pause) -> None:
+        """Pause preemption on each candidate on which the members would still fit, but for the intruders."""
+        clock, seconds = self._reader.clock, self._limits.config.repeat_pause
+        for uid, intruders in list(ongoing.intruders.items()):
+            members = tuple(member for member in ongoing.plan.placed if member.candidate == uid)
+            plan = replace(ongoing.plan, placed=members)
+            misfit = partial(self._validator.lost_place, ongoing.preemptor, plan, ongoing.profile, pause)
+            is_taken = await misfit() and not await misfit(without=intruders)
+            if is_taken and (candidate := self._reader.state.candidates.get(uid)):
+                self._ingest.put_own(lost_place(candidate, clock.wall() + round(seconds * SECOND)), seconds)
 
     # --- events ---------------------------------------------------------------------------------------------------
 
@@ -354,6 +375,8 @@ class Actuator:
         before, after = change.before, change.after
         if before is not None and not is_waiting(after):
             self._stopped_waiting(before.uid, after)
+        if self.ongoing and after and not (before and before.assigned) and is_foreign(self._reader, after):
+            self._note_intruder(after)
         if change.group and self._reader.state.groups.get(change.group) is None:
             self._limits.forget(change.group)
             if ongoing := self.ongoing.get(change.group):
@@ -369,6 +392,17 @@ class Actuator:
             ):
                 self.end(ongoing, "its nominated place is gone", "cancelled")
                 self._wakeups.now(ongoing.uid)
+
+    def _note_intruder(self, item: Item) -> None:
+        state = self._reader.state
+        candidate = state.candidate_named(item.pool, item.assigned_name)
+        if candidate is None:
+            return
+        for nominee in state.nominations.on(candidate):
+            ongoing = self._of_member.get(nominee.uid)
+            # A higher priority may take what was freed, with any scheduler.
+            if ongoing is not None and state.groups.priority_of(item) <= ongoing.plan.priority:
+                ongoing.intruders.setdefault(candidate.uid, set()).add(item.uid)
 
     def _stopped_waiting(self, uid: str, item: Item | None) -> None:
         self._nominator.forget(uid)

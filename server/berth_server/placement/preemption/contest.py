@@ -1,7 +1,7 @@
-"""Predicts whether another scheduler would take the capacity that a plan frees, and steers the search away from it.
+"""Finds out whether another scheduler would take the capacity that a plan frees, and steers the search away from it.
 
-The danger comes from rivals that are pending already, from the replacements that controllers create for the victims,
-and from new rivals. A rival that takes a part of the preemptor's place is an *intruder*.
+It reads only the state: the rivals that are pending or being bound, the victims that a controller would replace, and
+the places that were lost lately. A rival that takes a part of the preemptor's place is an *intruder*.
 """
 
 from collections.abc import Collection, Hashable, Sequence
@@ -15,7 +15,8 @@ from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.rivals import Rivals, displaced, has_extender, is_foreign, place_rival, workload_key
+from berth_server.placement.context.rivals import Rivals, displaced, has_extender, place_rival
+from berth_server.placement.preemption.lost_places import paused_until
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.steps import possible_rows
 from berth_server.state.holds import above_holds
@@ -25,8 +26,6 @@ ROUNDS: Final = 6
 """How many plans are tried. Each costs a whole search."""
 _NARROW_ROUNDS: Final = 3
 """After this many lost plans, the search avoids every candidate that the intruders could use, not only theirs."""
-_BUSY_WORKLOADS: Final = 3
-"""If this many workloads of the last minute would have intruded, the next probably comes before the victims go."""
 
 
 @dataclass(eq=False)
@@ -41,35 +40,30 @@ class Contest:
     _taints: bool
     lost: int = 0
     """How many plans had intruders."""
+    paused_until: int | None = None
+    """If a plan needed a place that was lost lately: when its pause ends, in wall microseconds."""
     _avoided: set[str] = field(default_factory=set)
     """The names of the candidates on which nobody is evicted."""
     _spared: set[str] = field(default_factory=set)
     """The UIDs of the victims whose replacements have intruded."""
-    _avoids_shared: bool = False
-    """Whether nobody is evicted where another scheduler has items."""
-    _shared: dict[str, bool] = field(default_factory=dict)
     _fits_now: dict[Hashable, bool] = field(default_factory=dict)
 
     def allows(self, victim: Item) -> bool:
         """Whether the next plan may evict an item."""
         if victim.assigned_name in self._avoided or victim.uid in self._spared:
             return False
-        if self._avoids_shared and self._is_shared(self._reader.state.occupancy.assigned_to(victim) or ""):
+        if self.paused_until and paused_until(self._reader.state, victim):
             return False
         # Once one replacement has intruded, others that fit nowhere will too. Until then, save their evaluation.
         return not (self._spared and self._is_replaced(victim)) or self._fits_somewhere(self._replacement(victim))
 
     async def is_lost(self, plan: Preemption) -> bool:
         """Whether intruders would keep the preemptor from its place. If so, `allows` rules this plan out."""
-        # Nobody knows what a rush brings next, but it comes to the candidates that its scheduler uses.
-        is_exposed = not self._is_guarded(plan) and self._rivals.is_rush()
-        if is_exposed and any(self._is_shared(member.candidate) for member in plan.placed):
-            self.lost, self._avoids_shared = self.lost + 1, True
+        if self._is_paused(plan):
             return True
         replaced = [victim for victim in plan.items if self._is_replaced(victim)]
-        pending, expected = self._pending(plan), self._expected(plan)
-        binding = self._binding(plan)
-        if not (replaced or pending or expected or binding):
+        pending, binding = self._pending(plan), self._binding(plan)
+        if not (replaced or pending or binding):
             return False
         trial, candidates = Trial(self._reader.state), {member.candidate for member in plan.placed}
         held = self._held_for_others() - candidates
@@ -86,10 +80,17 @@ class Contest:
         # A replacement that lands in the place of another preemptor makes that one's evictions vain.
         intruders = [rival for rival in landed if rival.candidate in held]
         intruders = intruders or await self._intruders(trial, plan, landed)
-        intruders = intruders or await self._newcomers(trial, plan, expected)
         if intruders:
             self._learn(intruders)
         return bool(intruders)
+
+    def _is_paused(self, plan: Preemption) -> bool:
+        """Whether the plan evicts where a place was lost. If so, the next search avoids all such candidates."""
+        state = self._reader.state
+        ends = [end for victim in plan.items if (end := paused_until(state, victim))]
+        if ends:
+            self.paused_until = max(ends)
+        return bool(ends)
 
     async def _replace(self, trial: Trial, plan: Preemption, victims: list[Item], feared: set[str]) -> list[Placed]:
         """Place the victims' replacements in a trial without the victims. Each victim stands for its replacement."""
@@ -128,21 +129,6 @@ class Contest:
         trial.undo(mark)
         return []
 
-    async def _newcomers(self, trial: Trial, plan: Preemption, expected: Sequence[Item]) -> list[Placed]:
-        """Return the recent rivals that would each intrude if they came again, if they are enough to expect that."""
-        candidates, intruders = {member.candidate for member in plan.placed}, list[Placed]()
-        enough = self._enough_newcomers()
-        for rival in expected:
-            await self._pause()
-            mark, copy = trial.mark(), self._replacement(rival)
-            # Scores do not count here. A workload has several items, and the freed candidate is among the emptiest.
-            if home := place_rival(self._reader, trial, copy, candidates):
-                intruders += await self._intruders(trial, plan, [Placed(copy, home)])
-            trial.undo(mark)
-            if len(intruders) == enough:
-                return intruders
-        return []
-
     def _binding(self, plan: Preemption) -> list[Placed]:
         """Return the rivals whose scheduler has chosen one of the plan's candidates already. No taint stops those.
 
@@ -159,28 +145,6 @@ class Contest:
                 binding += [Placed(rival, candidate.uid) for rival in rivals]
         return binding
 
-    def _expected(self, plan: Preemption) -> list[Item]:
-        """Return the rivals that stand for new ones. A guard keeps nearly all of those away."""
-        if self._is_guarded(plan):
-            return []
-        kind, evicted = plan.placed[0].item.kind, set(map(workload_key, plan.items))
-        recent = [rival for rival in self._rivals.recent() if rival.kind == kind and workload_key(rival) not in evicted]
-        return recent if len(recent) >= self._enough_newcomers() else []
-
-    def _is_guarded(self, plan: Preemption) -> bool:
-        return self._taints or has_extender(self._reader.state, plan.placed[0].item.kind)
-
-    def _is_shared(self, candidate: str) -> bool:
-        if candidate not in self._shared:
-            state = self._reader.state
-            items = filter(None, map(state.items.get, state.occupancy.ledger.items_on(candidate)))
-            self._shared[candidate] = any(is_foreign(self._reader, item) for item in items)
-        return self._shared[candidate]
-
-    def _enough_newcomers(self) -> int:
-        """During a rush, more workloads come before the victims go, so one that would intrude is warning enough."""
-        return 1 if self._rivals.is_rush() else _BUSY_WORKLOADS
-
     def _held_for_others(self) -> set[str]:
         """Return the candidates to which items of Berth are nominated."""
         reader, state = self._reader, self._reader.state
@@ -193,7 +157,9 @@ class Contest:
         state, pools = self._reader.state, {member.item.pool: None for member in plan.placed}
         templates = (alike for pool in pools for alike in self._rivals.pending(pool))
         unguarded = (alike for alike in templates if self._is_unguarded(next(iter(alike))))
-        return [[rival for rival in alike if rival.uid in state.items] for alike in unguarded]
+        # A simulation may have removed some. The order must not depend on when this process saw them.
+        known = (sorted((rival for rival in alike if rival.uid in state.items), key=_turn) for alike in unguarded)
+        return sorted(filter(None, known), key=lambda alike: _turn(alike[0]))
 
     async def _fill(self, trial: Trial, alike: Collection[Item], candidates: set[str]) -> list[Placed]:
         """Place pending rivals of one template on the candidates, until one does not fit."""
@@ -246,3 +212,7 @@ class Contest:
             except PluginError:
                 self._fits_now[key] = False
         return self._fits_now[key]
+
+
+def _turn(rival: Item) -> tuple[int, int, str]:
+    return -rival.priority, rival.arrival, rival.uid

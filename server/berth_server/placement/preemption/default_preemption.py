@@ -102,6 +102,7 @@ class DefaultPreemption(PostFilter):
         taints = tainter if config.taint_nodes else None
         self.actuator = Actuator(
             reader,
+            ingest,
             telemetry,
             tasks,
             self._bind_check,
@@ -200,6 +201,8 @@ class DefaultPreemption(PostFilter):
         The new plan is often the same place, where the victims of a later preemptor have yet to go.
         """
         earlier = self.actuator.ongoing.get(subject_of(request.preemptor).uid)
+        if earlier is not None:
+            await self.actuator.pause_lost_places(earlier, request.pause)
         verdict = await self._preempt(request)
         if earlier is not None:
             self.actuator.end(earlier, DID_NOT_FIT)
@@ -297,6 +300,9 @@ class DefaultPreemption(PostFilter):
             return _Ending(f"not eligible, because {plan.message}.", own=True)
         if plan.reason is Obstacle.CLUSTER_CHANGED:
             return self._again(request, SOON_SECONDS, plan.message, own=True)
+        if plan.is_paused:
+            self._telemetry.metrics.preemptions_limited["lost_place"].inc()
+            return self._again(request, RECHECK_SECONDS, plan.message)
         state, priority = self._reader.state, subject_of(request.preemptor).priority
         may_change = self._config.hard_budgets or self._config.min_run_time or plan.reason is Obstacle.CONTESTED
         lacks_a_list = any(view.overdue for view in self._ingest.views.values())

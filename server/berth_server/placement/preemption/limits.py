@@ -20,7 +20,7 @@ class EvictionLimits:
     """
 
     def __init__(self, config: PreemptionConfig) -> None:
-        self._config = config
+        self.config = config
         self._seconds_per_eviction = _MINUTE / config.evictions_per_minute
         self._full_at = -inf
         """When the bucket is full again."""
@@ -47,10 +47,10 @@ class EvictionLimits:
 
     def repeat_allowed_at(self, uid: str) -> float:
         """Return when a preemptor may evict again."""
-        beyond = self.repeats(uid) - self._config.max_repeats
+        beyond = self.repeats(uid) - self.config.max_repeats
         if beyond < 0:
             return -inf
-        return self._repeats[uid][1] + self._config.repeat_pause * 2.0 ** min(beyond, _MAX_DOUBLINGS)
+        return self._repeats[uid][1] + self.config.repeat_pause * 2.0 ** min(beyond, _MAX_DOUBLINGS)
 
     def count_repeat(self, uid: str, now: float) -> None:
         """Count one preemption by a preemptor."""

@@ -23,6 +23,7 @@ from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN
 from berth_server.objects.steps import ShortSteps
+from berth_server.objects.timestamps import format_time, instant
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.rivals import Rivals, has_extender
 from berth_server.placement.preemption.contest import ROUNDS, Contest
@@ -162,7 +163,7 @@ class PreemptionPlanner:
         contest = Contest(self.reader, rivals, request.priority, request.profile, request.pause, taints)
         for _ in range(ROUNDS):
             plan = await self._quickest(request, _Limits(allows=contest.allows))
-            if plan is None and contest.lost:
+            if plan is None and (contest.lost or contest.paused_until):
                 break
             if not isinstance(plan, Preemption) or not plan.victims or not await contest.is_lost(plan):
                 return plan
@@ -175,6 +176,10 @@ class PreemptionPlanner:
             advice = " for a Pod of higher priority"
         else:
             advice = " (set preemption.taintNodes, or use Berth's extender)"
+        if contest.paused_until:
+            end = format_time(instant(contest.paused_until))
+            message = f"paused until {end} on the Nodes where another scheduler took the freed capacity{advice}"
+            return NoPreemption(Obstacle.CONTESTED, message, is_paused=True)
         return NoPreemption(Obstacle.CONTESTED, f"another scheduler would take the freed capacity{advice}")
 
     async def _quickest(self, request: _Request, limits: _Limits) -> Preemption | NoPreemption | None:

@@ -132,14 +132,16 @@ class Validator:
         """Return why the plan's victims may no longer be evicted, or ""."""
         return self._changed_victim(plan, is_begun=is_begun) or ("" if is_begun else self._exceeded_budget(plan))
 
-    async def lost_place(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause) -> str:
-        """Return why the members that wait for their victims will not fit after all, or "" if they will."""
+    async def lost_place(
+        self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause, without: Iterable[str] = ()
+    ) -> str:
+        """Return why the waiting members will not fit once their victims and the items `without` are gone, or ""."""
         state = self.reader.state
         waiting = self._still_waiting(plan)
         # The volumes and devices of a victim that has gone are released later, and no trial can show that.
         expected = (state.items.get(item.uid) for item in (*plan.items, *plan.awaited))
         has_departures = not all(item is not None and item.holds_capacity for item in expected)
-        gone = self.gone(preemptor, plan) - self.departures.stuck
+        gone = (self.gone(preemptor, plan) - self.departures.stuck).union(without)
         return await misfit(self.reader, profile, waiting, gone, pause, plan.departed, is_patient=has_departures)
 
     async def lingers(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause) -> bool:

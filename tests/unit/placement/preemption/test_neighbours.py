@@ -9,7 +9,7 @@ from berth_server.api.ports import RefusedError
 from berth_server.app.extender import extender_of
 from berth_server.kinds.pod.model.taints import PREEMPTING
 from berth_server.placement.context import rivals
-from berth_server.placement.context.rivals import HEAD_START_SECONDS, MAX_CYCLES, MAX_YIELD_SECONDS, RECENT_SECONDS
+from berth_server.placement.context.rivals import HEAD_START_SECONDS, MAX_CYCLES, MAX_YIELD_SECONDS
 from berth_server.placement.preemption.default_preemption import RECHECK_SECONDS
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.tainter import ADOPTION_SECONDS, LINGER_SECONDS
@@ -114,45 +114,65 @@ async def test_a_replacement_that_fits_elsewhere_may_still_choose_the_preemptors
     assert (await started(N1, N2, victim, *elsewhere, urgent)).evicted == want
 
 
+@pytest.mark.parametrize("seconds_ago", [0, 30, 100])
 @pytest.mark.parametrize(
-    ("small", "large", "seconds_ago", "want_at_once"),
+    ("spec", "is_gone"),
     [
-        pytest.param(2, 3, 30, ["low"], id="quiet"),
-        pytest.param(3, 0, 30, [], id="busy"),
-        pytest.param(1, 7, 30, [], id="a long rush"),
-        pytest.param(1, 1, 1, [], id="the start of a rush"),
-        pytest.param(1, 0, 1, ["low"], id="one workload is no rush"),
-        pytest.param(0, 8, 1, ["low"], id="a rush of Pods that are too large"),
+        pytest.param({}, True, id="they have come and gone"),
+        pytest.param({"nodeSelector": {"pool": "other"}}, False, id="they want another pool"),
+        pytest.param({"memory": "1Ti"}, False, id="they are too large"),
     ],
 )
-async def test_nobody_is_evicted_while_others_get_pods_for_that_place(small, large, seconds_ago, want_at_once):
-    sizes = [*(f"{number + 1}00m" for number in range(small)), *(str(10 + number) for number in range(large))]
-    harness = await started(N1, ours(), *(theirs(f"job{number}", cpu) for number, cpu in enumerate(sizes)))
-    for number in range(len(sizes)):
-        await harness.delete("Pod", f"job{number}")
-    await harness.run_for(seconds_ago)
+async def test_pods_that_cannot_take_the_place_do_not_stop_a_preemption(spec, is_gone, seconds_ago):
+    jobs = {f"job{number}": theirs(f"job{number}", f"{number + 1}00m", **spec) for number in range(8)}
+    harness = await started(N1, ours(), theirs("neighbour", "0", on="n1"), *jobs.values())
+    for name in jobs if is_gone else ():
+        await harness.delete("Pod", name)
+    await harness.run_for(seconds_ago, step=10)
     harness.put(URGENT)
     await harness.run_for(1)
-    assert harness.evicted == want_at_once
-    await harness.run_for(RECENT_SECONDS + RECHECK_SECONDS, step=5)
     assert harness.evicted == ["low"]
 
 
+async def lose_place(preemptor, *takers, elsewhere=()):
+    harness = await started(N1, ours(), *elsewhere, *preemptor, repeat_pause=100)
+    for taker in takers:
+        harness.put(taker)
+    await harness.terminate("low")
+    await harness.run_for(RECHECK_SECONDS)
+    return harness
+
+
+@PREEMPTORS
+async def test_preemption_pauses_where_a_place_was_lost(preemptor):
+    harness = await lose_place(preemptor, theirs("taker", on="n1"))
+    await harness.run_for(80, step=5)
+    assert harness.evicted == ["low"]
+    assert "paused until 20" in harness.condition("urgent")["message"]
+    assert harness.metric("berth_preemptions_limited_total", limit="lost_place") > 0
+    await harness.run_for(10 + RECHECK_SECONDS, step=5)
+    assert harness.evicted == ["low", "taker"]
+
+
+@PREEMPTORS
+async def test_preemption_goes_on_elsewhere_after_a_place_was_lost(preemptor):
+    harness = await lose_place(preemptor, theirs("taker", on="n1"), elsewhere=[N2, ours("other", "n2", priority=5)])
+    assert harness.evicted == ["low", "other"]
+
+
 @pytest.mark.parametrize(
-    ("guard", "elsewhere", "want"),
+    "takers",
     [
-        pytest.param("", [], [], id="no other Node"),
-        pytest.param("", [N2, ours("other", "n2", priority=5)], ["other"], id="a Node of Berth's own"),
-        pytest.param("taint", [], ["low"], id="taint"),
-        pytest.param("extender", [], ["low"], id="extender"),
+        pytest.param([ours("taker")], id="a Pod of Berth"),
+        pytest.param([theirs("tiny", "0", on="n1"), ours("taker")], id="their Pod was not in the way"),
+        pytest.param([theirs("taker", on="n1", priority=500)], id="a higher priority"),
     ],
 )
-async def test_during_a_rush_nobody_is_evicted_from_a_shared_node(guard, elsewhere, want):
-    rush = [theirs("large", "10"), theirs("larger", "11")]
-    harness = await started(N1, ours(), theirs("neighbour", "0", on="n1"), *elsewhere, *rush, URGENT, guard=guard)
-    assert harness.evicted == want
-    await harness.run_for(RECHECK_SECONDS + 1)
-    assert harness.evicted == (want or ["low"])
+async def test_other_losses_pause_nothing(takers):
+    harness = await lose_place([URGENT], *takers)
+    harness.put(pod_json("top", cpu="2", priority=1000))
+    await harness.run_for(1)
+    assert harness.evicted == ["low", "taker"]
 
 
 async def test_many_contested_nodes_do_not_hide_the_one_that_is_safe():

@@ -68,3 +68,5 @@ class NoPreemption:
 
     reason: Obstacle
     message: str
+    is_paused: bool = False
+    """Whether the only victims run where a place was lost lately."""

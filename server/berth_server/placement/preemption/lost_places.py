@@ -1,0 +1,24 @@
+"""The candidates on which another scheduler has taken what a preemption freed. Nobody is evicted there for a while.
+
+Each is a related object, so previews, simulations and dumps know it too.
+"""
+
+from typing import Final
+
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related
+from berth_server.state.cluster import ClusterState
+
+_LOST_PLACE: Final = "LostPlace"
+
+
+def lost_place(candidate: Candidate, until: int) -> Related:
+    """Return the object that pauses preemption on a candidate. `until` is in wall microseconds."""
+    return Related(candidate.pool, _LOST_PLACE, candidate.pool.namespace, candidate.name, "", 0, until)
+
+
+def paused_until(state: ClusterState, victim: Item) -> int | None:
+    """Return when preemption may go on where an item runs, or None if it is not paused."""
+    pause = state.related.get((victim.kind, _LOST_PLACE, victim.pool.namespace, victim.assigned_name))
+    return None if pause is None else pause.value
