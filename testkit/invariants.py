@@ -158,7 +158,7 @@ def check_nothing_left(harness: Harness) -> None:
         "events for attempts in flight": service.queue.inflight_events,
         "writes": list(service.binder._writes),
         "slots of the writer": harness.writer._slots,
-        "messages": [*service.reporter._wanted, *service.reporter._noted_at, *service.reporter._tasks],
+        "messages": [*service.reconciler._work, *service.reporter._noted_at, *service.dispatcher.tasks],
         "views to wait for": service.handlers._stale,
     }
     assert not any(left.values()), f"LEAK: {[(name, value) for name, value in left.items() if value]}"

@@ -139,8 +139,8 @@ async def day_on(cluster: Cluster | Path, seed: int) -> AsyncIterator[Day]:
     service = parts.service
     async with AsyncExitStack() as stack:
         if isinstance(cluster, Path):
-            assert isinstance(service.api.store, EmbeddedStore)
-            churn = Churn(EmbeddedWrites(service.api.store), seed)
+            assert isinstance(service.store, EmbeddedStore)
+            churn = Churn(EmbeddedWrites(service.store), seed)
         else:
             assert parts.connection is not None
             await stack.enter_async_context(parts.connection)

@@ -123,7 +123,7 @@ async def test_a_watch_that_is_cut(shared_cluster: Cluster) -> None:
 async def test_a_watch_that_goes_silent(shared_cluster: Cluster) -> None:
     """The age metric rises while the watch is silent, and falls after the watch times out and is reopened."""
     async with watching(shared_cluster) as (here, berth):
-        store = berth.service.api.store
+        store = berth.service.store
         assert isinstance(store, KubernetesStore)
         # An open watch keeps its original timeout, so reopen it before silencing it.
         store._informers["Run"]._silence = 3.0

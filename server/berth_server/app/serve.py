@@ -172,7 +172,8 @@ async def _run_until(
     closing = asyncio.create_task(_close(server))
     if driver is not None:
         await driver.settle()
-    await parts.service.drain()
+    service.reconciler.stop()
+    await service.drain()
     await service.tainter.remove_all()
     await closing
     if extension is not None:

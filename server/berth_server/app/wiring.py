@@ -57,7 +57,6 @@ from berth_server.objects.timestamps import format_time, micros
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, OtelTracer, Tracer, TracingError, otlp_tracer
-from berth_server.placement.context.api_client import SMALL_BURST, WriteBudget
 from berth_server.placement.context.reader import Replica
 from berth_server.placement.service import Dependencies, PlacementService
 
@@ -224,7 +223,6 @@ def build_parts(
             standing_at=None if cluster.standing_at is None else micros(format_time(cluster.standing_at)),
             partial_timeout=config.groups.partial_timeout,
             preemption=preemption_of(settings, config),
-            budget=WriteBudget(SMALL_BURST) if settings.cluster == KUBERNETES else WriteBudget(),
             recorder=cluster.recorder,
             tracer=NoTracer() if tracer is None else tracer,
         )

@@ -3,7 +3,9 @@
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextvars import Context
-from typing import Any
+from typing import Any, TypeVar
+
+T = TypeVar("T")
 
 
 class Tasks:
@@ -27,6 +29,12 @@ class Tasks:
     def start(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Run `work` outside the current trace, which may be that of any call that happened to run the timers."""
         self.add(asyncio.create_task(work, name=name, context=Context()))
+
+    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Await `work` as one of these tasks."""
+        task = asyncio.create_task(work)
+        self.add(task)
+        return await task
 
     async def drain(self) -> None:
         """Wait until no task is left, including those that start meanwhile."""

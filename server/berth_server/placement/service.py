@@ -41,7 +41,6 @@ from berth_server.placement.binding.pre_bind import PreBinder
 from berth_server.placement.binding.releaser import ClaimReleaser
 from berth_server.placement.binding.retries import Retries
 from berth_server.placement.binding.settle import Settler
-from berth_server.placement.context.api_client import ApiClient, WriteBudget
 from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.decision_ring import DecisionRing
@@ -82,6 +81,8 @@ from berth_server.placement.standing.keeper import StandingKeeper
 from berth_server.placement.status.group_reporter import GroupReporter
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.status.volcano_phases import VolcanoPhases
+from berth_server.placement.writes.dispatcher import Dispatcher
+from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.queue.backoff import Jitter
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.queue.pending import PendingQueue
@@ -110,7 +111,6 @@ class Dependencies:
     recorder: Recorder = field(default_factory=NoEvents)
     tracer: Tracer = field(default_factory=NoTracer)
     preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
-    budget: WriteBudget = field(default_factory=WriteBudget)
 
 
 class PlacementService(Service):
@@ -119,12 +119,14 @@ class PlacementService(Service):
     def __init__(self, given: Dependencies) -> None:
         self.kinds, self.clock, self.metrics = kinds, clock, metrics = given.kinds, given.clock, given.metrics
         self.telemetry = telemetry = Telemetry(metrics, given.log, given.tracer, given.recorder)
-        self.api = api = ApiClient(given.store, given.writer, clock, given.budget)
+        self.store = given.store
         notifier, stale = Notifier(clock), StaleViewTracker()
         self.timers = timers = Timers(clock, after=notifier.notify)
         wakeup = timers.schedule_wakeup
         self.state = state = ClusterState(given.standing_at, wakeup)
         self.ingest = ingest = Ingest(given.store, state, kinds, clock, given.log, self._amended, wakeup)
+        self.dispatcher = api = Dispatcher(given.store, given.writer, ingest, clock, given.log)
+        self.reconciler = reconciler = Reconciler(api, clock, given.log, wakeup)
         self.reader = reader = Reader(ingest, kinds, given.engines, clock, given.replica)
         self.reservations = held = Reservations(state, self._reservation_ended, wakeup, ingest.flush_events)
         self.queue = queue = PendingQueue(_hints(kinds, given.engines), given.jitter, wakeup, self._signature)
@@ -139,19 +141,16 @@ class PlacementService(Service):
         self.warm_ups = warm_ups = WarmUps(reader, queue, notifier, given.log)
         keys = GroupKeys(reader, queue, timers, notifier, self._group_waits)
         self.reporter = reporter = Reporter(
-            reader, held, queue, api, telemetry, wakeup, members=keys.waiting, is_preempting=self._is_preempting
+            reader, queue, reconciler, telemetry, members=keys.waiting, is_preempting=self._is_preempting
         )
         ingest.subscribe(keys.cluster_changed)
         self._requeuer = requeuer = Requeuer(reader, held, queue, api, breaker, telemetry, reporter, stale, keys)
         self.work = WorkQueue(reader, held, attempts, queue, breaker, reporter, requeuer, keys, notifier)
-        self.handlers = EventHandlers(
-            reader, held, attempts, queue, breaker, api.writer, metrics, reporter, notifier, stale, keys
-        )
+        self.handlers = EventHandlers(reader, held, attempts, queue, breaker, metrics, reporter, notifier, stale, keys)
         ingest.subscribe(self.handlers.updated)
         ingest.subscribe_rewound(self.handlers.rewound)
-        self.group_reporter = GroupReporter(reader, api, telemetry, wakeup, ingest)
-        # Group conditions go before the messages of members, which would use up the write budget.
-        timers.add(queue, breaker, self.group_reporter, reporter)
+        self.group_reporter = GroupReporter(reader, reconciler, telemetry, ingest)
+        timers.add(queue, breaker, reconciler)
 
         self.rivals = rivals = Rivals(reader, ingest)
         self.preemption_planner, self.preemption = self._preemption(given.preemption, notifier)
@@ -178,26 +177,26 @@ class PlacementService(Service):
         committer, decided = GroupCommitter(reader, held, attempts, decisions, trees), self.group_reporter.decided
         parts = trees, planner, committer, holds, decided, keys.report_later, post_filter, warm_ups, rivals
         self._group_placer = GroupPlacer(reader, held, attempts, given.tracer, *parts)
-        self._group_binder = GroupBinder(reader, held, attempts, trees, holds, self.binder, pre)
+        self._group_binder = GroupBinder(reader, held, attempts, trees, holds, self.binder, pre, api)
 
         self.sweeper = Sweeper(reader, queue, telemetry, warm_ups)
         self.group_sweeper = GroupSweeper(reader, queue, telemetry, keys, self._group_placer.would_fit)
         self.standing = StandingKeeper(reader, queue, ingest, notifier, telemetry, self.retries)
         self.conflicts = ConflictReporter(reader, telemetry)
-        self.volcano_phases = VolcanoPhases(reader, ingest, api, given.log)
-        self.rescuer = Rescuer(reader, api, telemetry)
+        self.volcano_phases = VolcanoPhases(reader, ingest, reconciler)
+        self.rescuer = Rescuer(reader, reconciler, telemetry)
         self.partial_groups = PartialGroups(reader, api, telemetry, keys, timeout=given.partial_timeout)
 
     def _preemption(
         self, config: PreemptionConfig, notifier: Notifier
     ) -> tuple[PreemptionPlanner, DefaultPreemption | None]:
         """Build the planner, which previews need too, and the PostFilter if preemption is enabled."""
-        self.tainter = Tainter(self.reader, self.ingest, self.api, self.telemetry.log, self.timers)
+        self.tainter = Tainter(self.reader, self.ingest, self.reconciler)
         planner = PreemptionPlanner(self.reader, config, self._preemptions_in_flight, rivals=self.rivals)
         if not config.enabled:
             return planner, None
         wakeups = Wakeups(self.queue, notifier, self.clock, self.timers)
-        parts = self.ingest, self.api, self.telemetry, self.decisions, wakeups, self.timers
+        parts = self.ingest, self.dispatcher, self.telemetry, self.decisions, wakeups, self.timers
         return planner, DefaultPreemption(config, planner, *parts, self.reservations, self.retries, self.tainter)
 
     # These parts call parts that are built after them, so they call them through the service.
@@ -230,17 +229,7 @@ class PlacementService(Service):
 
     async def drain(self) -> None:
         """Wait until all writes in flight have finished, without cancelling any."""
-        await self.claim_writer.drain()
-        await self._group_binder.drain()
-        await self.binder.drain()
-        if self.preemption is not None:
-            await self.preemption.tasks.drain()
-        await self.tainter.tasks.drain()
-        await self.reporter.drain()
-        await self.rescuer.drain()
-        await self.group_reporter.drain()
-        await self.partial_groups.drain()
-        await self.volcano_phases.drain()
+        await self.dispatcher.tasks.drain()
 
     async def follow(self) -> None:
         """Wait for the watch tasks. If one crashes, raise its exception."""
@@ -248,9 +237,7 @@ class PlacementService(Service):
 
     async def stop(self) -> None:
         """Stop watching the cluster, and abandon the binds that wait for claims."""
-        if self.preemption is not None:
-            self.preemption.tasks.cancel()
-        self.tainter.tasks.cancel()
+        self.dispatcher.tasks.cancel()
         self.warm_ups.cancel()
         await self._pre_binder.stop()
         await self.ingest.stop()

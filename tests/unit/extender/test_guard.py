@@ -5,7 +5,8 @@ import pytest
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import RefusedError
 from berth_server.placement.extender.guard import CONFLICTS, RESERVED
-from berth_server.placement.extender.waker import MIN_SAMPLE, RETRY_SECONDS, WRITERS
+from berth_server.placement.extender.waker import MIN_SAMPLE
+from berth_server.placement.writes.dispatcher import STATUS_SLOTS
 from testkit.pods import node_json, pod_json
 from tests.unit.extender.rig import Rig, rig_of, theirs
 from tests.unit.placement.test_holds import NEEDS, ON_N2, nominate, retry, wait_long, waiting
@@ -139,7 +140,7 @@ async def test_a_failed_wake_up_is_repeated():
     async with rig.waking():
         await rig.release(reservation)
         assert not await rig.is_woken()
-        await rig.harness.advance(RETRY_SECONDS)
+        await rig.harness.advance(1)
         assert await rig.is_woken()
     assert [rig.harness.metric("berth_extender_wakeups_total", result=each) for each in ("failed", "sent")] == [1, 1]
 
@@ -150,7 +151,7 @@ async def test_a_failed_wake_up_is_repeated():
 )
 async def test_a_pod_that_is_retried_first_needs_no_wake_up(spec, want):
     """Every writer is busy with an earlier Pod."""
-    earlier = [f"e{number}" for number in range(WRITERS)]
+    earlier = [f"e{number}" for number in range(STATUS_SLOTS)]
     rig = await rig_of(*NODES, HELD, *(theirs(name, cpu="2") for name in earlier), theirs(cpu="2", **spec), held=True)
     reservation, store = await rig.reserve(), rig.harness.store
     async with rig.waking():

@@ -25,12 +25,12 @@ class EmbeddedCluster:
     """
 
     def __init__(self, target: str, service: PlacementService, lacking: frozenset[str], *, driver: bool) -> None:
-        assert isinstance(service.api.store, EmbeddedStore)
+        assert isinstance(service.store, EmbeddedStore)
         self.target = target
         self.lacking = {kind: service.kinds.followed[kind].api.resource for kind in sorted(lacking)}
         """The kinds about which the files say nothing, with their names for kubectl."""
         self._service = service
-        self._store = service.api.store
+        self._store = service.store
         self._scheme = Scheme(service.kinds.followed, service.kinds.decoder)
         self._driver = driver
 

@@ -33,31 +33,30 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item, Stage
 from berth_server.placement.binding.assign import assign
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
-from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.breaker import UNREACHABLE, BindFailure, CircuitBreaker
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.refused_candidates import RefusedCandidates
-from berth_server.placement.context.slots import WriteSlots
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.workload import workload_of
 from berth_server.placement.cycle.descriptions import check_owner, check_single, stale_item
 from berth_server.placement.cycle.reserve import Reserver, invalidity
+from berth_server.placement.writes.dispatcher import Dispatcher
+from berth_server.placement.writes.requests import ref_of
 from berth_server.state.reservations import EXTENDER, End, Reservation, Reservations, State
 
-MAX_BINDS_IN_FLIGHT: Final = 64
 DEFAULT_HOLD_SECONDS: Final = 30.0
 
 
 @dataclass(eq=False)
 class Binder:
-    """Turns reservations into assignments, with MAX_BINDS_IN_FLIGHT write slots."""
+    """Turns reservations into assignments."""
 
     _reader: Reader
     _reservations: Reservations
     _attempts: Attempts
-    _api: ApiClient
+    _dispatcher: Dispatcher
     _breaker: CircuitBreaker
     _refused_on: RefusedCandidates
     _telemetry: Telemetry
@@ -67,9 +66,6 @@ class Binder:
     """Called with each reservation whose write has an unknown outcome."""
     _writes: dict[str, asyncio.Task[CycleResult[int]]] = field(default_factory=dict)
     _pre_binds: dict[str, asyncio.Task[CycleResult[int]]] = field(default_factory=dict)
-
-    def __post_init__(self) -> None:
-        self._slots = WriteSlots(MAX_BINDS_IN_FLIGHT, self._reader.clock)
 
     async def bind(self, request: BindRequest, *, with_group: bool = False) -> results.BindResult:
         """Recheck and write an assignment. BindGroup sets `with_group`, which allows the item to be a group member."""
@@ -104,11 +100,6 @@ class Binder:
             )
             outcome, result = results.BindOutcome.ALREADY_BOUND, self._attempts.record(target.attempt_id, result)
         return results.BindResult(outcome, target.candidate.ref, result.unwrap())
-
-    async def drain(self) -> None:
-        """Wait until no write is in flight."""
-        while self._writes:
-            await asyncio.wait(list(self._writes.values()))
 
     # --- the reservation ------------------------------------------------------------------------------------------
 
@@ -176,6 +167,7 @@ class Binder:
         self._reservations.send(reservation, item.version)
         task = asyncio.create_task(self._write(reservation, item), name=f"bind {item.uid}")
         self._writes[reservation.id] = task
+        self._dispatcher.tasks.add(task)
         task.add_done_callback(lambda _: self._writes.pop(reservation.id, None))
 
     def _recheck(self, reservation: Reservation) -> tuple[End, PlacementError] | None:
@@ -200,30 +192,30 @@ class Binder:
         """Write the assignment. On success, the result's answer is the item's new version."""
         clock, tracer = self._reader.clock, self._telemetry.tracer
         began = clock.monotonic()
-        async with self._slots.take(workload_of(item), partial(self._stalled, reservation)):
-            attempt = self._attempts.find(reservation.attempt_id)
-            ids = {"run_uid": item.uid, "decision_id": reservation.decision_id}
-            # Failures are handled inside the span, so that their log lines belong to it.
-            with tracer.span("bind", default_parent=attempt and attempt.trace, **ids):
-                try:
-                    version = await assign(self._api, self._reader.kind(item), reservation, item)
-                except OutcomeUnknownError as error:
-                    tracer.failed(error)
-                    message = "outcome of a bind is unknown"
-                    self._telemetry.log.warning(
-                        message, item=item.title, **ids, namespace=item.namespace, reason=str(error)
-                    )
-                    return self._unknown(reservation, error)
-                except KubeError as error:
-                    tracer.failed(error)
-                    return self._abort(reservation, End.REFUSED, self._refused(reservation, error))
-                except Exception as bug:
-                    # Nothing was sent. Once a request is sent, the writer raises OutcomeUnknownError even for a bug.
-                    tracer.failed(bug)
-                    self._telemetry.log.exception(
-                        "internal error during a bind", item=item.title, **ids, namespace=item.namespace
-                    )
-                    return self._abort(reservation, End.REFUSED, _internal(item, bug))
+        attempt = self._attempts.find(reservation.attempt_id)
+        ids = {"run_uid": item.uid, "decision_id": reservation.decision_id}
+        # Failures are handled inside the span, so that their log lines belong to it.
+        with tracer.span("bind", default_parent=attempt and attempt.trace, **ids):
+            try:
+                stalled = partial(self._stalled, reservation)
+                version = await assign(self._dispatcher, self._reader.kind(item), reservation, item, stalled)
+            except OutcomeUnknownError as error:
+                tracer.failed(error)
+                message = "outcome of a bind is unknown"
+                self._telemetry.log.warning(
+                    message, item=item.title, **ids, namespace=item.namespace, reason=str(error)
+                )
+                return self._unknown(reservation, error)
+            except KubeError as error:
+                tracer.failed(error)
+                return self._abort(reservation, End.REFUSED, self._refused(reservation, error))
+            except Exception as bug:
+                # Nothing was sent. Once a request is sent, the writer raises OutcomeUnknownError even for a bug.
+                tracer.failed(bug)
+                self._telemetry.log.exception(
+                    "internal error during a bind", item=item.title, **ids, namespace=item.namespace
+                )
+                return self._abort(reservation, End.REFUSED, _internal(item, bug))
         self._telemetry.metrics.cycle_duration["bind"].observe(clock.monotonic() - began)
         self.count_scheduled(reservation)
         result = self._attempts.record(reservation.attempt_id, CycleResult(CycleStatus.BOUND, version))
@@ -252,7 +244,7 @@ class Binder:
         item, candidate = reservation.item, reservation.candidate
         note = self._reader.kind(item).messages.scheduled
         self._telemetry.recorder.record(
-            outgoing(item).ref,
+            ref_of(item),
             "Scheduled",
             note.format(namespace=item.namespace, name=item.name, candidate=candidate.name),
             related=ObjectRef(candidate.kind, candidate.namespace, candidate.name, candidate.uid),

@@ -16,7 +16,7 @@ import contextlib
 import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, TypeVar
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, OutcomeUnknownError
 from berth_server.objects.assumptions import Assumptions
@@ -24,12 +24,12 @@ from berth_server.objects.item import Item
 from berth_server.objects.writes import ObjectWrite, StatusPatch
 from berth_server.observability.logging import Log
 from berth_server.placement.binding.changes import Changes
-from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.ingest import Ingest
-from berth_server.placement.context.slots import WriteSlots
+from berth_server.placement.writes.dispatcher import Dispatcher, Lane
+from berth_server.placement.writes.requests import Request, change_item, change_object
 from berth_server.queue.backoff import Jitter, backoff
 
-MAX_WRITES_IN_FLIGHT: Final = 64
+T = TypeVar("T")
 POLL_SECONDS: Final = 1.0
 _Target = tuple[str, str, str]
 
@@ -62,15 +62,13 @@ Batch = asyncio.Task[WriteRefusal | None]
 class ClaimWriter:
     """Writes claims, volumes and other related objects. Not thread-safe."""
 
-    def __init__(self, ingest: Ingest, api: ApiClient, changes: Changes, log: Log, jitter: Jitter) -> None:
+    def __init__(self, ingest: Ingest, dispatcher: Dispatcher, changes: Changes, log: Log, jitter: Jitter) -> None:
         self._ingest = ingest
-        self._api = api
+        self._dispatcher = dispatcher
         self._changes = changes
         self._log = log
         self._jitter = jitter
-        self._slots = WriteSlots(MAX_WRITES_IN_FLIGHT, api.clock)
         self._open: dict[_Target, Batch] = {}
-        self._requests: set[asyncio.Future[None]] = set()
         self._rewinds = 0
         self._undoing: dict[Batch, ObjectWrite] = {}
         self.unsettled: set[_Target] = set()
@@ -106,11 +104,6 @@ class ClaimWriter:
     def rewound(self) -> None:
         """Stop waiting for written versions, because the store was restored from a backup."""
         self._rewinds += 1
-
-    async def drain(self) -> None:
-        """Wait until no request is in flight."""
-        while self._requests:
-            await asyncio.wait(list(self._requests))
 
     async def stop(self) -> None:
         """Abandon the open batches."""
@@ -169,21 +162,19 @@ class ClaimWriter:
         raise ConflictError(f"{write.title} has changed")
 
     async def _once(self, write: ObjectWrite) -> ObjectWrite:
-        request = asyncio.get_running_loop().create_future()
-        self._requests.add(request)
         try:
-            async with self._slots.take((write.kind, write.namespace)):
-                if isinstance(write, ItemStatusWrite):
-                    return replace(write, version=await self._api.write(write.item, write.patch))
-                result = await self._api.store.apply(write)
+            if isinstance(write, ItemStatusWrite):
+                return replace(write, version=await self._request(change_item(write.item, write.patch)))
+            result = await self._request(change_object(write))
             return replace(write, uid=result.uid, version=result.version)
         except KubeError:
             raise
         except Exception as bug:  # the write may have been sent
             raise OutcomeUnknownError(repr(bug)) from bug
-        finally:
-            self._requests.remove(request)
-            request.set_result(None)
+
+    async def _request(self, request: Request[T]) -> T:
+        """A batch also waits for the view, and a shutdown must wait only for its requests."""
+        return await self._dispatcher.tasks.run(self._dispatcher.send(request, Lane.BIND))
 
     def _shows(self, result: ObjectWrite) -> bool:
         """Whether the view has reached the result of a write. A deletion has no resulting version."""

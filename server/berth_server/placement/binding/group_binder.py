@@ -28,10 +28,9 @@ from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.holds import GroupHolds, reserved_by_other
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.reservations import End, Reservation, Reservations, State
+from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher
+from berth_server.state.reservations import End, Reservation, Reservations
 
-AT_ONCE: Final = 32
-"""Concurrent writes per group. This is half of the binder's limit, so that other items are not starved."""
 TURN_SECONDS: Final = 300.0
 """How long a member stays reserved while it waits for its write to be sent."""
 
@@ -60,6 +59,7 @@ class GroupBinder:
     _holds: GroupHolds
     _binder: Binder
     _pre_binder: PreBinder
+    _dispatcher: Dispatcher
     _bindings: list[_Binding] = field(default_factory=list)
     """Oldest first. A tree has two entries if it gets a new hold while the previous one is still being bound."""
 
@@ -84,17 +84,6 @@ class GroupBinder:
             raise result
         return result
 
-    async def drain(self) -> None:
-        """Wait until all group binds in progress have finished, except those that wait for claims."""
-        while tasks := [binding.task for binding in self._bindings if not self._waits(binding)]:
-            await asyncio.wait(tasks)
-
-    def _waits(self, binding: _Binding) -> bool:
-        return binding.in_background and any(
-            reservation.state is State.PRE_BINDING and self._reservations.get(reservation.id)
-            for reservation in binding.held
-        )
-
     def _begin(self, root: Group, held: Sequence[Reservation], attempt_id: str) -> _Binding:
         name = f"bind {root.title}"
         if any(map(self._pre_binder.is_needed, held)):
@@ -107,6 +96,8 @@ class GroupBinder:
             binding = _Binding(held, asyncio.create_task(self._all(held), name=name))
         else:
             binding = _Binding(held, asyncio.create_task(self._checked(root, held), name=name))
+        if not binding.in_background:
+            self._dispatcher.tasks.add(binding.task)
         self._bindings.append(binding)
         binding.task.add_done_callback(lambda _: self._bindings.remove(binding))
         return binding
@@ -135,7 +126,8 @@ class GroupBinder:
         ready = [reservation for reservation in held if reservation not in failed]
         if failed and not (ready and self._reservations.get(ready[0].id)):
             return next(iter(failed.values()))
-        result = await self._checked(root, ready)
+        # From here on a shutdown must wait, or it would leave the gang half bound.
+        result = await self._dispatcher.tasks.run(self._checked(root, ready))
         if isinstance(result, PlacementError):
             return result
         left_out = [_member(reservation.item, _failure(error)) for reservation, error in failed.items()]

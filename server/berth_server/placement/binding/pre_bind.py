@@ -23,13 +23,13 @@ from berth_server.objects.tasks import Tasks
 from berth_server.objects.writes import ObjectWrite, PatchObject
 from berth_server.placement.binding.changes import Changes
 from berth_server.placement.binding.claim_writer import POLL_SECONDS, Batch, ClaimWriter, ItemStatusWrite, WriteRefusal
-from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.refused_candidates import RefusedCandidates
-from berth_server.placement.context.slots import WriteSlots
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.writes.dispatcher import Dispatcher, Lane
+from berth_server.placement.writes.requests import note_item
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
 T = TypeVar("T")
@@ -38,7 +38,6 @@ TIMEOUT_SECONDS: Final = 600.0
 NOMINATE_SECONDS: Final = 1.0
 """An item that waits longer is nominated to its candidate, which autoscalers and the next leader respect."""
 WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
-_NOMINATIONS_IN_FLIGHT: Final = 8
 _FORBIDDEN: Final = 403
 
 
@@ -51,15 +50,12 @@ class PreBinder:
     _attempts: Attempts
     _writer: ClaimWriter
     _changes: Changes
-    _api: ApiClient
+    _dispatcher: Dispatcher
     _telemetry: Telemetry
     _refused_on: RefusedCandidates
     _done: Callable[[str], Awaitable[None]]
     """Ends an attempt, as Done does."""
     _tasks: Tasks = field(default_factory=Tasks)
-
-    def __post_init__(self) -> None:
-        self._nominating = WriteSlots(_NOMINATIONS_IN_FLIGHT, self._reader.clock)
 
     def is_needed(self, reservation: Reservation) -> bool:
         """Whether a plugin still has a step to take before the item may be bound."""
@@ -148,7 +144,7 @@ class PreBinder:
     async def _nominate(self, held: Sequence[Reservation]) -> None:
         """Write on each item where it will go and what it waits for. A write that fails is not repeated."""
         for reservation in held:
-            async with self._nominating.take(reservation.item.namespace):
+            if True:
                 if not self._is_open(reservation):
                     continue
                 item, message = (
@@ -157,7 +153,7 @@ class PreBinder:
                 )
                 patch = self._reader.kind(item).writes.waiting(message, WAITING_FOR_CLAIMS, reservation.candidate.name)
                 with contextlib.suppress(KubeError):
-                    await self._api.writer.note(outgoing(item), patch)
+                    await self._dispatcher.send(note_item(item, patch), Lane.CONDITION)
 
     async def _until_ready(self, reservation: Reservation) -> Fail | None:
         """Return None when all plugins are done or the reservation has ended, otherwise the failure."""

@@ -13,9 +13,10 @@ from typing import Final
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ThrottledError
 from berth_server.placement.binding.assign import assigned_at
-from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.writes.dispatcher import Dispatcher, Lane
+from berth_server.placement.writes.requests import invalidate_bind
 from berth_server.queue.backoff import Jitter, backoff
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
@@ -32,7 +33,7 @@ class Settler:
         self,
         reader: Reader,
         reservations: Reservations,
-        api: ApiClient,
+        dispatcher: Dispatcher,
         telemetry: Telemetry,
         jitter: Jitter,
         landed: Callable[[Reservation], None],
@@ -41,7 +42,7 @@ class Settler:
     ) -> None:
         self._reader = reader
         self._reservations = reservations
-        self._api = api
+        self._dispatcher = dispatcher
         self._telemetry = telemetry
         self._jitter = jitter
         self._landed = landed
@@ -86,9 +87,9 @@ class Settler:
         """Try once to settle the reservation. Raises KubeError if the outcome is still unknown."""
         write = self._reader.kind(reservation.item).writes.invalidate(reservation.version)
         try:
-            await self._api.writer.invalidate(outgoing(reservation.item), reservation.version, write)
+            await self._dispatcher.send(invalidate_bind(reservation.item, reservation.version, write), Lane.BIND)
         except (ConflictError, NotFoundError):
-            version = await assigned_at(self._api, self._reader.kind(reservation.item), reservation)
+            version = await assigned_at(self._dispatcher, self._reader.kind(reservation.item), reservation)
         else:
             version = 0
         if not self._open(reservation):

@@ -34,7 +34,7 @@ class ExtenderService(Extender):
         guard = HoldGuard(reader, service.reservations, kind, filters)
         self._checks = checks = Checks(reader, guard, custom)
         self._binder = ExtenderBinder(reader, service.reservations, checks, filters, service.binder, self._begin)
-        self.waker = Waker(reader, checks, service.api, service.telemetry, service.timers)
+        self.waker = Waker(reader, checks, service.reconciler, service.telemetry)
         service.state.put_related(extender_marker(kind))
         service.ingest.subscribe(self.waker.updated)
 

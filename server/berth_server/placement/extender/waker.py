@@ -8,34 +8,31 @@ cannot change the Pod's spec.
 import asyncio
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.objects.changes import FREEING, ChangeKind
-from berth_server.objects.clock import sleep
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.resources import Identity
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.objects.writes import PatchObject
-from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.context.timers import Timers
 from berth_server.placement.extender.checks import SIGNATURE, Checks
 from berth_server.placement.extender.guard import CLAIMED, CONFLICTS
+from berth_server.placement.writes.dispatcher import Lane
+from berth_server.placement.writes.reconciler import Reconciler
+from berth_server.placement.writes.requests import Request, change_object
 
 ANNOTATION: Final = "berth.dev/woken-at"
+_WHAT: Final = "the wake-up of a Pod"
 MAX_WAITING: Final = 50_000
 MIN_SAMPLE: Final = 100
 """kube-scheduler offers every feasible Node if there are fewer than this. Otherwise it may offer only a sample."""
-WRITERS: Final = 2
-"""Few, because the first Pod that is bound makes kube-scheduler retry the others, which then need no write."""
-RETRY_SECONDS: Final = 5.0
-PAUSE_SECONDS: Final = 0.25
-"""How long a writer pauses after a failure, which limits the load on a failing API server."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,28 +49,23 @@ class _Waiting:
 class Waker:
     """Remembers rejected items, and wakes them while `run` is running."""
 
-    def __init__(self, reader: Reader, checks: Checks, api: ApiClient, telemetry: Telemetry, timers: Timers) -> None:
+    def __init__(self, reader: Reader, checks: Checks, reconciler: Reconciler, telemetry: Telemetry) -> None:
         self._reader = reader
         self._checks = checks
-        self._api = api
+        self._reconciler = reconciler
         self._telemetry = telemetry
         self._waiting: dict[str, _Waiting] = {}
-        self._due: dict[str, Item] = {}
-        """The items whose annotation is still to be written."""
         self._changed: set[str] = set()
         """The names of the candidates that changed since the last review."""
         self._has_departures = False
         self._has_changed_everywhere = False
-        self._retries = timers.deadlines(self._retry)
         self._has_changes = asyncio.Event()
-        self._has_due = asyncio.Event()
-        self._is_failing = False
         telemetry.metrics.extender_waiting.set_function(lambda: len(self._waiting))
 
     def retried(self, item: Item) -> None:
         """Cancel the wake-up of an item that is being filtered. A group's cycle may have begun before the change."""
         if item.group is None:
-            self._due.pop(item.uid, None)
+            self._reconciler.forget((_WHAT, item.uid))
 
     def rejected(self, item: Item, names: Sequence[str], reasons: set[str]) -> None:
         """Record that the item was rejected on all offered candidates."""
@@ -92,12 +84,12 @@ class Waker:
 
     def updated(self, change: Update) -> None:
         """Forget items that no longer wait, and note the candidates that may now pass. Subscribed to `Ingest`."""
-        if not self._waiting and not self._due:
-            return
         one = change.after or change.before
         if one is not None and (change.after is None or not _is_pending(one)):
             self._waiting.pop(one.uid, None)
-            self._due.pop(one.uid, None)
+            self._reconciler.forget((_WHAT, one.uid))
+        if not self._waiting:
+            return
         candidates = self._reader.state.candidates
         for event in change.events:
             if event.change in (ChangeKind.TARGET_REMOVED, ChangeKind.RELATED_CHANGED):
@@ -119,13 +111,10 @@ class Waker:
         for item in self._reader.state.items.values():
             if SIGNATURE in item.message and self._is_theirs(item):
                 self._wake(item)
-        async with asyncio.TaskGroup() as tasks:
-            for number in range(WRITERS):
-                tasks.create_task(self._write_due(), name=f"extender wake-ups {number}")
-            while True:
-                await self._has_changes.wait()
-                self._has_changes.clear()
-                await self._review()
+        while True:
+            await self._has_changes.wait()
+            self._has_changes.clear()
+            await self._review()
 
     async def _review(self) -> None:
         pause = ShortSteps(self._reader.clock)
@@ -151,42 +140,24 @@ class Waker:
             return True  # the next filter call reports the plugin's error
 
     def _wake(self, item: Item) -> None:
-        self._due[item.uid] = item
-        self._has_due.set()
+        # Most are never sent: the first Pod that is bound makes kube-scheduler retry the others.
+        self._reconciler.reconcile((_WHAT, item.uid), partial(self._annotation, item), Lane.CONDITION)
 
-    async def _write_due(self) -> None:
-        clock = self._reader.clock
-        while True:
-            while not self._due:
-                self._has_due.clear()
-                await self._has_due.wait()
-            item = self._due.pop(next(iter(self._due)))
-            if not await self._annotate(item):
-                self._retries.set(item.uid, clock.monotonic() + RETRY_SECONDS)
-                await sleep(clock, PAUSE_SECONDS)
-
-    def _retry(self, uid: str) -> None:
-        if (item := self._reader.state.items.get(uid)) is not None and _is_pending(item):
-            self._wake(item)
-
-    async def _annotate(self, item: Item) -> bool:
-        """Write the annotation. Return False if that should be tried again."""
+    def _annotation(self, item: Item) -> Request[Identity]:
         stamp = instant(self._reader.clock.wall()).isoformat(timespec="microseconds")
         body = {"metadata": {"annotations": {ANNOTATION: stamp}}}
+        patch = PatchObject(item.kind, item.namespace, item.name, item.uid, 0, body, "status")
         counters = self._telemetry.metrics.extender_wakeups
-        try:
-            await self._api.store.apply(PatchObject(item.kind, item.namespace, item.name, item.uid, 0, body, "status"))
-        except (NotFoundError, ConflictError):
-            return True  # it was deleted
-        except KubeError as error:
-            counters["failed"].inc()
-            if not self._is_failing:
-                self._telemetry.log.warning("cannot wake a Pod; retrying", pod=item.title, reason=str(error))
-            self._is_failing = True
-            return False
-        self._is_failing = False
-        counters["sent"].inc()
-        return True
+
+        def failed(error: KubeError) -> None:
+            is_deleted = isinstance(error, (NotFoundError, ConflictError))
+            if not is_deleted:
+                counters["failed"].inc()
+            # The item comes from kube-scheduler's request, so the watch may never report its end.
+            if is_deleted or item.uid not in self._reader.state.items:
+                self._reconciler.forget((_WHAT, item.uid))
+
+        return change_object(patch).then(lambda _: counters["sent"].inc(), failed)
 
 
 def _is_pending(item: Item) -> bool:

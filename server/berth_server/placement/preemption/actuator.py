@@ -23,6 +23,7 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
+from berth_server.objects.tasks import Tasks
 from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.rivals import is_foreign
@@ -40,7 +41,7 @@ from berth_server.placement.preemption.search.units import Unit
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
-from berth_server.placement.preemption.writes import WriteTasks, for_each
+from berth_server.placement.writes.dispatcher import for_each
 from berth_server.state.reservations import End, Reservations
 
 RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
@@ -115,7 +116,7 @@ class Actuator:
     _reader: Reader
     _ingest: Ingest
     _telemetry: Telemetry
-    _tasks: WriteTasks
+    _tasks: Tasks
     _bind_check: BindCheck
     _reservations: Reservations
     _nominator: Nominator

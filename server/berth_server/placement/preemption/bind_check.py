@@ -13,12 +13,12 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.objects.writes import Binding
 from berth_server.placement.binding.retries import Retries
-from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.nominator import is_waiting
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.wakeups import Wakeups
-from berth_server.placement.preemption.writes import WriteTasks
+from berth_server.placement.writes.dispatcher import Dispatcher, Lane
+from berth_server.placement.writes.requests import try_bind
 
 HOLD_SECONDS: Final = 2.0
 """How long a preemption may hold capacity without an answer. Then it is called off, and the dry run goes on alone."""
@@ -29,9 +29,8 @@ class BindCheck:
     """Tries the binding of one member of each plan. Not thread-safe."""
 
     _reader: Reader
-    _api: ApiClient
+    _dispatcher: Dispatcher
     _retries: Retries
-    _tasks: WriteTasks
     _wakeups: Wakeups
     _failed: dict[str, str] = field(default_factory=dict)
     """Why the last dry run of a waiting item failed, by its UID."""
@@ -81,7 +80,7 @@ class BindCheck:
         item = member.item
         if item.uid not in self._running:
             self._running[item.uid] = asyncio.Event()
-            self._tasks.start(self._run(preemptor, item, self._target(member)), f"dry run of {item.uid}")
+            self._dispatcher.tasks.start(self._run(preemptor, item, self._target(member)), f"dry run of {item.uid}")
         return self._running[item.uid]
 
     async def _run(self, preemptor: str, item: Item, target: str) -> None:
@@ -111,9 +110,7 @@ class BindCheck:
 
     async def _send(self, item: Item, target: str) -> str:
         try:
-            # They are a tenant of their own, because other preemptors may have victims in this namespace.
-            async with self._tasks.slots.take(("dry runs", item.namespace)):
-                await self._api.store.dry_run_bind(outgoing(item).ref, target)
+            await self._dispatcher.send(try_bind(item, target), Lane.BIND)
         except KubeError as error:
             status = _refusal(error)
             return f"the API server refuses to bind {item.title}: {status}" if status else _not_accepted(item)

@@ -23,7 +23,6 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.placement.binding.retries import Retries
-from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
@@ -43,7 +42,7 @@ from berth_server.placement.preemption.search.units import InFlight
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
-from berth_server.placement.preemption.writes import WriteTasks
+from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.state.reservations import Reservations
 
 MAX_VIEW_AGE_SECONDS: Final = 60.0
@@ -72,7 +71,7 @@ class DefaultPreemption(PostFilter):
         config: PreemptionConfig,
         planner: PreemptionPlanner,
         ingest: Ingest,
-        api: ApiClient,
+        dispatcher: Dispatcher,
         telemetry: Telemetry,
         decisions: DecisionRing,
         wakeups: Wakeups,
@@ -92,13 +91,13 @@ class DefaultPreemption(PostFilter):
         self._tainter = tainter
         self._lock = asyncio.Lock()
         """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
-        self.tasks = tasks = WriteTasks(telemetry.log, api.clock)
-        self._bind_check = BindCheck(reader, api, retries, tasks, wakeups)
+        self._dispatcher, tasks = dispatcher, dispatcher.tasks
+        self._bind_check = BindCheck(reader, dispatcher, retries, wakeups)
         self._limits = limits = EvictionLimits(config)
         self._departures = departures = Departures(reader, config.termination_timeout, timers, self._victim_left)
         self._validator = validator = Validator(reader, departures, reservations, config.hard_budgets)
-        self._evictor = evictor = Evictor(reader, api, telemetry, departures, tasks, timers)
-        self.nominator = nominator = Nominator(reader, ingest, api, tasks, telemetry.log, timers)
+        self._evictor = evictor = Evictor(reader, dispatcher, telemetry, departures, timers)
+        self.nominator = nominator = Nominator(reader, ingest, dispatcher, telemetry.log, timers)
         taints = tainter if config.taint_nodes else None
         self.actuator = Actuator(
             reader,
@@ -124,7 +123,7 @@ class DefaultPreemption(PostFilter):
     @property
     def open_writes(self) -> int:
         """Nonzero while a write may still be applied, so that no other replica may lead yet."""
-        return len(self.tasks) + (self._evictor.uncertain_until > self._reader.clock.monotonic())
+        return self._dispatcher.open(Lane.EVICT) + (self._evictor.uncertain_until > self._reader.clock.monotonic())
 
     def in_flight(self) -> InFlight:
         """Return the effects of the preemptions in progress, which a new plan must allow for."""

@@ -11,23 +11,22 @@ from itertools import count
 from math import inf
 from typing import Final
 
-from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, OutcomeUnknownError, RefusedError
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, OutcomeUnknownError
 from berth_server.objects.item import Item
 from berth_server.objects.writes import EvictionWrites, Write
-from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption import marks
 from berth_server.placement.preemption.departures import BudgetCharge, Departures
-from berth_server.placement.preemption.writes import WriteTasks, for_each
+from berth_server.placement.writes.dispatcher import Dispatcher, Lane, for_each
+from berth_server.placement.writes.reconciler import RETRY_LIMIT
+from berth_server.placement.writes.requests import Request, change_item, is_forbidden, ref_of
 from berth_server.queue.backoff import backoff
 
 PROTECTION_SECONDS: Final = 600.0
 """An item whose eviction the API server has refused is not chosen again for this long."""
-_RETRY_LIMIT: Final = 60.0
 _LATE_SECONDS: Final = 10.0
-_UNAUTHORIZED: Final = 401
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,17 +64,15 @@ class Evictor:
     def __init__(
         self,
         reader: Reader,
-        api: ApiClient,
+        dispatcher: Dispatcher,
         telemetry: Telemetry,
         departures: Departures,
-        tasks: WriteTasks,
         timers: Timers,
     ) -> None:
         self._reader = reader
-        self._api = api
+        self._dispatcher = dispatcher
         self._telemetry = telemetry
         self._departures = departures
-        self._tasks = tasks
         self._owners: dict[str, Eviction] = {}
         """The latest eviction of each item. Only that one writes to it."""
         self._refused: dict[str, float] = {}
@@ -142,22 +139,20 @@ class Evictor:
     # --- one write ------------------------------------------------------------------------------------------------
 
     async def _announce(self, eviction: Eviction, uid: str) -> bool:
-        async with self._tasks.slots.take(eviction.left[uid].namespace):
-            item, patch = self._victim(eviction, uid), eviction.writes.announce
-            error = None if item is None or patch is None else await self._send(eviction, item, patch)
-        if item is not None and patch is not None and (error is None or isinstance(error, OutcomeUnknownError)):
+        is_written, error = await self._send(eviction, uid, eviction.writes.announce)
+        if is_written or isinstance(error, OutcomeUnknownError):
             eviction.touched.add(uid)
         if error is None:
             eviction.announced.add(uid)
         return error is None
 
     async def _remove(self, eviction: Eviction, uid: str, is_wanted: Callable[[], bool] = lambda: True) -> bool:
-        write = eviction.writes.remove
-        async with self._tasks.slots.take(eviction.left[uid].namespace):
-            item = self._victim(eviction, uid)
-            if item is not None and not (is_wanted() and self._reader.kind(item).preemption.can_evict(item)):
-                return False
-            error = None if item is None else await self._send(eviction, item, write)
+        def may_remove(item: Item) -> bool:
+            return is_wanted() and self._reader.kind(item).preemption.can_evict(item)
+
+        is_written, error = await self._send(eviction, uid, eviction.writes.remove, may_remove)
+        if not (is_written or error) and self._victim(eviction, uid) is not None:
+            return False  # it is spared
         if isinstance(error, OutcomeUnknownError):
             eviction.unsure.add(uid)
             self._commit(eviction)
@@ -167,17 +162,19 @@ class Evictor:
         victim = eviction.left.pop(uid)
         self._disown(eviction, [uid])
         self._departures.evicted(uid)
-        if (item is not None and error is None) or uid in eviction.unsure:
+        if is_written or uid in eviction.unsure:
             self._commit(eviction)
             self._report(victim, eviction.cause)
         return True
 
     async def _withdraw(self, eviction: Eviction, uid: str) -> bool:
-        async with self._tasks.slots.take(eviction.left[uid].namespace):
-            item, patch = self._victim(eviction, uid), eviction.writes.withdraw
-            is_needed = uid in eviction.touched and self._owners.get(uid) is eviction
-            if item is not None and patch is not None and is_needed and await self._send(eviction, item, patch):
-                return False
+        def is_needed(_: Item) -> bool:
+            return uid in eviction.touched and self._owners.get(uid) is eviction
+
+        _, error = await self._send(eviction, uid, eviction.writes.withdraw, is_needed)
+        if error is not None:
+            return False
+        item = self._victim(eviction, uid)
         victim = eviction.left.pop(uid)
         self._disown(eviction, [uid])
         if item is None and uid in eviction.unsure:
@@ -190,22 +187,30 @@ class Evictor:
         is_there = item is not None and item.holds_capacity and not item.terminating
         return item if item and is_there and item.assigned_name == eviction.left[uid].assigned_name else None
 
-    async def _send(self, eviction: Eviction, item: Item, write: Write) -> KubeError | None:
+    async def _send(
+        self, eviction: Eviction, uid: str, write: Write | None, is_needed: Callable[[Item], bool] = lambda _: True
+    ) -> tuple[bool, KubeError | None]:
+        """Write to a victim that is still there. Return whether a write has succeeded, and the error if one failed."""
+
+        def desired() -> Request[int] | None:
+            item = self._victim(eviction, uid)
+            return change_item(item, write) if item and write and is_needed(item) else None
+
+        title = eviction.left[uid].title
         try:
-            await self._api.write(item, write)
+            return await self._dispatcher.send_if_needed(desired, Lane.EVICT), None
         except (ConflictError, NotFoundError) as error:
-            return error
+            return False, error
         except KubeError as error:
             self._telemetry.metrics.eviction_errors.inc()
-            self._telemetry.log.warning("a write of an eviction failed", item=item.title, reason=str(error))
+            self._telemetry.log.warning("a write of an eviction failed", item=title, reason=str(error))
             if isinstance(error, OutcomeUnknownError):
                 applied_by = self._reader.clock.monotonic() + error.timeout + _LATE_SECONDS
                 self.uncertain_until = max(self.uncertain_until, applied_by)
-            elif isinstance(error, RefusedError) and error.code not in (0, _UNAUTHORIZED):
+            elif is_forbidden(error):
                 eviction.is_refused = True
-                self._protect(item.uid)
-            return error
-        return None
+                self._protect(uid)
+            return False, error
 
     def _protect(self, uid: str) -> None:
         self._refused.pop(uid, None)
@@ -221,7 +226,7 @@ class Evictor:
         self._telemetry.metrics.evictions.inc()
         self._telemetry.log.info("evicted", item=item.title, run_uid=item.uid, decision_id=cause.decision_id)
         self._telemetry.recorder.record(
-            outgoing(item).ref, "Preempted", cause.note, related=cause.related, decision_id=cause.decision_id
+            ref_of(item), "Preempted", cause.note, related=cause.related, decision_id=cause.decision_id
         )
 
     # --- after the preemption -------------------------------------------------------------------------------------
@@ -248,7 +253,7 @@ class Evictor:
                 await self.remove(eviction, lambda: True)
             else:
                 await for_each(eviction.left, partial(self._withdraw, eviction))
-            at = self._reader.clock.monotonic() + backoff(failures + 1, lambda: 0.0, _RETRY_LIMIT)
+            at = self._reader.clock.monotonic() + backoff(failures + 1, lambda: 0.0, RETRY_LIMIT)
             if eviction.left and at < until:
                 again = partial(self._clean_up, eviction, completes=completes, failures=failures + 1, until=until)
                 serial = next(self._serials)
@@ -259,7 +264,7 @@ class Evictor:
                 self._spare(eviction)
                 self._disown(eviction, eviction.left)
 
-        self._tasks.start(work(), "clean up an eviction")
+        self._dispatcher.tasks.start(work(), "clean up an eviction")
 
     def _retry(self, serial: int) -> None:
         self._clean_ups.pop(serial)()

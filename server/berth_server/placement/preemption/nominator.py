@@ -11,11 +11,11 @@ from typing import Final
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.objects.item import Item, Stage
 from berth_server.observability.logging import Log
-from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Timers
-from berth_server.placement.preemption.writes import WriteTasks, for_each
+from berth_server.placement.writes.dispatcher import Dispatcher, Lane, for_each
+from berth_server.placement.writes.requests import note_item
 
 RETRY_SECONDS: Final = 2.0
 
@@ -39,13 +39,11 @@ def is_waiting(item: Item | None) -> bool:
 class Nominator:
     """Not thread-safe."""
 
-    def __init__(
-        self, reader: Reader, ingest: Ingest, api: ApiClient, tasks: WriteTasks, log: Log, timers: Timers
-    ) -> None:
+    def __init__(self, reader: Reader, ingest: Ingest, dispatcher: Dispatcher, log: Log, timers: Timers) -> None:
         self._reader = reader
         self._ingest = ingest
-        self._api = api
-        self._tasks = tasks
+        self._dispatcher = dispatcher
+        self._tasks = dispatcher.tasks
         self._log = log
         self._wanted: dict[str, _Nomination] = {}
         self._clearing = timers.deadlines(self._start_clearing)
@@ -75,8 +73,7 @@ class Nominator:
 
         The write is conditional, so its success proves that the item still exists as the state shows it.
         """
-        known = self._reader.state.items.get(uid)
-        async with self._tasks.slots.take(known and known.namespace):
+        if True:
             wanted, item = self._wanted.get(uid), self._reader.state.items.get(uid)
             if wanted is None or item is None or wanted.version:
                 return True
@@ -84,7 +81,8 @@ class Nominator:
                 return bool(wanted.name)  # it is being bound, and needs no nomination unless that fails
             patch = self._reader.kind(item).writes.waiting(wanted.message, nominated=wanted.name)
             try:
-                wanted.version = await self._api.writer.note(outgoing(item), patch) or 0
+                version = await self._dispatcher.send(note_item(item, patch), Lane.EVICT)
+                wanted.version = version or 0
             except (ConflictError, NotFoundError):
                 return False
             except KubeError as error:

@@ -10,6 +10,7 @@ from dataclasses import InitVar, dataclass, field
 from typing import Final
 
 from berth_server.objects.item import Item
+from berth_server.objects.tasks import Tasks
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
@@ -20,7 +21,7 @@ from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.resize import shortage
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.validity import Validator
-from berth_server.placement.preemption.writes import WriteTasks, for_each
+from berth_server.placement.writes.dispatcher import for_each
 
 RECHECK_SECONDS: Final = 10.0
 """How often a deferred resize is looked at again. That covers failed writes, stuck victims and a change of leader."""
@@ -32,7 +33,7 @@ class Resizes:
 
     _planner: PreemptionPlanner
     _telemetry: Telemetry
-    _tasks: WriteTasks
+    _tasks: Tasks
     _evictor: Evictor
     _validator: Validator
     _limits: EvictionLimits

@@ -5,52 +5,46 @@ compares what is wanted with what the watch shows, so it also removes the taints
 those of a late write. It does so even if the setting is off.
 """
 
-import asyncio
 from collections import Counter
 from collections.abc import Iterable
+from functools import partial
 from math import inf
 from typing import Final
-from weakref import WeakValueDictionary
 
-from berth_server.api.ports import ConflictError, KubeError, NotFoundError, RefusedError
+from berth_server.api.ports import KubeError
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import sleep
+from berth_server.objects.resources import Identity
 from berth_server.objects.writes import PatchObject
-from berth_server.observability.logging import Log
-from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.timers import Timers
-from berth_server.placement.preemption.writes import WriteTasks, for_each
+from berth_server.placement.writes.dispatcher import Lane, for_each
+from berth_server.placement.writes.reconciler import Reconciler
+from berth_server.placement.writes.requests import Request, change_object, is_forbidden
 
 LINGER_SECONDS: Final = 1.0
 """How long a taint outlasts its preemption. Another scheduler must see the bind first, on a separate watch."""
 ADOPTION_SECONDS: Final = 5.0
 """How long a new leader leaves its predecessor's taints, so that it can take over their preemptions."""
-RETRY_SECONDS: Final = 1.0
 REFUSED_SECONDS: Final = 60.0
 """For this long after the API server has refused a taint, preemptions are planned without one."""
 _LAST_PAUSES: Final = (0.0, 0.2, 0.5)
 """The pauses before each try at shutdown. The first may conflict, because the watch lags."""
+_WHAT: Final = "the taint of a preemption"
 _MAY_TAINT: Final = (ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_CHANGED)
-_UNAUTHORIZED: Final = 401
 
 
 class Tainter:
     """Candidates are named by UID. Not thread-safe."""
 
-    def __init__(self, reader: Reader, ingest: Ingest, api: ApiClient, log: Log, timers: Timers) -> None:
+    def __init__(self, reader: Reader, ingest: Ingest, reconciler: Reconciler) -> None:
         self._reader = reader
         self._ingest = ingest
-        self._api = api
-        self._log = log
-        self.tasks = WriteTasks(log, api.clock)
+        self._reconciler = reconciler
         self._wanted = Counter[str]()
         """The number of preemptions that want each candidate tainted."""
         self._written: dict[str, tuple[int, bool]] = {}
         """The version after the last write to a candidate, and whether that added the taint."""
-        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._checks = timers.deadlines(self._start_check)
         self._refused_until = -inf
         self._has_resumed = self._is_stopping = False
         ingest.subscribe(self._updated)
@@ -77,7 +71,7 @@ class Tainter:
 
     async def confirm(self, candidates: Iterable[str]) -> bool:
         """Taint the candidates that are wanted, and return whether all have the taint now."""
-        return await for_each(sorted(uid for uid in candidates if uid in self._wanted), self._reconcile)
+        return await for_each(sorted(uid for uid in candidates if uid in self._wanted), self._confirm)
 
     def resume(self) -> None:
         """Look for the taints of the previous leader, once this replica leads."""
@@ -93,8 +87,7 @@ class Tainter:
         for seconds in _LAST_PAUSES if self._reader.replica.leader else ():
             if seconds:
                 await sleep(self._reader.clock, seconds)
-            await self.tasks.drain()
-            if await for_each({*self._tainted(), *self._written}, self._reconcile):
+            if await for_each({*self._tainted(), *self._written, *self._wanted}, self._confirm):
                 return
 
     def _tainted(self) -> list[str]:
@@ -105,20 +98,14 @@ class Tainter:
             uid = event.subject
             if event.change is ChangeKind.CANDIDATE_REMOVED:
                 self._written.pop(uid, None)
-            may_differ = self._has_resumed and event.change in _MAY_TAINT and uid not in self._checks
+            may_differ = (
+                self._has_resumed and event.change in _MAY_TAINT and not self._reconciler.is_scheduled((_WHAT, uid))
+            )
             if may_differ and self._patch(uid, present=uid in self._wanted):
                 self._check_in(uid, 0.0)
 
     def _check_in(self, uid: str, seconds: float) -> None:
-        self._checks.set(uid, self._reader.clock.monotonic() + seconds)
-
-    def _start_check(self, uid: str) -> None:
-        async def check() -> None:
-            if not await self._reconcile(uid) and uid not in self._checks:
-                self._check_in(uid, RETRY_SECONDS if self.is_allowed else REFUSED_SECONDS)
-
-        if self._reader.replica.leader:
-            self.tasks.start(check(), f"check the taint of {uid}")
+        self._reconciler.reconcile((_WHAT, uid), partial(self._desired, uid), Lane.EVICT, seconds)
 
     def _patch(self, uid: str, *, present: bool) -> PatchObject | None:
         candidate = self._reader.state.candidates.get(uid)
@@ -126,24 +113,38 @@ class Tainter:
             return None
         return self._reader.kinds[candidate.pool.kind].preemption.tainting(candidate, present=present)
 
-    async def _reconcile(self, uid: str) -> bool:
+    async def _confirm(self, uid: str) -> bool:
         """Add or remove a candidate's taint if that is needed. Return whether it is as wanted now."""
-        async with self._locks.setdefault(uid, asyncio.Lock()), self.tasks.slots.take(""):
-            candidate, is_wanted = self._reader.state.candidates.get(uid), uid in self._wanted and not self._is_stopping
-            version, was_added = self._written.get(uid, (0, False))
-            if candidate is not None and candidate.version < version:
-                return was_added == is_wanted  # the watch lags, so a patch would conflict
-            patch = self._patch(uid, present=is_wanted)
-            if patch is None:
-                return True
-            try:
-                self._written[uid] = (await self._api.store.apply(patch)).version, is_wanted
-            except (ConflictError, NotFoundError):
-                return False
-            except KubeError as error:
-                if isinstance(error, RefusedError) and error.code not in (0, _UNAUTHORIZED):
-                    self._refused_until = self._reader.clock.monotonic() + REFUSED_SECONDS
-                action = "add" if is_wanted else "remove"
-                self._log.warning(f"failed to {action} the taint of a preemption", node=patch.name, reason=str(error))
-                return False
-            return True
+        return await self._reconciler.confirm((_WHAT, uid), partial(self._desired, uid)) and self._is_as_wanted(uid)
+
+    def _desired(self, uid: str) -> Request[Identity] | None:
+        if self._is_as_wanted(uid) or not self._reader.replica.leader:
+            return None
+        is_wanted = self._is_wanted(uid)
+        patch = self._patch(uid, present=is_wanted)
+        if patch is None or self._lags(uid):
+            self._check_in(uid, LINGER_SECONDS)  # a patch would conflict until the watch shows the last one
+            return None
+
+        def written(candidate: Identity) -> None:
+            self._written[uid] = candidate.version, is_wanted
+
+        return change_object(patch).then(written, self._failed)
+
+    def _failed(self, error: KubeError) -> None:
+        if is_forbidden(error):
+            self._refused_until = self._reader.clock.monotonic() + REFUSED_SECONDS
+
+    def _is_wanted(self, uid: str) -> bool:
+        return uid in self._wanted and not self._is_stopping
+
+    def _is_as_wanted(self, uid: str) -> bool:
+        if self._lags(uid):
+            _, was_added = self._written[uid]
+            return was_added == self._is_wanted(uid)
+        return self._patch(uid, present=self._is_wanted(uid)) is None
+
+    def _lags(self, uid: str) -> bool:
+        candidate = self._reader.state.candidates.get(uid)
+        version, _ = self._written.get(uid, (0, False))
+        return candidate is not None and candidate.version < version

@@ -8,7 +8,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from berth_server.api.ports import Writer
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.observability.metrics import Metrics
@@ -44,7 +43,6 @@ class EventHandlers:
     _attempts: Attempts
     _queue: PendingQueue
     _breaker: CircuitBreaker
-    _writer: Writer
     _metrics: Metrics
     _reporter: Reporter
     _notifier: Notifier
@@ -75,13 +73,11 @@ class EventHandlers:
         one = after or before
         held = None if one is None else self._reader.state.holds.get(one.uid)
         if after is not None:
-            self._writer.seen(after.uid, after.version)
             self._reservations.item_seen(after)
             self._groups.member_changed(before, after, held)
             self._item_changed(before, after)
         elif before is not None:
             self._reservations.item_gone(before.uid)
-            self._writer.seen(before.uid, 2**63)
             self._groups.member_changed(before, None, held)
             self._forget(before.uid)
         if change.group:
@@ -95,7 +91,6 @@ class EventHandlers:
     def rewound(self) -> None:
         """Forget all observed versions, because the store was restored from a backup."""
         self._stale.clear()
-        self._writer.rewound()
         self._reservations.rewound()
 
     def _item_changed(self, before: Item | None, after: Item) -> None:

@@ -11,7 +11,6 @@ from typing import Final
 from berth_server.api.ports import KubeError
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Stage
-from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.breaker import UNREACHABLE, CircuitBreaker
 from berth_server.placement.context.cycle_result import FAILED_BINDS, CycleStatus
@@ -20,6 +19,8 @@ from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.queueing.stale_view import StaleViewTracker
 from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.writes.dispatcher import Dispatcher, Lane
+from berth_server.placement.writes.requests import change_item
 from berth_server.queue.backoff import backoff
 from berth_server.queue.outcomes import (
     Conflict,
@@ -53,7 +54,7 @@ class Requeuer:
     _reader: Reader
     _reservations: Reservations
     _queue: PendingQueue
-    _api: ApiClient
+    _dispatcher: Dispatcher
     _breaker: CircuitBreaker
     _telemetry: Telemetry
     _reporter: Reporter
@@ -167,7 +168,8 @@ class Requeuer:
         if item is None or item.stage is not Stage.PENDING:
             return Forget()
         try:
-            await self._api.write(item, self._reader.kind(item).writes.end(reason, message))
+            write = self._reader.kind(item).writes.end(reason, message)
+            await self._dispatcher.send(change_item(item, write), Lane.BIND)
         except KubeError as error:
             self._telemetry.log.warning("terminal status not written", item=item.title, run_uid=uid, reason=str(error))
             return Error(str(error))

@@ -7,23 +7,23 @@ the freed capacity before the next group is unassigned.
 """
 
 import asyncio
+from math import inf
 from typing import Final
 
-from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.groups.model.assembly import members_below
 from berth_server.groups.model.rank import rank_of
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
-from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher, Lane
+from berth_server.placement.writes.requests import change_item, ref_of
 from berth_server.queue.key import Rank
 
 TURN_SECONDS: Final = 10.0
 """After one group is unassigned, the other partly bound groups get this long to use the freed capacity."""
-MOST_AT_ONCE: Final = 16
-"""The limit on concurrent writes, so that binds take priority."""
 REASON: Final = "GroupBelowMinCount"
 
 
@@ -31,16 +31,16 @@ class PartialGroups:
     """Finds partly bound groups when `check` is called, every few seconds. Only the leader writes. Not thread-safe."""
 
     def __init__(
-        self, reader: Reader, api: ApiClient, telemetry: Telemetry, groups: GroupKeys, *, timeout: float
+        self, reader: Reader, dispatcher: Dispatcher, telemetry: Telemetry, groups: GroupKeys, *, timeout: float
     ) -> None:
         """`timeout` is how many seconds a group may stay partly bound. 0 means no limit."""
         self._reader = reader
-        self._api = api
+        self._dispatcher = dispatcher
         self._telemetry = telemetry
         self._groups = groups
         self._timeout = timeout
         self._not_before = 0.0
-        self._work: asyncio.Task[None] | None = None
+        """When the next group may be unassigned. Infinity while one is."""
         self._since: dict[str, float] = {}
         """When each tree was first seen to be below its minimum, in monotonic seconds, by root UID."""
         self._unstarted_since: dict[str, float] = {}
@@ -66,21 +66,17 @@ class PartialGroups:
         overdue = (uid for uid, since in self._unstarted_since.items() if now >= since + self._timeout)
         late = [group for group in map(self._reader.state.groups.get, overdue) if group is not None]
         leads = self._reader.replica.leader and self._timeout > 0
-        if not leads or self._work is not None or now < self._not_before:
+        if not leads or now < self._not_before:
             return
         late.sort(key=lambda group: (group.priority, -group.arrival, group.uid))
         least = next(filter(self._unclaimed, late), None)
         if least is not None:
-            self._work = asyncio.create_task(self._unassign_group(least), name=f"let go of {least.title}")
+            self._not_before = inf
+            self._dispatcher.tasks.start(self._unassign_group(least), f"unassign {least.title}")
 
     def _rank(self, uid: str) -> Rank:
         group = self._reader.state.groups.get(uid)
         return Rank.FRESH if group is None else rank_of(self._reader.state, self._reader.kinds, group)
-
-    async def drain(self) -> None:
-        """Wait until no write is in flight."""
-        if self._work is not None:
-            await self._work
 
     async def _unassign_group(self, group: Group) -> None:
         try:
@@ -88,12 +84,11 @@ class PartialGroups:
             message = f"{group.title} was below its minimum for {self._timeout:.0f} s"
             returned = 0
             while left and self._rank(group.uid) is Rank.PARTLY_BOUND:
-                some, left = left[:MOST_AT_ONCE], left[MOST_AT_ONCE:]
+                some, left = left[:AT_ONCE], left[AT_ONCE:]
                 returned += sum(await asyncio.gather(*(self._unassign(item, message) for item in some)))
             if returned:
-                ref = ObjectRef(group.kind, group.namespace, group.name, group.uid)
                 note = f"unassigned {returned} members that had not started"
-                self._telemetry.recorder.record(ref, REASON, note)
+                self._telemetry.recorder.record(ref_of(group), REASON, note)
                 self._telemetry.log.warning(
                     "a group was partly bound for too long", group=group.title, members=returned
                 )
@@ -101,7 +96,6 @@ class PartialGroups:
                 for uid in sorted(self._unstarted_since.keys() - {group.uid}):
                     self._groups.retry_now(uid)
         finally:
-            self._work = None
             self._not_before = self._reader.clock.monotonic() + TURN_SECONDS
 
     def _unclaimed(self, group: Group) -> list[Item]:
@@ -117,9 +111,8 @@ class PartialGroups:
     async def _unassign(self, item: Item, message: str) -> bool:
         """Unassign one item, and return whether that succeeded. The write fails if the item has started meanwhile."""
         write = self._reader.kind(item).writes.unassigned(REASON, message)
-        assert write is not None
         try:
-            await self._api.write(item, write)
+            await self._dispatcher.send(change_item(item, write), Lane.EVICT)
         except (ConflictError, NotFoundError):
             return False
         except KubeError as error:

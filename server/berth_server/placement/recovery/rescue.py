@@ -5,23 +5,22 @@ without this module the item would stay assigned forever. The unassignment is co
 resourceVersion, so it and a late claim cannot both succeed. Items that have started are left to their own controllers.
 """
 
-import asyncio
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
-from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.objects.item import Item
-from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.writes.dispatcher import Lane
+from berth_server.placement.writes.reconciler import Reconciler
+from berth_server.placement.writes.requests import Request, change_item
 
 PATIENCE_SECONDS: Final = 60.0
 """How long a candidate must be missing before its items are unassigned.
 
 The watch of candidates may lag behind the watch of items, or an operator may be about to fix the problem.
 """
-MOST_AT_ONCE: Final = 16
-"""The limit on concurrent writes. A deleted Node can strand hundreds of items, and binds take priority."""
 REASON: Final = "CandidateGone"
 
 
@@ -51,13 +50,12 @@ def lost(reader: Reader) -> Iterator[Item]:
 class Rescuer:
     """Finds lost assignments when `check` is called, every few seconds. Only the leader writes. Not thread-safe."""
 
-    def __init__(self, reader: Reader, api: ApiClient, telemetry: Telemetry) -> None:
+    def __init__(self, reader: Reader, reconciler: Reconciler, telemetry: Telemetry) -> None:
         self._reader = reader
-        self._api = api
+        self._reconciler = reconciler
         self._telemetry = telemetry
         self._since: dict[str, float] = {}
         """When each item was first seen to be lost, in monotonic seconds, by UID."""
-        self._writes: dict[str, asyncio.Task[None]] = {}
 
     def check(self) -> None:
         """Unassign the items that have been lost for at least PATIENCE_SECONDS."""
@@ -68,42 +66,21 @@ class Rescuer:
             return
         complete_at = now - self._reader.view_age()
         for item in lost_items:
-            if len(self._writes) >= MOST_AT_ONCE:
-                return
             since = self._since[item.uid]
             # The watches must also have been up to date at some time since the item was found. During an API server
             # outage, a candidate may seem missing only because it is new.
-            if now >= since + PATIENCE_SECONDS and complete_at >= since and item.uid not in self._writes:
-                self._writes[item.uid] = asyncio.create_task(self._unassign(item), name=f"rescue {item.uid}")
+            if now >= since + PATIENCE_SECONDS and complete_at >= since:
+                self._reconciler.reconcile(("an unassignment", item.uid), partial(self._desired, item), Lane.EVICT)
 
-    async def drain(self) -> None:
-        """Wait until no write is in flight."""
-        while self._writes:
-            await asyncio.wait(list(self._writes.values()))
+    def _desired(self, item: Item) -> Request[int] | None:
+        # If the item has changed and is still lost, the next check finds it again.
+        if self._reader.state.items.get(item.uid) is not item or item.uid not in self._since:
+            return None
+        message = f"{item.assigned_name} disappeared before the {item.kind} started"
+        write = self._reader.kind(item).writes.unassigned(REASON, message)
+        return change_item(item, write).then(lambda _: self._log_rescue(item))
 
-    async def _unassign(self, item: Item) -> None:
-        kind = self._reader.kind(item)
-        try:
-            write = kind.writes.unassigned(REASON, f"{item.assigned_name} disappeared before the {item.kind} started")
-            if write is None:
-                return
-            await self._api.write(item, write)
-        except (ConflictError, NotFoundError):
-            # The item changed or was deleted. If it is still lost, the next check finds it again.
-            return
-        except KubeError as error:
-            self._telemetry.log.warning(
-                "failed to unassign an item from a missing candidate",
-                item=item.title,
-                run_uid=item.uid,
-                reason=str(error),
-            )
-        else:
-            self._telemetry.log.warning(
-                "unassigned an item from a missing candidate",
-                item=item.title,
-                run_uid=item.uid,
-                namespace=item.namespace,
-            )
-        finally:
-            self._writes.pop(item.uid, None)
+    def _log_rescue(self, item: Item) -> None:
+        self._telemetry.log.warning(
+            "unassigned an item from a missing candidate", item=item.title, run_uid=item.uid, namespace=item.namespace
+        )

@@ -6,10 +6,8 @@ restart too. Groups of other schedulers are left alone. This module makes no sch
 """
 
 from collections.abc import Iterable, Iterator
-from math import inf
+from functools import partial
 from typing import Final
-
-from typing_extensions import override
 
 from berth_server.groups.model.assembly import (
     IncompleteTree,
@@ -24,46 +22,39 @@ from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.succeeded import condition_for, has_succeeded
 from berth_server.groups.status.conditions import INITIALLY_SCHEDULED, SCHEDULED_IN_V1ALPHA2, invalid, wanted
 from berth_server.groups.status.failures import GroupFailure, failures
-from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.group import POD_GROUP, Group
-from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
-from berth_server.objects.steps import STEP_SECONDS
-from berth_server.placement.context.api_client import ApiClient
 from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.context.timers import Timed
-from berth_server.placement.status.group_conditions import GroupConditions, ref_of
+from berth_server.placement.status.group_conditions import GroupConditions
+from berth_server.placement.writes.dispatcher import Lane
+from berth_server.placement.writes.reconciler import Reconciler
+from berth_server.placement.writes.requests import ref_of
 
+_WHAT: Final = "the status of a tree"
 GATHER_SECONDS: Final = 0.5
 """Members arrive and are bound one at a time, so changes within this period are handled together."""
 ELSEWHERE_SECONDS: Final = 5.0
 """How often a standby replica checks whether it has become the leader."""
-_LOOK_PAUSE: Final = 0.01
 
 
-class GroupReporter(Timed):
+class GroupReporter:
     """Reconciles the conditions of a whole tree at a time. Not thread-safe.
 
     A group whose tree has no valid root is reconciled separately.
     """
 
-    def __init__(
-        self, reader: Reader, api: ApiClient, telemetry: Telemetry, schedule_wakeup: ScheduleWakeup, ingest: Ingest
-    ) -> None:
+    def __init__(self, reader: Reader, reconciler: Reconciler, telemetry: Telemetry, ingest: Ingest) -> None:
         self._reader = reader
-        self._api = api
+        self._reconciler = reconciler
         self._telemetry = telemetry
-        self._schedule_wakeup = schedule_wakeup
-        self._conditions = GroupConditions(reader, api, telemetry, self._look, ingest.declared)
+        self._conditions = GroupConditions(reader, reconciler, telemetry, self._look, ingest.declared)
         self._failures: dict[str, GroupFailure] = {}
         """The failure of each group's last attempt, by UID."""
         self._succeeded: dict[str, set[str]] = {}
         """By PodGroup UID, the names of succeeded members that were deleted before they were recorded."""
-        self._looks: LazyHeap[str, float] = LazyHeap()
-        self._not_before = -inf
         followed = self._reader.kinds.followed.get(POD_GROUP)
         old = followed is not None and followed.api.version == "v1alpha2"
         self._words = SCHEDULED_IN_V1ALPHA2 if old else INITIALLY_SCHEDULED
@@ -92,7 +83,6 @@ class GroupReporter(Timed):
             if group is None:
                 self._forget(change.group)
             else:
-                self._api.writer.seen(group.uid, group.version)
                 self._look_above(group)
         for item in (change.before, change.after):
             if item is not None and item.group:
@@ -109,11 +99,10 @@ class GroupReporter(Timed):
             self._look(leaf.uid, 0.0)
 
     def _forget(self, uid: str) -> None:
-        self._api.writer.seen(uid, 2**63)
         self._conditions.forget(uid)
         self._failures.pop(uid, None)
         self._succeeded.pop(uid, None)
-        self._looks.discard(uid)
+        self._reconciler.forget((_WHAT, uid))
 
     def _look_above(self, group: Group | None) -> None:
         root = None if group is None else root_of(self._reader.state, group)
@@ -124,41 +113,16 @@ class GroupReporter(Timed):
 
     def _look(self, uid: str, seconds: float = GATHER_SECONDS) -> None:
         """Schedule a reconcile of a group and its descendants in `seconds`, unless one is due earlier."""
-        at = self._reader.clock.monotonic() + seconds
-        if uid not in self._looks or at < self._looks[uid]:
-            self._looks.push(uid, at)
-            self._schedule_wakeup(at)
+        self._reconciler.reconcile((_WHAT, uid), partial(self._offer_all, uid), Lane.GROUP, seconds)
 
-    # --- time -----------------------------------------------------------------------------------------------------
-
-    @override
-    def next_due(self) -> float:
-        return self._due(self._reader.clock.monotonic())
-
-    def _due(self, now: float) -> float:
-        head = self._looks.head()
-        if head is None:
-            return inf
-        return max(head[0], self._not_before, self._api.budget.free_at(now))
-
-    @override
-    def pass_time(self, now: float) -> None:
-        """Reconciles the trees that are due, within the write budget."""
-        while self._due(now) <= now:
-            if not self._reader.replica.leader:
-                self._not_before = now + ELSEWHERE_SECONDS
-            elif self._reader.clock.monotonic() > now + STEP_SECONDS:
-                self._not_before = self._reader.clock.monotonic() + _LOOK_PAUSE
-            else:
-                uid = self._looks.pop()
-                group = None if uid is None else self._reader.state.groups.get(uid)
-                if group is not None and self._is_ours(group):
-                    for subject, conditions in self._wanted(group):
-                        self._conditions.offer(subject, [*conditions, *self._record(subject)], now)
-
-    async def drain(self) -> None:
-        """Wait until no status write is in flight."""
-        await self._conditions.drain()
+    def _offer_all(self, uid: str) -> None:
+        """The conditions of a tree are computed together, and each group then gets its own write."""
+        group = self._reader.state.groups.get(uid)
+        if not self._reader.replica.leader:
+            self._look(uid, ELSEWHERE_SECONDS)
+        elif group is not None and self._is_ours(group):
+            for subject, conditions in list(self._wanted(group)):
+                self._conditions.offer(subject, [*conditions, *self._record(subject)])
 
     # --- desired conditions ---------------------------------------------------------------------------------------
 

@@ -4,46 +4,35 @@ Autoscalers and other components act on the condition's reason and generation, a
 message and a change of those are *urgent*: they go before all other messages, and wait only a second after the item's
 last write. The same write clears a nomination that cannot come true.
 
-Any other message is written at most once a minute per item, and only if its reasons or their order have changed. A
-failed write is retried with a backoff on the item's newest version, unless the message was replaced.
+Any other message is written at most once a minute per item, and only if its reasons or their order have changed.
 
 Items with equal scheduling inputs share one message, which the queue stores. The reporter fetches that message for one
-item at a time, as the write budget (a rate limit) allows, so the cost does not grow with the number of pending items.
+item at a time, as the rate of messages allows, so the cost does not grow with the number of pending items.
 """
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import partial
 from math import inf
 from typing import Final
 
-from berth_server.api.ports import KubeError, NotFoundError
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import recheck
-from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.conditions import SCHEDULER_ERROR, without_counts
-from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
-from berth_server.objects.steps import ShortSteps
-from berth_server.objects.tasks import Tasks
-from berth_server.objects.writes import StatusPatch
-from berth_server.placement.context.api_client import ApiClient, outgoing
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.slots import WriteSlots
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.queue.backoff import backoff
-from berth_server.queue.key import KeyState
+from berth_server.placement.writes.dispatcher import Lane
+from berth_server.placement.writes.reconciler import Reconciler
+from berth_server.placement.writes.requests import Request, note_item, ref_of
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.cluster import ClusterState
-from berth_server.state.reservations import Reservations
 from berth_server.state.trial import Trial
 
+_WHAT: Final = "a status message"
 NOTE_PAUSE_SECONDS: Final = 60.0
-_WRITES_IN_FLIGHT: Final = 32
-_LOOK_PAUSE: Final = 0.05
 _URGENT_PAUSE_SECONDS: Final = 1.0
-_URGENT_RETRIES: Final = 2
-"""Later retries are not urgent, so that a namespace whose writes all fail cannot use up the budget."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,8 +44,6 @@ class _Waiting:
     decision_id: str = ""
     drains: bool = False
     """For a group member: whether capacity is being freed for its tree."""
-    failures: int = 0
-    """How many writes of this message have failed."""
 
 
 class Reporter:
@@ -65,30 +52,18 @@ class Reporter:
     def __init__(
         self,
         reader: Reader,
-        reservations: Reservations,
         queue: PendingQueue,
-        api: ApiClient,
+        reconciler: Reconciler,
         telemetry: Telemetry,
-        schedule_wakeup: ScheduleWakeup,
         *,
         members: Callable[[str], Iterable[Item]],
         is_preempting: Callable[[Item], bool],
     ) -> None:
         self._reader = reader
-        self._reservations = reservations
         self._queue = queue
-        self._api = api
+        self._reconciler = reconciler
         self._telemetry = telemetry
-        self._schedule_wakeup = schedule_wakeup
-        self._wanted: dict[str, _Waiting] = {}
         self._noted_at: dict[str, float] = {}
-        self._urgent: LazyHeap[str, float] = LazyHeap()
-        self._routine: LazyHeap[str, float] = LazyHeap()
-        """Each message in `_wanted` is in one of these two heaps, with the earliest time at which it may be written."""
-        self._look_at = 0.0
-        """The earliest time at which to fetch more shared messages."""
-        self._slots = WriteSlots(_WRITES_IN_FLIGHT, reader.clock)
-        self._tasks = Tasks()
         self._members = members
         """Returns the pending members of a group tree, given the UID of its root."""
         self._is_preempting = is_preempting
@@ -105,15 +80,8 @@ class Reporter:
         """Queue a message for the pending members of a tree. There may be thousands, so they are handled in batches."""
         members = list(self._members(uid))
         waiting = _Waiting(message, reason, decision_id, awaits_termination(self._reader.state, members))
-        if not self._has_unreported and self._others_are_ready(uid):
-            # They go first. Their binds would otherwise wait for a write to each member.
-            self._look_at = self._reader.clock.monotonic() + _LOOK_PAUSE
         self._unreported.update((item.uid, waiting) for item in members)
-
-    def _others_are_ready(self, uid: str) -> bool:
-        """Whether the attempt of this tree is ending while another key is being placed, or is about to be."""
-        counts, is_in_flight = self._queue.counts(), self._queue.state_of(uid) is KeyState.IN_FLIGHT
-        return is_in_flight and counts[KeyState.ACTIVE] + counts[KeyState.IN_FLIGHT] > 1
+        self.schedule_messages()
 
     def paused(self, items: Iterable[Item], message: str) -> None:
         """Queue a message for items that are not tried, because the binds of their workload are failing."""
@@ -128,9 +96,10 @@ class Reporter:
             self.schedule_messages()
 
     def schedule_messages(self) -> None:
-        """Schedule a wake-up if any item has yet to receive its shared message."""
+        """Go on with the items that have yet to receive their shared message."""
         if self._has_unreported:
-            self._schedule_wakeup(self.next_due())
+            # A message that has not been fetched yet may be urgent.
+            self._reconciler.reconcile((_WHAT, ""), self._report_next_shared, Lane.CONDITION)
 
     def waits(self, item: Item, message: str, note: str = "", *, reason: str = "", decision_id: str = "") -> None:
         """Report why an item is pending, in an Event and in its status.
@@ -141,12 +110,12 @@ class Reporter:
 
     def _report(self, item: Item, waiting: _Waiting, note: str = "") -> None:
         self._telemetry.recorder.record(
-            outgoing(item).ref, "FailedScheduling", note or waiting.message, decision_id=waiting.decision_id
+            ref_of(item), "FailedScheduling", note or waiting.message, decision_id=waiting.decision_id
         )
         if item.stage is Stage.PENDING and self._is_news(item, waiting):
             self._schedule_write(item, waiting)
         else:
-            self._drop(item.uid)
+            self._reconciler.forget((_WHAT, item.uid))
 
     def _is_news(self, item: Item, waiting: _Waiting) -> bool:
         if self._is_preempting(item):
@@ -167,31 +136,9 @@ class Reporter:
 
     def forget(self, uid: str) -> None:
         """Forget an item that is no longer pending."""
-        self._drop(uid)
+        self._reconciler.forget((_WHAT, uid))
         self._noted_at.pop(uid, None)
         self._unreported.pop(uid, None)
-
-    def next_due(self) -> float:
-        """Return the monotonic time at which the next message is due, or infinity if there is none."""
-        due = min(_first_due(self._urgent), _first_due(self._routine))
-        if self._has_unreported:
-            due = min(due, self._look_at)
-        return due if due == inf else max(due, self._api.budget.free_at(self._reader.clock.monotonic()))
-
-    def pass_time(self, now: float) -> None:
-        """Write the messages that are due, within the budget."""
-        budget, step = self._api.budget, ShortSteps(self._reader.clock)
-        while budget.free_at(now) <= now:
-            if _first_due(self._urgent) <= now:
-                self._write_first(self._urgent, now)
-            elif self._has_unreported and self._look_at <= now:
-                # A message that has not been fetched yet may be urgent.
-                self._report_next_shared()
-                self._look_at = self._reader.clock.monotonic() + _LOOK_PAUSE if step.is_used_up() else now
-            elif _first_due(self._routine) <= now:
-                self._write_first(self._routine, now)
-            else:
-                return
 
     def _report_next_shared(self) -> None:
         state = self._reader.state
@@ -199,79 +146,28 @@ class Reporter:
             uid, waiting = self._unreported.popitem(last=False)
             if uid in state.items and uid not in state.holds:
                 self._report(state.items[uid], waiting)
-        elif (unreported := self._queue.take_unreported()) is not None:
+        elif self._queue.has_unreported and (unreported := self._queue.take_unreported()) is not None:
             if unreported[0] in state.items:
                 self.waits(state.items[unreported[0]], unreported[1])
             else:
                 self.group_waits(*unreported)
-
-    def _write_first(self, due: LazyHeap[str, float], now: float) -> None:
-        uid = due.pop()
-        assert uid is not None
-        waiting, item = self._wanted.pop(uid), self._reader.state.items.get(uid)
-        if item is None or not self._needs_write(item, waiting):
-            return
-        self._noted_at[uid] = now
-        self._api.budget.record_message(now)
-        nominated = "" if self._ends_nomination(item, waiting) else None
-        patch = self._reader.kind(item).writes.waiting(waiting.message, waiting.reason, nominated)
-        self._tasks.start(self._note(item, waiting, patch), f"note {uid}")
-
-    async def drain(self) -> None:
-        """Wait until no message write is in flight."""
-        await self._tasks.drain()
-
-    def _needs_write(self, item: Item, waiting: _Waiting) -> bool:
-        # Skip a reserved item, which may be bound at any moment. If the bind fails, the next attempt reports again.
-        reserved = self._reservations.of_item(item.uid) is not None
-        return item.stage is Stage.PENDING and not reserved and self._is_news(item, waiting)
-
-    async def _note(self, item: Item, waiting: _Waiting, patch: StatusPatch) -> None:
-        try:
-            async with self._slots.take(item.namespace):
-                if item.uid in self._noted_at:  # otherwise it has stopped waiting meanwhile
-                    await self._api.writer.note(outgoing(item), patch)
-        except NotFoundError:
-            return
-        except KubeError as error:
-            self._telemetry.log.warning(
-                "failed to write a status message; retrying", item=item.title, run_uid=item.uid, reason=str(error)
-            )
-            # Retry later, unless the message was replaced or the item is no longer pending.
-            if item.uid not in self._wanted and item.uid in self._noted_at:
-                self._schedule_retry(item, replace(waiting, failures=waiting.failures + 1))
+        self.schedule_messages()
 
     def _schedule_write(self, item: Item, waiting: _Waiting) -> None:
         is_urgent = self._is_urgent(item, waiting)
-        moves_up = is_urgent and (item.uid in self._routine or bool(item.nominated))
-        if item.uid in self._wanted and not moves_up:
-            self._wanted[item.uid] = waiting  # it keeps its turn
-            return
-        pause = _URGENT_PAUSE_SECONDS if is_urgent else NOTE_PAUSE_SECONDS
-        self._push(item, waiting, self._noted_at.get(item.uid, -inf) + pause, is_urgent=is_urgent)
+        lane, pause = (Lane.CONDITION, _URGENT_PAUSE_SECONDS) if is_urgent else (Lane.STATUS, NOTE_PAUSE_SECONDS)
+        delay = self._noted_at.get(item.uid, -inf) + pause - self._reader.clock.monotonic()
+        self._reconciler.reconcile((_WHAT, item.uid), partial(self._desired, item.uid, waiting), lane, delay)
 
-    def _schedule_retry(self, item: Item, waiting: _Waiting) -> None:
-        at = self._reader.clock.monotonic() + backoff(waiting.failures, lambda: 0.0, NOTE_PAUSE_SECONDS)
-        self._push(item, waiting, at, is_urgent=waiting.failures <= _URGENT_RETRIES and self._is_urgent(item, waiting))
-
-    def _push(self, item: Item, waiting: _Waiting, at: float, *, is_urgent: bool) -> None:
-        now = self._reader.clock.monotonic()
-        self._drop(item.uid)
-        self._wanted[item.uid] = waiting
-        due = self._urgent if is_urgent else self._routine
-        # A nomination blocks other items, so its end goes ahead of the messages that wait for the budget.
-        due.push(item.uid, max(at, 0.0) if item.nominated else max(at, now))
-        self._schedule_wakeup(max(at, now))
-
-    def _drop(self, uid: str) -> None:
-        self._wanted.pop(uid, None)
-        self._urgent.discard(uid)
-        self._routine.discard(uid)
-
-
-def _first_due(due: LazyHeap[str, float]) -> float:
-    head = due.head()
-    return inf if head is None else head[0]
+    def _desired(self, uid: str, waiting: _Waiting) -> Request[int | None] | None:
+        state = self._reader.state
+        item = state.items.get(uid)
+        # Skip a reserved item, which may be bound at any moment. If the bind fails, the next attempt reports again.
+        if item is None or item.stage is not Stage.PENDING or uid in state.holds or not self._is_news(item, waiting):
+            return None
+        self._noted_at[uid] = self._reader.clock.monotonic()
+        nominated = "" if self._ends_nomination(item, waiting) else None
+        return note_item(item, self._reader.kind(item).writes.waiting(waiting.message, waiting.reason, nominated))
 
 
 def same_reasons(written: str, message: str) -> bool:

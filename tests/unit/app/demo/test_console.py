@@ -86,14 +86,14 @@ async def test_the_gang_waits_and_then_starts_whole(monkeypatch: pytest.MonkeyPa
 
     async with asyncio.timeout(60), placed() as parts, asyncio.TaskGroup() as tasks:
         service = parts.service
-        assert isinstance(service.api.store, EmbeddedStore)
+        assert isinstance(service.store, EmbeddedStore)
         console = Console(service, parts.inspector, parts.origin, (PORT,), said.put_nowait, live=True)
         running = [
             tasks.create_task(each)
             for each in (console.run(driven=True), service.timers.keep(), Driver(parts.service, NullLog()).run())
         ]
         assert (await line_with("lab/solver ")).endswith("  rack-a1 lacks 1 member: needs 8 gpu, has 6 free")
-        await service.api.store.delete(ObjectRef("Run", "lab", "calibrate"))
+        await service.store.delete(ObjectRef("Run", "lab", "calibrate"))
         assert (await line_with("group lab/solver")).endswith("starts with 4 of 4 members")
         for task in running:
             task.cancel()

@@ -106,7 +106,7 @@ async def test_two_groups_that_are_partly_bound() -> None:
     assert len(harness.placements()) == 4
     await harness.advance(1)
     partial.check()
-    await partial.drain()
+    await harness.service.drain()
     harness.pump()
     await harness.drive()
     assert {uid[:4] for uid in harness.placements()} == {"ns/g"}
@@ -123,7 +123,7 @@ async def test_members_that_were_begun_are_not_given_back() -> None:
     await harness.advance(300)
     await harness.set_status("Run", "g-0", phase="Running")
     partial.check()
-    await partial.drain()
+    await harness.service.drain()
     harness.pump()
     assert set(harness.placements()) == {"ns/g-0"}
 
@@ -138,7 +138,7 @@ async def test_a_group_is_counted_while_its_members_run_below_the_minimum() -> N
     harness.put(*scheduled(1, "g", room(2)))
     harness.pump()
     partial.check()
-    await partial.drain()
+    await harness.service.drain()
     assert (len(partial), partial.oldest_age, len(harness.placements())) == (1, 700, 2)
     await harness.delete("Run", "running")
     await harness.delete("Run", "g-0")
@@ -149,7 +149,7 @@ async def test_a_group_is_counted_while_its_members_run_below_the_minimum() -> N
 
 async def test_a_group_that_becomes_whole_gives_nothing_more_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """Capacity appears while the first member is being unassigned."""
-    monkeypatch.setattr("berth_server.placement.recovery.partial.MOST_AT_ONCE", 1)
+    monkeypatch.setattr("berth_server.placement.recovery.partial.AT_ONCE", 1)
     harness = await stage(pod_group(minimum=4), room(2), *scheduled(2, "g", room(2)), *gang(5)[2:])
     partial = harness.service.partial_groups
     partial.check()
@@ -164,7 +164,7 @@ async def test_a_group_that_becomes_whole_gives_nothing_more_back(monkeypatch: p
     await harness.service.bind_group(BindGroupRequest(GROUP, "me"))
     for write in list(harness.store.writes):
         await harness.store.answer(write)
-    await partial.drain()
+    await harness.service.drain()
     assert len(harness.placements()) == 4
 
 

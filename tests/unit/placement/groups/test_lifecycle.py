@@ -8,6 +8,7 @@ from berth_server.groups.model.objects import group_of
 from berth_server.objects.conditions import with_own
 from berth_server.objects.timestamps import instant
 from berth_server.placement.queueing.group_keys import RELEASE_SECONDS, REPORT_SECONDS
+from berth_server.placement.writes.dispatcher import STATUS_SLOTS
 from testkit.builders import NOW, ago
 from testkit.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.members import KINDS, Pods
@@ -230,19 +231,17 @@ async def test_every_waiting_member_is_told_the_cause(kind, groups, seats, want)
     assert kind.kind == "Run" or condition_of(harness, "a")["reason"] != "Unschedulable"  # no Node would help
 
 
-@pytest.mark.parametrize("behind", [pytest.param("", id="alone"), pytest.param("z", id="with a Pod behind it")])
-async def test_the_messages_of_a_gang_do_not_delay_the_next_bind(behind):
-    harness = await stage(pod_group(minimum=2), member_pod("a", cpu="9"), member_pod("b", cpu="9"), node_json(cpu="9"))
-    for name in behind:
-        harness.put(pod_json(name))
+async def test_the_messages_of_a_gang_do_not_delay_the_next_bind():
+    """No message is answered. They take only the few slots of their lane."""
+    members = [member_pod(f"m{number}", cpu="9") for number in range(100)]
+    harness = await stage(pod_group(minimum=100), *members, node_json(cpu="9"), held=True)
+    await harness.driver.step(wait=0)
+    await harness.rest()
+    harness.put(pod_json("z"))
     harness.pump()
-    await harness.drive()
-    await harness.advance(0.01)
-    assert "".join(name for name, node in Pods().placed(harness).items() if node) == behind
-    assert bool(condition_of(harness, "a")) == (not behind)
-
-    await harness.advance(0.05)
-    assert [condition_of(harness, name)["reason"] for name in "ab"] == ["Unschedulable"] * 2
+    await harness.driver.step(wait=0)
+    await harness.rest()
+    assert [write.ref.name[0] for write in harness.store.writes] == ["m"] * STATUS_SLOTS + ["z"]
 
 
 async def test_members_that_arrive_one_by_one_get_no_message():

@@ -120,7 +120,7 @@ async def test_a_replacement_that_fits_elsewhere_may_still_choose_the_preemptors
     [
         pytest.param({}, True, id="they have come and gone"),
         pytest.param({"nodeSelector": {"pool": "other"}}, False, id="they want another pool"),
-        pytest.param({"memory": "1Ti"}, False, id="they are too large"),
+        pytest.param({"overhead": {"cpu": "10"}}, False, id="they are too large"),
     ],
 )
 async def test_pods_that_cannot_take_the_place_do_not_stop_a_preemption(spec, is_gone, seconds_ago):

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from berth_server.api.ports import RefusedError
-from berth_server.placement.recovery.rescue import MOST_AT_ONCE
+from berth_server.placement.writes.dispatcher import AT_ONCE
 from testkit.builders import pod, run
 from testkit.harness import Harness
 
@@ -17,7 +17,7 @@ async def looked(harness: Harness, seconds: float = 60.0) -> None:
     harness.service.rescuer.check()
     await harness.advance(seconds)
     harness.service.rescuer.check()
-    await harness.service.rescuer.drain()
+    await harness.rest()
     harness.pump()
 
 
@@ -88,7 +88,7 @@ async def test_a_claim_wins() -> None:
     await harness.advance(60.0)
     await harness.set_status("Run", "a", phase="Running")
     harness.service.rescuer.check()
-    await harness.service.rescuer.drain()
+    await harness.rest()
     assert harness.status("a")["phase"] == "Running"
 
 
@@ -98,7 +98,7 @@ async def test_a_write_that_fails_is_tried_again() -> None:
     harness.store.failures = [RefusedError("no", code=403, reason="Forbidden")]
     await looked(harness)
     assert harness.status("a")["phase"] == "Scheduled"
-    assert harness.log.lines[-1][0] == "failed to unassign an item from a missing candidate"
+    assert harness.log.lines[-1][0] == "failed to write an unassignment; retrying"
     await looked(harness, 5.0)
     assert harness.status("a")["phase"] == "Pending"
 
@@ -115,13 +115,13 @@ async def test_a_follower_writes_nothing() -> None:
 
 async def test_many_are_taken_back_a_few_at_a_time() -> None:
     """A lost Node can strand hundreds of Runs, and binds must not queue behind all of those writes."""
-    names = [f"r{number:03}" for number in range(3 * MOST_AT_ONCE)]
+    names = [f"r{number:03}" for number in range(3 * AT_ONCE)]
     harness = await Harness(*(run(name, on=GONE, phase="Scheduled") for name in names), held=True).start()
     harness.service.rescuer.check()
     await harness.advance(60.0)
     harness.service.rescuer.check()
     await harness.rest()
-    assert len(harness.store.writes) == MOST_AT_ONCE
+    assert len(harness.store.writes) == 2 * AT_ONCE
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree, assemble
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.placement.context.api_client import MESSAGES_A_SECOND
+from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
 from berth_server.state.trial import Trial
 from testkit.builders import Json, pod
 from testkit.group_objects import composite, member_pod, member_run, pod_group, stage
@@ -253,7 +253,7 @@ async def test_a_group_that_is_gone_leaves_nothing() -> None:
     reporter = harness.service.group_reporter
     assert not reporter._failures
     assert not reporter._conditions._sent
-    assert not len(reporter._looks)
+    assert not harness.service.reconciler._work
 
 
 async def test_on_a_clock_that_moves_between_two_readings(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -266,7 +266,7 @@ async def test_on_a_clock_that_moves_between_two_readings(monkeypatch: pytest.Mo
         await harness.drive()
     assert conditions(harness)[LEAF] == ("False", "Unschedulable", TOO_FEW)
     assert harness.status("a")["message"].startswith(TOO_FEW)
-    assert harness.service.group_reporter.next_due() == harness.service.reporter.next_due() == inf
+    assert harness.service.reconciler.next_due() == inf
 
 
 async def test_a_change_while_a_write_is_unanswered() -> None:

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
-from berth_server.placement.context.api_client import MESSAGES_A_SECOND
 from berth_server.placement.status.reporter import same_reasons
+from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
 from testkit.builders import pod, run
 from testkit.harness import Harness
 from testkit.pods import condition_of, node_json, pod_json, stage
@@ -147,7 +147,7 @@ async def test_a_first_message_overtakes(backlog: str) -> None:
     await quiet(harness)
     await harness.advance(1.0)
     assert harness.status("new")["message"]
-    assert harness.service.reporter._wanted, "the backlog is still there"
+    assert harness.service.reconciler._work, "the backlog is still there"
 
 
 @pytest.mark.slow
@@ -197,7 +197,7 @@ async def test_bind_supersedes_a_message_that_waits() -> None:
     ],
 )
 async def test_a_message_whose_write_failed_is_owed(failure: Exception) -> None:
-    """The write is retried a second later on the latest version, without another attempt."""
+    """The write is retried after a second or its Retry-After, on the latest version, without another attempt."""
     harness = await Harness(run("a"), FULL).start()
     harness.store.failures = [failure]
     await quiet(harness)
@@ -207,7 +207,7 @@ async def test_a_message_whose_write_failed_is_owed(failure: Exception) -> None:
     harness.pump()
     await harness.advance(0.5)
     assert harness.store.written == 0
-    await harness.advance(0.5)
+    await harness.advance(getattr(failure, "retry_after", 1) - 0.5)
     assert harness.status("a")["message"] == "0/1 runtime pods: 1 InsufficientCapacity"
 
 
@@ -258,7 +258,7 @@ async def test_what_is_owed_is_dropped_when_it_is_true_no_more(how: str) -> None
     want_messages = {"deleted": None, "fits": "", "another": "0/1 runtime pods: 1 RuntimePodNotReady"}
     found = None if how == "deleted" else harness.status("a")["message"]
     assert found == want_messages[how]
-    assert not harness.service.reporter._wanted
+    assert not harness.service.reconciler._work
 
 
 async def test_a_message_that_fails_costs_its_run_nothing() -> None:

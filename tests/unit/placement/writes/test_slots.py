@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from berth_server.api.ports import STALL_SECONDS
-from berth_server.placement.context.slots import STALLED_TENANTS, WriteSlots
+from berth_server.placement.writes.slots import STALLED_TENANTS, WriteSlots
 from testkit.fakes.clock import FakeClock
 
 
@@ -14,9 +14,9 @@ from testkit.fakes.clock import FakeClock
     ("tenants", "seconds", "want_writing"),
     [
         pytest.param(2, STALL_SECONDS / 2, 2, id="before a stall, all share the slots"),
-        pytest.param(1, 9, 2, id="one tenant gets no more"),
-        pytest.param(2, STALL_SECONDS, 4, id="the next tenant follows after a stall"),
-        pytest.param(20, 9, 2 * (STALLED_TENANTS + 1), id="stalled writes are bounded"),
+        pytest.param(1, 9, 4, id="one tenant gets twice as many"),
+        pytest.param(2, 2 * STALL_SECONDS, 6, id="the next tenant follows after its stalls"),
+        pytest.param(20, 9, 4 * STALLED_TENANTS + 2, id="stalled writes are bounded"),
     ],
 )
 async def test_writes_in_flight(tenants, seconds, want_writing):
@@ -31,7 +31,7 @@ async def test_writes_in_flight(tenants, seconds, want_writing):
 
     writes = [asyncio.create_task(write(tenant)) for tenant in range(tenants) for _ in range(5)]
     await clock.run_for(seconds)
-    assert (writing.total(), max(writing.values())) == (want_writing, 2)
+    assert (writing.total(), max(writing.values())) == (want_writing, min(want_writing, 4))
     await clock.run_for(1000)
     await asyncio.gather(*writes)
     assert (slots._tenants, slots._stalled, slots._shared._value) == ({}, 0, 2)

@@ -21,24 +21,30 @@ class _Tenant:
 
 
 class WriteSlots:
-    """Allows `size` writes for each tenant, and `size` writes in all that have not stalled. Not thread-safe."""
+    """Allows `size` writes that have not stalled. Not thread-safe."""
 
     def __init__(self, size: int, clock: Clock) -> None:
-        self._size = size
+        self._of_a_tenant = 2 * size
+        """With the stalled ones. If one workload's writes hang in all slots, its neighbours still have as many."""
         self._clock = clock
         self._shared = asyncio.Semaphore(size)
         self._tenants: dict[Hashable, _Tenant] = {}
         self._stalled = 0
 
+    def __len__(self) -> int:
+        return sum(tenant.writes for tenant in self._tenants.values())
+
     @asynccontextmanager
     async def take(self, tenant: Hashable, stalled: Callable[[], None] = lambda: None) -> AsyncIterator[None]:
         """Hold a slot during one write. `stalled` is called if the write takes longer than STALL_SECONDS."""
-        own = self._tenants.get(tenant) or self._tenants.setdefault(tenant, _Tenant(asyncio.Semaphore(self._size)))
+        own = self._tenants.get(tenant) or self._tenants.setdefault(
+            tenant, _Tenant(asyncio.Semaphore(self._of_a_tenant))
+        )
         is_shared = True
 
         def stall() -> None:
             nonlocal is_shared
-            if self._stalled < STALLED_TENANTS * self._size:
+            if self._stalled < STALLED_TENANTS * self._of_a_tenant:
                 self._stalled += 1
                 is_shared = False
                 self._shared.release()

@@ -1,0 +1,128 @@
+"""Sends every write of the scheduler, and owns the tasks that wait for them."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from enum import IntEnum, auto
+from typing import Any, Final, TypeVar
+
+from berth_server.api.ports import KubeError, ObjectRef, Store, Writer
+from berth_server.objects.clock import Clock
+from berth_server.objects.resources import Resource
+from berth_server.objects.tasks import Tasks
+from berth_server.observability.logging import Log
+from berth_server.placement.context.ingest import Ingest, Update
+from berth_server.placement.writes.requests import Request
+from berth_server.placement.writes.slots import WriteSlots
+
+T = TypeVar("T")
+_DELETED: Final = 2**63
+"""A version above all others."""
+
+
+class Lane(IntEnum):
+    """Each lane has its own slots, so none can starve another. The last three share one rate, in this order."""
+
+    BIND = auto()
+    """Assignments, their claims and their dry runs."""
+    EVICT = auto()
+    """Evictions and unassignments, and the nominations and taints that must precede them."""
+    GROUP = auto()
+    """The status of groups. It must not wait for the messages of thousands of members."""
+    CONDITION = auto()
+    """What other programs act on: an item's first condition, a new reason, a nomination or a wake-up."""
+    STATUS = auto()
+    """A new text, and any status write that keeps failing."""
+
+
+AT_ONCE: Final = 32
+"""How many writes one gang or preemption sends at a time. That leaves half of the lane's slots to others."""
+STATUS_SLOTS: Final = 8
+"""Few, because each write in flight needs a connection, and opening many delays the next bind."""
+
+
+class Dispatcher:
+    """Not thread-safe."""
+
+    def __init__(self, store: Store, writer: Writer, ingest: Ingest, clock: Clock, log: Log) -> None:
+        self._store = store
+        self._writer = writer
+        self._state = ingest.state
+        self._log = log
+        self._slots = {lane: WriteSlots(2 * AT_ONCE if lane < Lane.GROUP else STATUS_SLOTS, clock) for lane in Lane}
+        self.tasks = Tasks(self._log_bug)
+        """No task sleeps: work that must be retried later sets a timer. So draining them waits only for requests."""
+        ingest.subscribe(self._seen)
+        ingest.subscribe_rewound(writer.rewound)
+
+    async def send(self, request: Request[T], lane: Lane, stalled: Callable[[], None] = lambda: None) -> T:
+        """Send a write once. Raises a KubeError. `stalled` is called if the API server takes long to answer."""
+        async with self._slots[lane].take(_tenant(request), stalled):
+            return await self._call(request)
+
+    async def send_if_needed(self, desired: Callable[[], Request[Any] | None], lane: Lane) -> bool:
+        """Send the write that `desired` returns when its slot is free, and return whether there was one."""
+        request = desired()
+        if request is None:
+            return False
+        async with self._slots[lane].take(_tenant(request)):
+            # The wait for a slot may have been long.
+            request = desired()
+            if request is not None:
+                await self._call(request)
+        return request is not None
+
+    async def read(self, ref: ObjectRef) -> Resource:
+        """Read an object, to find out whether a write was applied. Raises a KubeError."""
+        return await self._store.read(ref)
+
+    def open(self, lane: Lane) -> int:
+        """Count the writes of a lane that are in flight, or wait for a slot."""
+        return len(self._slots[lane])
+
+    async def _call(self, request: Request[T]) -> T:
+        try:
+            result = await request.call(self._store, self._writer)
+        except KubeError as error:
+            if request.failed is not None:
+                request.failed(error)
+            raise
+        if request.succeeded is not None:
+            request.succeeded(result)
+        return result
+
+    def _seen(self, change: Update) -> None:
+        """The writer remembers each write until the watch shows it."""
+        if change.after is not None:
+            self._writer.seen(change.after.uid, change.after.version)
+        elif change.before is not None:
+            self._writer.seen(change.before.uid, _DELETED)
+        if change.group:
+            group = self._state.groups.get(change.group)
+            self._writer.seen(change.group, _DELETED if group is None else group.version)
+
+    def _log_bug(self, task: asyncio.Task[Any]) -> None:
+        try:
+            if not task.cancelled():
+                task.result()
+        except KubeError:
+            pass  # whoever awaits the task handles it
+        except Exception:  # noqa: BLE001 -- a bug: this task stops, and the others go on
+            self._log.exception("internal error during a write", task=task.get_name())
+
+
+def _tenant(request: Request[Any]) -> tuple[str, str]:
+    """Rights and admission webhooks mostly apply to one kind in one namespace."""
+    return request.ref.kind, request.ref.namespace
+
+
+async def for_each(values: Iterable[T], write: Callable[[T], Awaitable[bool]]) -> bool:
+    """Call `write` for all values, up to AT_ONCE at a time. Return whether every call returned True."""
+    every = list(values)
+    left = iter(every)
+
+    async def worker() -> bool:
+        return False not in [await write(value) for value in left]
+
+    if len(every) <= 1:
+        return await worker()
+    return all(await asyncio.gather(*(worker() for _ in every[:AT_ONCE])))

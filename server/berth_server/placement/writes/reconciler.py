@@ -1,0 +1,199 @@
+"""Writes status until it is as desired: a work queue with one rate limit and one backoff.
+
+A caller names an object and gives a function that returns the write which is needed now, or None. The function is
+called again before every try, so a retry never writes what has become outdated. Each key has one write in flight.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextvars import Context
+from dataclasses import dataclass
+from itertools import count
+from math import inf
+from typing import Any, Final
+
+from typing_extensions import override
+
+from berth_server.api.ports import KubeError, NotFoundError, ThrottledError
+from berth_server.objects.clock import Clock, ScheduleWakeup
+from berth_server.objects.heap import LazyHeap
+from berth_server.objects.steps import STEP_SECONDS, ShortSteps
+from berth_server.observability.logging import Log
+from berth_server.placement.context.timers import Timed
+from berth_server.placement.writes.dispatcher import Dispatcher, Lane
+from berth_server.placement.writes.requests import Request
+from berth_server.queue.backoff import backoff
+
+MESSAGES_A_SECOND: Final = 50
+"""kube-scheduler's default rate for all its writes. An API server handles a few hundred, and binds need them most."""
+RETRY_LIMIT: Final = 60.0
+"""The longest backoff, in seconds."""
+_URGENT_RETRIES: Final = 2
+"""Later retries go last, so that a namespace whose writes all fail cannot use up the rate."""
+
+Key = tuple[str, str]
+"""What is written, as the log calls it, and the object's UID."""
+Desired = Callable[[], Request[Any] | None]
+
+
+@dataclass(slots=True)
+class _Work:
+    """Times are monotonic seconds."""
+
+    desired: Desired
+    lane: Lane
+    due: float = inf
+    """Infinity while nobody has asked for another try."""
+    failures: int = 0
+    backoff_until: float = -inf
+    sending: asyncio.Task[bool] | None = None
+
+
+class Reconciler(Timed):
+    """Not thread-safe."""
+
+    def __init__(self, dispatcher: Dispatcher, clock: Clock, log: Log, schedule_wakeup: ScheduleWakeup) -> None:
+        self._dispatcher = dispatcher
+        self._clock = clock
+        self._log = log
+        self._schedule_wakeup = schedule_wakeup
+        self._work: dict[Key, _Work] = {}
+        self._lines: dict[Lane, LazyHeap[Key, tuple[float, int]]] = {lane: LazyHeap() for lane in Lane}
+        self._serials = count()
+        self._second_ends = -inf
+        self._messages = 0
+        """How many were sent in the current second."""
+        self._rests_until = -inf
+
+    def reconcile(self, key: Key, desired: Desired, lane: Lane, delay: float = 0.0) -> None:
+        """Reconcile a key in `delay` seconds. One that is scheduled keeps its turn, unless this is more urgent."""
+        work = self._work.setdefault(key, _Work(desired, lane))
+        work.desired = desired
+        due = self._clock.monotonic() + max(delay, 0.0)
+        if due < work.due or lane < work.lane:
+            work.lane = lane if work.due == inf else min(lane, work.lane)
+            work.due = min(due, work.due)
+            self._line_up(key, work)
+
+    async def confirm(self, key: Key, desired: Desired) -> bool:
+        """Reconcile a key at once, as a step of an eviction. Return False if its write has failed."""
+        while (work := self._work.setdefault(key, _Work(desired, Lane.EVICT))).sending is not None:
+            await asyncio.wait([work.sending])
+        work.desired, work.due = desired, inf
+        self._leave_line(key)
+        work.sending = self._start(key, work, Lane.EVICT)
+        return await work.sending
+
+    def is_scheduled(self, key: Key) -> bool:
+        """Whether the key will be reconciled again."""
+        return key in self._work and self._work[key].due < inf
+
+    def forget(self, key: Key) -> None:
+        """Stop reconciling a key. A write in flight goes on."""
+        if work := self._work.get(key):
+            work.desired, work.due = _nothing, inf
+            self._line_up(key, work)
+
+    def stop(self) -> None:
+        """Start no further write except for `confirm`, because the process ends. The next leader sends the rest."""
+        self._rests_until = inf
+        for key in [key for key, work in self._work.items() if work.lane >= Lane.GROUP]:
+            self.forget(key)
+
+    @override
+    def next_due(self) -> float:
+        return min(map(self._due, self._lines)) if self._work else inf
+
+    @override
+    def pass_time(self, now: float) -> None:
+        step = ShortSteps(self._clock)
+        while self._work and (lane := self._first_ready()):
+            key = self._lines[lane].pop()
+            assert key is not None
+            work = self._work[key]
+            work.due = inf
+            if work.desired() is None:
+                self._line_up(key, work)
+            else:
+                self._count_message(lane)
+                work.sending = self._start(key, work, lane)
+            if step.is_used_up():
+                self._rests_until = self._clock.monotonic() + STEP_SECONDS
+
+    def _first_ready(self) -> Lane | None:
+        now = self._clock.monotonic()
+        return next((lane for lane in self._lines if self._due(lane) <= now), None)
+
+    def _due(self, lane: Lane) -> float:
+        head = self._lines[lane].head()
+        if head is None:
+            return inf
+        (due, _), _ = head
+        is_limited = lane >= Lane.GROUP and self._messages >= MESSAGES_A_SECOND
+        return max(due, self._rests_until, self._second_ends if is_limited else -inf)
+
+    def _count_message(self, lane: Lane) -> None:
+        if lane < Lane.GROUP:
+            return
+        now = self._clock.monotonic()
+        if now >= self._second_ends:
+            self._second_ends, self._messages = now + 1, 0
+        self._messages += 1
+
+    def _line_up(self, key: Key, work: _Work) -> None:
+        """Put a key where its record says: in a line, in flight, or nowhere."""
+        self._leave_line(key)
+        if work.sending is not None:
+            return
+        if work.due == inf:
+            self._work.pop(key, None)
+            return
+        lane = Lane.STATUS if work.failures > _URGENT_RETRIES and work.lane >= Lane.GROUP else work.lane
+        self._lines[lane].push(key, (max(work.due, work.backoff_until), next(self._serials)))
+        self._schedule_wakeup(self._due(lane))
+
+    def _leave_line(self, key: Key) -> None:
+        for line in self._lines.values():
+            line.discard(key)
+
+    def _start(self, key: Key, work: _Work, lane: Lane) -> asyncio.Task[bool]:
+        task = asyncio.create_task(self._send(key, work, lane), name=" of ".join(key), context=Context())
+        self._dispatcher.tasks.add(task)
+        return task
+
+    async def _send(self, key: Key, work: _Work, lane: Lane) -> bool:
+        title = ""
+
+        def latest() -> Request[Any] | None:
+            nonlocal title
+            if request := work.desired():
+                ref = request.ref
+                title = f"{ref.kind} {ref.namespace}/{ref.name}" if ref.namespace else f"{ref.kind} {ref.name}"
+            return request
+
+        try:
+            await self._dispatcher.send_if_needed(latest, lane)
+        except KubeError as error:
+            if not isinstance(error, NotFoundError):  # the watch will show the deletion
+                self._log.warning(f"failed to write {key[0]}; retrying", item=title, run_uid=key[1], reason=str(error))
+            self._back_off(work, error)
+            return False
+        else:
+            work.failures, work.backoff_until = 0, -inf
+            return True
+        finally:
+            work.sending = None
+            self._line_up(key, work)
+
+    def _back_off(self, work: _Work, error: KubeError) -> None:
+        work.failures += 1
+        seconds = backoff(work.failures, lambda: 0.0, RETRY_LIMIT)
+        if isinstance(error, ThrottledError):
+            seconds = max(seconds, error.retry_after)
+        work.backoff_until = self._clock.monotonic() + seconds
+        if work.desired is not _nothing:
+            work.due = min(work.due, work.backoff_until)
+
+
+def _nothing() -> None:
+    return None

@@ -1,0 +1,98 @@
+"""The writes that the scheduler sends, as values. Nothing is sent until a request gets to the `Dispatcher`."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from http import HTTPStatus
+from typing import Generic, TypeVar
+
+from berth_server.api.ports import KubeError, NotFoundError, ObjectRef, Outgoing, RefusedError, Store, Writer
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item
+from berth_server.objects.resources import Identity
+from berth_server.objects.writes import ObjectWrite, PatchObject, StatusPatch, Write
+
+T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class Request(Generic[T]):
+    """One write to the object `ref`."""
+
+    ref: ObjectRef
+    call: Callable[[Store, Writer], Awaitable[T]]
+    succeeded: Callable[[T], object] | None = None
+    failed: Callable[[KubeError], object] | None = None
+
+    def then(
+        self, succeeded: Callable[[T], object], failed: Callable[[KubeError], object] | None = None
+    ) -> "Request[T]":
+        """Return the request with callbacks for its outcome."""
+        return replace(self, succeeded=succeeded, failed=failed)
+
+
+def change_item(item: Item, write: Write) -> Request[int]:
+    """Assign, unassign, evict or end an item. The result is its new version."""
+    target = _outgoing(item)
+    return Request(target.ref, lambda _, writer: writer.write(target, write))
+
+
+def note_item(item: Item, patch: StatusPatch) -> Request[int | None]:
+    """Write why an item waits. The result is None if a change of the item has made that needless."""
+    target = _outgoing(item)
+    return Request(target.ref, lambda _, writer: writer.note(target, patch))
+
+
+def note_group(group: Group, patch: StatusPatch, older: StatusPatch, since: int) -> Request[int | None]:
+    """Write a group's conditions. Kubernetes before the minor version `since` gets the `older` patch."""
+    target = Outgoing(ref_of(group), group.version, group.conditions)
+
+    async def call(store: Store, writer: Writer) -> int | None:
+        # Asking for the version is a request of its own.
+        is_old = older != patch and await store.minor() < since
+        return await writer.note(target, older if is_old else patch)
+
+    return Request(target.ref, call)
+
+
+def invalidate_bind(item: Item, sent: int, patch: StatusPatch) -> Request[int]:
+    """Make sure that a bind that was sent with the version `sent` is never applied."""
+    target = _outgoing(item)
+    return Request(target.ref, lambda _, writer: writer.invalidate(target, sent, patch))
+
+
+def try_bind(item: Item, candidate: str) -> Request[None]:
+    """Send a binding as a dry run."""
+    ref = ref_of(item)
+    return Request(ref, lambda store, _: store.dry_run_bind(ref, candidate))
+
+
+def change_object(write: ObjectWrite) -> Request[Identity]:
+    """Create, patch or delete any object."""
+    return Request(ref_of(write), lambda store, _: store.apply(write))
+
+
+def patch_custom_status(patch: PatchObject) -> Request[Identity]:
+    """Patch the status of an object whose CRD may have no status subresource."""
+
+    async def call(store: Store, _: Writer) -> Identity:
+        # The subresource goes first. If it exists, a patch of the object would silently do nothing.
+        try:
+            return await store.apply(replace(patch, subresource="status"))
+        except NotFoundError:
+            return await store.apply(patch)
+
+    return Request(ref_of(patch), call)
+
+
+def is_forbidden(error: KubeError) -> bool:
+    """Whether the API server objects to the write itself, and not to a token that may have expired."""
+    return isinstance(error, RefusedError) and error.code not in (0, HTTPStatus.UNAUTHORIZED)
+
+
+def ref_of(subject: Item | Group | ObjectWrite) -> ObjectRef:
+    """Return the reference to an object."""
+    return ObjectRef(subject.kind, subject.namespace, subject.name, subject.uid)
+
+
+def _outgoing(item: Item) -> Outgoing:
+    return Outgoing(ref_of(item), item.version, item.conditions, item.generation)
