@@ -38,8 +38,8 @@ def reserved(engine: Engine, state: ClusterState, asked: Item, takers: Iterator[
         view = state.view(asked)
         row = engine.decide(engine.cycle(asked, view)).row
         taker = next(takers)
-        state.unhold(taker.uid)
-        state.hold(taker, view.columns.uids[row])
+        state.unreserve(taker.uid)
+        state.reserve(taker, view.columns.uids[row])
         state.take_events()
         return row
 

@@ -13,7 +13,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.resources import BasePod
 from berth_server.state.cluster import ClusterState
-from berth_server.state.holds import RETRY_HOLD
+from berth_server.state.holds import HOLD_KINDS
 from berth_server.state.refusals import REFUSAL
 from berth_server.state.reservations import State
 from testkit.builders import KINDS
@@ -64,7 +64,7 @@ def check_one(harness: Harness) -> None:
     service = harness.service
     holds = {reservation.item.uid: reservation.candidate.uid for reservation in service.reservations}
     assert len(holds) == len(service.reservations), "ONE: an item is reserved twice"
-    assert service.state.holds == holds
+    assert service.state.reserved == holds
     binding = [each for each in service.reservations if each.state is State.BINDING]
     assert len(binding) <= len(harness.service.binder._writes), "LEAK: a reservation is BINDING without a write"
 
@@ -88,7 +88,7 @@ def check_same(harness: Harness) -> None:
         for resource in reversed(resources.values())
         for kind, _ in harness.kinds.followers(resource.kind)
     )
-    decided = (related for related in harness.service.state.related.values() if related.kind in (RETRY_HOLD, REFUSAL))
+    decided = (related for related in harness.service.state.related.values() if related.kind in (*HOLD_KINDS, REFUSAL))
     check_rebuilt(harness, [*everything, *decided])
 
 
@@ -100,7 +100,7 @@ def check_rebuilt(harness: Harness, everything: Iterable[Seen]) -> None:
     for reservation in harness.service.reservations:
         candidate = reservation.candidate
         item = state.items.get(reservation.item.uid, reservation.item)
-        state.hold(item, candidate.uid, candidate.name if candidate.by_name else "")
+        state.reserve(item, candidate.uid, candidate.name if candidate.by_name else "")
     grown, rebuilt = canonical(harness.service.state), canonical(state)
     assert grown == rebuilt, f"SAME: {[key for key in grown if grown[key] != rebuilt[key]]}"
 
@@ -137,7 +137,7 @@ def canonical(state: ClusterState) -> dict[str, Any]:
         "candidates": state.candidates,
         "candidate names": state.candidate_uids,
         "related": state.related,
-        "holds": state.holds,
+        "holds": state.reserved,
         "use": {uid: dict(ledger.use(uid)) for uid in ledger.candidates()},
         "pools": pools,
         "targets": {name: (each._by_labels, each._by_term) for name, each in state.occupancy.targets.items()},
@@ -149,8 +149,8 @@ def check_nothing_left(harness: Harness) -> None:
     service = harness.service
     left = {
         "reservations": list(service.reservations),
-        "holds": service.state.holds,
-        "retries": [*service.retries._failures, *(key for key in service.state.related if RETRY_HOLD in key)],
+        "holds": service.state.reserved,
+        "retries": [*service.retries._failures, *service.state.holds.records()],
         "use": list(service.state.occupancy.ledger.candidates()),
         "targets": service.state.occupancy.targets,
         "attempts": list(service.attempts),
@@ -158,7 +158,12 @@ def check_nothing_left(harness: Harness) -> None:
         "events for attempts in flight": service.queue.inflight_events,
         "writes": list(service.binder._writes),
         "slots of the writer": harness.writer._slots,
-        "messages": [*service.reconciler._work, *service.reporter._noted_at, *service.dispatcher.tasks],
+        "messages": [
+            *service.reconciler._work,
+            *service.reporter._wanted,
+            *service.reporter._noted_at,
+            *service.dispatcher.tasks,
+        ],
         "views to wait for": service.handlers._stale,
     }
     assert not any(left.values()), f"LEAK: {[(name, value) for name, value in left.items() if value]}"

@@ -49,7 +49,9 @@ class ClusterRules:
     def items(self) -> list[Json]:
         """Return the items. Reserved items are listed three times, because most races involve them."""
         items = list(self.world.cluster.now(self.world.kind.items).values())
-        return items + 2 * [each for each in items if each["metadata"]["uid"] in self.world.replica.service.state.holds]
+        return items + 2 * [
+            each for each in items if each["metadata"]["uid"] in self.world.replica.service.state.reserved
+        ]
 
     def candidates(self) -> Iterable[Json]:
         return self.world.cluster.now(self.world.kind.candidates).values()

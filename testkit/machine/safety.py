@@ -90,7 +90,7 @@ class Safety:
             return
         self._swept_at = moment
         for item in filter(None, map(service.state.items.get, service.queue.unschedulable())):
-            if item.uid not in service.state.holds and service.reader.ineligibility(item) is None:
+            if item.uid not in service.state.reserved and service.reader.ineligibility(item) is None:
                 rejections = service.reader.engine("", item.kind).cycle(item, service.state.view(item)).filter()
                 assert rejections.all(), f"WAKE: {item.uid} fits and waits for an event"
 
@@ -169,10 +169,10 @@ class Safety:
         # The oracle knows neither the holds of failed binds nor refused places. Both can rule out its best candidate.
         state = self._replica.service.state
         avoids = state.indexes.get(Refusals).of(reservation.item, ())
-        want = choice.best if is_scored and not (avoids or state.nominations) else choice.feasible
+        want = choice.best if is_scored and not (avoids or state.holds) else choice.feasible
         assert name in want, f"FIT: {uid_of(item)} is reserved on {name}, the oracle says {sorted(want)}"
         self._judged_at[reservation.id] = self._replica.service.state.generation
-        if is_scored and not state.nominations:
+        if is_scored and not state.holds:
             check_priority(self._replica, reservation)
 
     def _held_all(self, held: list[Reservation]) -> None:
@@ -216,7 +216,7 @@ class Safety:
         )
         sleeps = (
             queue.waits_for_event(uid)
-            and uid not in replica.service.state.holds
+            and uid not in replica.service.state.reserved
             and not replica.service.handlers._stale
         )
         self._apply(event)

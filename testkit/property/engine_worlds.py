@@ -41,7 +41,7 @@ def reader_of(world: World, kinds: Iterable[str] = tuple(KINDS.followed)) -> Rea
     for kind in kinds:
         ingest.replace(listing(kind, world.objects))
     for reservation in world.reserved:
-        state.hold(state.items[reservation.run_uid], reservation.pod_uid)
+        state.reserve(state.items[reservation.run_uid], reservation.pod_uid)
     choices = [PluginConfig("WorkspacePlacement", arguments={"unbound": world.unbound})]
     engines = {"default": {"Run": Engine(build("default", choices, PLUGINS))}}
     return Reader(ingest, KINDS, engines, clock, Replica("test"))

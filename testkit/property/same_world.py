@@ -427,5 +427,5 @@ class ChangingCluster:
             ingest.replace(self._listing(kind, things))
         for reservation in self.reservations:
             uid = reservation.item.uid
-            state.hold(state.items[uid], reservation.candidate.uid)
+            state.reserve(state.items[uid], reservation.candidate.uid)
         return state

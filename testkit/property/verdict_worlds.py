@@ -6,7 +6,7 @@ from random import Random
 from typing import Final
 
 from berth_server.config.queue import QueueConfig
-from berth_server.state.holds import RetryHold
+from berth_server.state.holds import Hold
 from testkit.builders import Json
 from testkit.declared_gangs import SOURCES
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
@@ -125,7 +125,7 @@ def _fail_a_bind(harness: Harness, pod: Json, node: str) -> None:
     """Give a Pod what a failed PreBind leaves behind: a hold on the Node, which also ranks last."""
     service = harness.service
     item = service.state.items[pod["metadata"]["uid"]]
-    service.state.put_related(RetryHold(node).related(item))
+    service.state.put_related(Hold(node).related(item))
     service.refused_on.unusable(item, f"node/{node}")
 
 

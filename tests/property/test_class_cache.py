@@ -123,18 +123,18 @@ class Churn:
 
     def run_ends(self) -> None:
         """A Run is deleted."""
-        self.state.unhold(uid := f"ns/r{self.rng.randrange(12)}")
+        self.state.unreserve(uid := f"ns/r{self.rng.randrange(12)}")
         self.state.remove_item(uid)
 
     def hold(self) -> None:
         """Reserve capacity for a random Run."""
         if self.state.items and self.state.candidates:
             uid = self.rng.choice(sorted(self.state.items))
-            self.state.hold(self.state.items[uid], self.rng.choice(sorted(self.state.candidates)))
+            self.state.reserve(self.state.items[uid], self.rng.choice(sorted(self.state.candidates)))
 
     def unhold(self) -> None:
         """A reservation ends."""
-        self.state.unhold(f"ns/r{self.rng.randrange(12)}")
+        self.state.unreserve(f"ns/r{self.rng.randrange(12)}")
 
     def decided(self, judged: Item) -> tuple[int, list[int]]:
         """Decide with the engine and its class cache."""

@@ -105,7 +105,7 @@ def test_a_tree_that_was_decided_can_be_taken(seed: int) -> None:
         before = set(world.state.overcommits)
         outcome = evaluated(world.state, world.server)
         for each in outcome.placed:
-            world.state.hold(each.item, each.candidate)
+            world.state.reserve(each.item, each.candidate)
             world.state.put_item(each.item)
         assert set(world.state.overcommits) == before
 

@@ -124,7 +124,7 @@ def snapshot(state: ClusterState, engine: Engine, step: int) -> dict[str, Any]:
         "use": {uid: dict(occupancy.ledger.use(uid)) for uid in occupancy.ledger.candidates()},
         "charges": len(occupancy.ledger),
         "where": {uid: dict(occupancy.where(uid)) for uid in state.items},
-        "holds": state.holds,
+        "holds": state.reserved,
         "named": {(space, name): occupancy.named(("Run", space, name)) for space in NAMESPACES for name in POD_NAMES},
         "targets": {
             (space, number): targets.matching(asked, {})

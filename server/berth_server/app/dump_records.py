@@ -58,11 +58,10 @@ from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Referring, Related
 from berth_server.objects.selectors import Operator, Requirement, Selector
 from berth_server.queue.key import KeyState, PendingRow, QueueKey, Rank
-from berth_server.state.holds import RetryHold
+from berth_server.state.holds import Hold, HoldCause, Standing
 from berth_server.state.journal import Table
 from berth_server.state.refusals import RefusedPlace
 from berth_server.state.reservations import Reservation, State
-from berth_server.state.standing import Standing
 
 RECORDS: Final = Registry(
     # The header
@@ -139,7 +138,8 @@ RECORDS: Final = Registry(
     Record("ReservationState", State),
     Record("Assumption", Assumption),
     Record("StandingReservation", Standing),
-    Record("RetryHold", RetryHold),
+    Record("RetryHold", Hold),
+    Record("HoldCause", HoldCause),
     Record("RefusedPlace", RefusedPlace),
     Record("QueueEntry", PendingRow),
     Record("QueueKey", QueueKey),

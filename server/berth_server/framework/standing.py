@@ -11,10 +11,10 @@ from berth_server.framework.contracts import Codes, Lifted, Nearest
 from berth_server.framework.fast_paths import Alike
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
-from berth_server.objects.quantity import MAX_UNITS
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
+from berth_server.state.hold_table import summed
+from berth_server.state.holds import Standing
 from berth_server.state.pool import Int64s
-from berth_server.state.standing import Standing
 from berth_server.state.view import Rows, View
 
 REASON: Final = "ReservedForWaiting"
@@ -91,11 +91,8 @@ def _kept(view: View) -> Int64s:
     """Return the capacity that `view.standings` keep, as int64[resources, rows]. The pool caches it."""
     key, columns = " ".join(("kept", *(standing.uid for standing in view.standings))), view.columns
     if key not in view.pool.derived:
-        kept = view.pool.derived[key] = np.zeros(columns.used.shape, np.int64)
-        for uid, requests in (pair for standing in view.standings for pair in standing.kept.items()):
-            for name, amount in requests if uid in columns.row_of_uid else ():
-                if name in columns.resources:
-                    cell = columns.resources[name], columns.row_of_uid[uid]
-                    kept[cell] = min(int(kept[cell]) + amount, MAX_UNITS)
+        kept = (pair for standing in view.standings for pair in standing.kept.items())
+        row_of = columns.row_of_uid
+        view.pool.derived[key] = summed(columns, ((row_of[uid], requests) for uid, requests in kept if uid in row_of))
     cached: Int64s = view.pool.derived[key]
     return cached

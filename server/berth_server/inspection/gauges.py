@@ -24,7 +24,7 @@ def refresh(service: PlacementService) -> None:
             if not item.assigned
         )
     )
-    metrics.standing.set(len(service.state.standings))
+    metrics.standing.set(len(service.state.holds.standings))
     metrics.partly_bound_groups.set(len(service.partial_groups))
     metrics.partly_bound_oldest_age.set(service.partial_groups.oldest_age)
     metrics.inflight_events.set(counts["inflight_events"])

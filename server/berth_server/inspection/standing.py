@@ -12,7 +12,7 @@ from berth_server.state.cluster import ClusterState
 
 def standing_rows(state: ClusterState, namespace: str, selector: Selector) -> Iterator[results.ReservationInfo]:
     """Yield a row for each candidate of each standing reservation that has a matching member."""
-    for standing in state.standings:
+    for standing in state.holds.standings:
         members = filter(None, map(state.items.get, standing.members))
         if namespace not in ("", standing.namespace) or not any(selector.matches(item.labels) for item in members):
             continue
@@ -34,7 +34,7 @@ def standing_rows(state: ClusterState, namespace: str, selector: Selector) -> It
 
 def standing_notes(state: ClusterState, item: Item, now: int) -> list[str]:
     """Return a sentence if capacity is kept for the item. `now` is in wall microseconds."""
-    standing = state.standings.of_member(item.uid)
+    standing = state.holds.standing_of(item.uid)
     names = sorted(state.candidates[uid].name for uid in (standing.kept if standing else ()) if uid in state.candidates)
     if standing is None or not names:
         return []

@@ -130,3 +130,10 @@ class Item:
     def holds_capacity(self) -> bool:
         """Whether the item's requests count against the candidate that it is assigned to."""
         return self.stage in _HOLDING and self.assigned
+
+
+def is_waiting(item: Item | None) -> bool:
+    """Whether an item exists and waits for a candidate."""
+    return (
+        item is not None and item.stage is Stage.PENDING and not (item.assigned or item.terminating or item.cancelled)
+    )

@@ -29,7 +29,6 @@ from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import merged_hints
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import Clock
-from berth_server.objects.item import Item
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, Tracer
@@ -124,7 +123,7 @@ class PlacementService(Service):
         self.timers = timers = Timers(clock, after=notifier.notify)
         wakeup = timers.schedule_wakeup
         self.state = state = ClusterState(given.standing_at, wakeup)
-        self.ingest = ingest = Ingest(given.store, state, kinds, clock, given.log, self._amended, wakeup)
+        self.ingest = ingest = Ingest(given.store, state, kinds, clock, given.log, wakeup)
         self.dispatcher = api = Dispatcher(given.store, given.writer, ingest, clock, given.log)
         self.reconciler = reconciler = Reconciler(api, clock, given.log, wakeup)
         self.reader = reader = Reader(ingest, kinds, given.engines, clock, given.replica)
@@ -140,9 +139,7 @@ class PlacementService(Service):
 
         self.warm_ups = warm_ups = WarmUps(reader, queue, notifier, given.log)
         keys = GroupKeys(reader, queue, timers, notifier, self._group_waits)
-        self.reporter = reporter = Reporter(
-            reader, queue, reconciler, telemetry, members=keys.waiting, is_preempting=self._is_preempting
-        )
+        self.reporter = reporter = Reporter(reader, ingest, held, queue, reconciler, telemetry, members=keys.waiting)
         ingest.subscribe(keys.cluster_changed)
         self._requeuer = requeuer = Requeuer(reader, held, queue, api, breaker, telemetry, reporter, stale, keys)
         self.work = WorkQueue(reader, held, attempts, queue, breaker, reporter, requeuer, keys, notifier)
@@ -165,7 +162,7 @@ class PlacementService(Service):
             reader, held, attempts, decisions, telemetry, self._reserver, post_filter, warm_ups, rivals
         )
         self._pre_binder = pre = PreBinder(
-            reader, held, attempts, writer, changes, api, telemetry, refused_on, self.work.done
+            reader, held, attempts, writer, changes, reporter, telemetry, refused_on, self.work.done
         )
         self.binder = Binder(
             reader, held, attempts, api, breaker, refused_on, telemetry, self._reserver, pre, self.settler.take
@@ -197,15 +194,11 @@ class PlacementService(Service):
             return planner, None
         wakeups = Wakeups(self.queue, notifier, self.clock, self.timers)
         parts = self.ingest, self.dispatcher, self.telemetry, self.decisions, wakeups, self.timers
-        return planner, DefaultPreemption(config, planner, *parts, self.reservations, self.retries, self.tainter)
+        return planner, DefaultPreemption(
+            config, planner, *parts, self.reservations, self.retries, self.tainter, self.reporter
+        )
 
     # These parts call parts that are built after them, so they call them through the service.
-
-    def _amended(self, item: Item) -> Item:
-        return item if self.preemption is None else self.preemption.nominator.amended(item)
-
-    def _is_preempting(self, item: Item) -> bool:
-        return self.preemption is not None and self.preemption.actuator.is_preempting(item)
 
     def _preemptions_in_flight(self) -> InFlight:
         if self.preemption is None:

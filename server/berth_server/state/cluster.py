@@ -5,7 +5,7 @@ consistent. Objects are identified by UID, so a new UID under a known name is a 
 """
 
 from collections.abc import Set as AbstractSet
-from typing import Any
+from dataclasses import replace
 
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.budget import Budget
@@ -13,7 +13,7 @@ from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.objects.group import Group
-from berth_server.objects.item import Item, Stage
+from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.related import DEVICE_CLASS, Related, RelatedKey
 from berth_server.objects.resources import BaseNode
 from berth_server.objects.selectors import Selector
@@ -22,17 +22,16 @@ from berth_server.state.events import StateEvent, candidate_events, hold_ended
 from berth_server.state.freshness import Pulse
 from berth_server.state.groups import Groups
 from berth_server.state.heartbeats import Heartbeats
-from berth_server.state.holds import RETRY_HOLD
+from berth_server.state.hold_table import HoldTable
+from berth_server.state.holds import HOLD_KINDS, NOMINATION, STANDING, Standing
 from berth_server.state.indexes import Indexes
 from berth_server.state.journal import Journal, Table
-from berth_server.state.nominations import Nominations
 from berth_server.state.occupancy import Named, Occupancy, Presence
 from berth_server.state.overcommits import Overcommits
 from berth_server.state.pool import Pool
 from berth_server.state.referring import ReferenceIndex
 from berth_server.state.refusals import REFUSAL
 from berth_server.state.selecting import SelectorIndex
-from berth_server.state.standing import STANDING, Standings
 from berth_server.state.view import View
 from berth_server.state.view_sources import SharedState
 
@@ -59,14 +58,13 @@ class ClusterState:
         self.groups = Groups()
         self.pools: dict[PoolKey, Pool] = {}
         self.heartbeats = Heartbeats(standing_at, schedule_wakeup)
-        self.holds: dict[str, str] = {}
+        self.reserved: dict[str, str] = {}
         """Item UID -> UID of the candidate that it is reserved on."""
-        self._hold_names: dict[str, Named] = {}
+        self._reserved_names: dict[str, Named] = {}
         """Item UID -> candidate name, for reservations that move to a recreated candidate with the same name."""
         self.assumed: Assumed[str] = Assumed()
         """The volumes and devices that are held, by item UID or by the name of a batch of writes."""
-        self.nominations = Nominations(self.groups, self.related)
-        self.standings = Standings(self.groups.priority_of, self.items)
+        self.holds = HoldTable(self.groups, self.items)
         self.occupancy = Occupancy(self.candidate_uids.get, self._occupied)
         self.overcommits = Overcommits()
         self.indexes = Indexes(self.related)
@@ -76,11 +74,10 @@ class ClusterState:
             self.candidates,
             self.candidate_uids,
             self.related,
-            self.nominations,
+            self.holds,
             self.selectors,
             self.references,
             self.assumed,
-            self.standings,
             self.indexes,
             self.groups,
             self.removed,
@@ -90,7 +87,12 @@ class ClusterState:
     # --- observations ---------------------------------------------------------------------------------------------
 
     def put_item(self, item: Item) -> None:
-        """Add or update an item."""
+        """Add or update an item. Its nomination is that of the table of holds, if that has one."""
+        self._store(self.holds.with_nomination(item))
+        if not is_waiting(item):
+            self._end_holds(item.uid)
+
+    def _store(self, item: Item) -> None:
         name = (item.kind, item.namespace, item.name)
         known = self.item_uids.get(name)
         if known is not None and known != item.uid:
@@ -101,9 +103,7 @@ class ClusterState:
         self.items[item.uid] = item
         self.item_uids[name] = item.uid
         self.occupancy.place(item, self.reserved_on(item.uid))
-        self._keep_room(item)
-        if item.assigned or item.terminating or item.stage is Stage.TERMINAL:
-            self._stop_standing(item.uid)
+        self._follow_nominee(item)
 
     def remove_item(self, uid: str) -> None:
         """Remove an item and free its capacity. The caller must release the item's reservation first."""
@@ -113,8 +113,8 @@ class ClusterState:
             self.groups.follow(item, None)
             del self.item_uids[item.kind, item.namespace, item.name]
             self.occupancy.vacate(uid)
-            self._tell_of_room(self.nominations.forget(uid))
-            self._stop_standing(uid)
+            self._hold_ended_on(self.holds.forget(uid))
+            self._end_holds(uid)
 
     def put_candidate(self, candidate: Candidate, *, monotonic: float, wall: int, pulse: Pulse | None = None) -> None:
         """Add or update a candidate. When loading a dump, pass `pulse` to set its heartbeat status permanently."""
@@ -158,10 +158,14 @@ class ClusterState:
 
     def put_related(self, related: Related) -> None:
         """Add or update a related object."""
+        if related.kind == NOMINATION and is_waiting(self.items.get(related.uid)):
+            # The item changes first, so that a replay has undone the record when it restores the item.
+            self._store(replace(self.items[related.uid], nominated=related.value.candidate))
         before = self.related.get(related.key)
         self._changing(Table.RELATED, related.key, before)
         self.related[related.key] = related
-        if self._follow_hold(related, related.value):
+        if related.kind in HOLD_KINDS:
+            self._follow_hold(related, is_removed=False)
             return
         self.selectors.put(related)
         self.references.put(related)
@@ -183,7 +187,8 @@ class ClusterState:
         related = self.related.pop(key, None)
         if related is not None:
             self._changing(Table.RELATED, key, related)
-            if self._follow_hold(related, None):
+            if related.kind in HOLD_KINDS:
+                self._follow_hold(related, is_removed=True)
                 return
             self.selectors.remove(key)
             self.references.remove(key)
@@ -221,32 +226,32 @@ class ClusterState:
 
     # --- reservations ---------------------------------------------------------------------------------------------
 
-    def hold(self, item: Item, candidate_uid: str, by_name: str = "", assumed: Assumptions = ()) -> None:
+    def reserve(self, item: Item, candidate_uid: str, by_name: str = "", assumed: Assumptions = ()) -> None:
         """Reserve capacity for `item` on a candidate, replacing any previous reservation.
 
         `by_name` is the candidate's name, if the reservation should pass to a new candidate with that name.
         """
         if assumed:
             self._assume(item.uid, assumed)
-        self._changing(Table.HOLDS, item.uid, self._hold_of(item.uid))
-        self.holds[item.uid] = candidate_uid
+        self._changing(Table.HOLDS, item.uid, self._reservation_of(item.uid))
+        self.reserved[item.uid] = candidate_uid
         if by_name:
-            self._hold_names[item.uid] = (item.kind, item.pool.namespace, by_name)
+            self._reserved_names[item.uid] = (item.kind, item.pool.namespace, by_name)
         self.occupancy.place(item, self.reserved_on(item.uid))
-        self._tell_of_room(self.nominations.forget(item.uid))
+        self._hold_ended_on(self.holds.forget(item.uid))
 
-    def unhold(self, item_uid: str) -> None:
+    def unreserve(self, item_uid: str) -> None:
         """End an item's reservation, because it was dropped or because the watch showed the assignment."""
-        if item_uid not in self.holds:
+        if item_uid not in self.reserved:
             return
         self._assume(item_uid, ())
-        self._changing(Table.HOLDS, item_uid, self._hold_of(item_uid))
-        del self.holds[item_uid]
-        self._hold_names.pop(item_uid, None)
+        self._changing(Table.HOLDS, item_uid, self._reservation_of(item_uid))
+        del self.reserved[item_uid]
+        self._reserved_names.pop(item_uid, None)
         item = self.items.get(item_uid)
         if item is not None:
             self.occupancy.place(item, None)
-            self._keep_room(item)
+            self._follow_nominee(item)
         else:
             self.occupancy.vacate(item_uid)
 
@@ -274,9 +279,9 @@ class ClusterState:
 
     def reserved_on(self, item_uid: str) -> str | None:
         """Return the UID of the candidate of an item's reservation. One that binds by name follows a replacement."""
-        name = self._hold_names.get(item_uid)
+        name = self._reserved_names.get(item_uid)
         now = None if name is None else self.candidate_uids.get(name)
-        return now or self.holds.get(item_uid)
+        return now or self.reserved.get(item_uid)
 
     def take_events(self) -> list[StateEvent]:
         """Return and clear the pending events, oldest first."""
@@ -304,8 +309,8 @@ class ClusterState:
             self._events.extend(StateEvent(ChangeKind.RELATED_CHANGED, key) for key in self.pools if not key.namespace)
         return True
 
-    def _hold_of(self, item_uid: str) -> tuple[str, str] | None:
-        uid, name = self.holds.get(item_uid), self._hold_names.get(item_uid)
+    def _reservation_of(self, item_uid: str) -> tuple[str, str] | None:
+        uid, name = self.reserved.get(item_uid), self._reserved_names.get(item_uid)
         return None if uid is None else (uid, "" if name is None else name[2])
 
     def _withdraw(self, uid: str) -> None:
@@ -326,34 +331,44 @@ class ClusterState:
                 pool.forget_facets()
 
     def _follow_name(self, key: Named) -> None:
-        held = [uid for uid, name in self._hold_names.items() if name == key and uid in self.items]
+        held = [uid for uid, name in self._reserved_names.items() if name == key and uid in self.items]
         for uid in (*self.occupancy.named(key), *held):
             self.occupancy.place(self.items[uid], self.reserved_on(uid))
 
-    def _follow_hold(self, related: Related, value: Any) -> bool:
-        """Index a related object that is a hold, and return whether it is one. `value` is None if it was removed."""
-        if related.kind == STANDING:
-            self._events += self.standings.replace(related.uid, value, self.pools)
-        elif related.kind == RETRY_HOLD and related.uid in self.items:
-            self._keep_room(self.items[related.uid])
-        return related.kind in (STANDING, RETRY_HOLD)
+    def _follow_hold(self, record: Related, *, is_removed: bool) -> None:
+        """Update the table of holds, and wake the items that may use what is no longer held."""
+        old = self.holds.standing(record.uid)
+        self.holds.apply(record, is_removed=is_removed)
+        if record.kind == STANDING:
+            self._standing_changed(old, self.holds.standing(record.uid))
+        elif record.uid in self.items:
+            self._follow_nominee(self.items[record.uid])
 
-    def _stop_standing(self, item_uid: str) -> None:
-        """End the standing reservation of an item that no longer waits."""
-        if self.standings and (standing := self.standings.of_member(item_uid)):
-            self.remove_related(standing.related.key)
+    def _standing_changed(self, old: Standing | None, new: Standing | None) -> None:
+        pools = {key for standing in filter(None, (old, new)) for key in standing.pools}
+        for key in pools & self.pools.keys():
+            self.pools[key].standing_changed()
+        if old is None:
+            return
+        if new is None or (new.kept, new.assignments) != (old.kept, old.assignments) or new.window > old.window:
+            self._events += [event for key in old.pools for event in hold_ended(key)]
 
-    def _keep_room(self, item: Item) -> None:
+    def _end_holds(self, item_uid: str) -> None:
+        """End the holds of an item that no longer waits."""
+        for record in self.holds.records_of(item_uid):
+            self.remove_related(record.key)
+
+    def _follow_nominee(self, item: Item) -> None:
         """Update the item's nomination. An item that has a reservation needs none."""
-        freed = self.nominations.forget(item.uid) if item.uid in self.holds else self.nominations.follow(item)
-        self._tell_of_room(freed)
+        freed = self.holds.forget(item.uid) if item.uid in self.reserved else self.holds.follow(item)
+        self._hold_ended_on(freed)
 
     def _reprioritized(self, group: Group) -> None:
         """Emit CAPACITY_RELEASED for each candidate that a member is nominated to, after a group's priority changed."""
-        for name in self.nominations.where(self.groups.linked(group)):
-            self._tell_of_room(name)
+        for name in self.holds.where(self.groups.linked(group)):
+            self._hold_ended_on(name)
 
-    def _tell_of_room(self, name: Named | None) -> None:
+    def _hold_ended_on(self, name: Named | None) -> None:
         uid = None if name is None else self.candidate_uids.get(name)
         if uid is not None:
             self._events += hold_ended(self.candidates[uid].pool, uid)

@@ -41,9 +41,9 @@ class Fork(ClusterState):
         self._copied_uids = state.item_uids.copy()
         self.related.update(state.related)
         related = list(state.related.values())
-        self.holds.update(state.holds)
-        for standing in state.standings:
-            self.standings.replace(standing.uid, standing, self.pools)
+        self.reserved.update(state.reserved)
+        for record in state.holds.records():
+            self.holds.apply(record)
         for holder, assumed in state.assumed.by_holder.items():
             self.assumed.set(holder, assumed)
 
@@ -56,7 +56,7 @@ class Fork(ClusterState):
                     self._know(item)
                     self.occupancy.occupy(item.uid, presences)
                     if not item.assigned:
-                        self._keep_room(item)
+                        self._follow_nominee(item)
                 yield
             for candidate, availability in candidates:
                 self.set_candidate(replace(candidate, unavailable=availability, silent=None))
@@ -85,8 +85,8 @@ class Fork(ClusterState):
         """Put a known or new item on the candidate of that UID."""
         item = replace(item, admitted=None)  # it exists from now on
         self._know(item)
-        self._stop_standing(item.uid)
-        self.hold(item, candidate, assumed=assumed)
+        self._end_holds(item.uid)
+        self.reserve(item, candidate, assumed=assumed)
         self.take_events()
 
     def move(self, item: Item, candidate: str, assumed: Assumptions) -> None:
@@ -109,22 +109,22 @@ class Fork(ClusterState):
 
     def delete(self, uid: str) -> None:
         """Remove an item, or a candidate with all that runs on it. A Runtime Pod is both."""
-        self.unhold(uid)
+        self.unreserve(uid)
         self._assume(uid, ())
         if (item := self.items.pop(uid, None)) is not None:
             self.removed[uid] = item
             self.generation += 1
             self.groups.follow(item, None)
             self.occupancy.vacate(uid)
-            self.nominations.forget(uid)
-            self._stop_standing(uid)
+            self.holds.forget(uid)
+            self._end_holds(uid)
         if uid in self.candidates:
             self.remove_candidate(uid)
             for other in list(self.occupancy.ledger.items_on(uid)):
                 if other in self.items and self.items[other].holds_capacity:
                     self.delete(other)
                 else:
-                    self.unhold(other)
+                    self.unreserve(other)
         self.take_events()
 
     def remove_group(self, uid: str) -> None:

@@ -1,49 +1,97 @@
-"""What a hold is. Everything that Berth keeps for an item that does not run yet is a hold.
+"""The records of holds. A hold keeps a place for an item that waits; a *reservation* counts as the placed item itself.
 
-A hold has an owner, a priority and a lifetime. It covers all that the owner needs on one candidate, also while only a
-part of that is free: capacity, host ports, devices, volumes, attach slots, and anti-affinity in the topology domain.
+A hold covers all that its owner needs on one candidate, also while only a part of that is free: capacity, host ports,
+devices, volumes, attach slots, and anti-affinity in the topology domain. It counts against equal and lower priorities,
+and ends when its owner no longer waits.
 
-    hold                   counts against                 lasts until
-    reservation            every item                     the bind is seen, fails or expires
-    nomination             equal and lower priorities     the owner is placed, or cannot fit there any more
-    retry                  equal and lower priorities     the owner is placed, or its time for retries ends
-    standing reservation   the same, except backfill      the owner is placed, or makes no progress
+    cause                  is shown as          also ends when
+    preemption, claims     nominatedNodeName    the owner cannot fit there any more
+    retry                                       the time for the next retry has passed
+    standing reservation                        the owner makes no progress
 
-A reservation counts as the placed item itself. The other holds wait for their place, and filters read all of them as
-`View.holds`. Scores ignore those, and so does required affinity, because the owner may never come.
+Each record is a related object, so it is part of dumps, replays and simulations. `state.hold_table` indexes them, and
+filters read them as `View.holds`. Scores ignore holds, and so does required affinity: the owner may never come.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from enum import Enum
 from typing import Final
 
-from berth_server.objects.item import Item
-from berth_server.objects.related import Related, RelatedKey
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.item import Item, Requests
+from berth_server.objects.related import Related
 
-Hold = tuple[int, Item]
+HeldRow = tuple[int, Item]
 """The row of a candidate, and the waiting item for which it is held."""
+NOMINATION: Final = "Nomination"
 RETRY_HOLD: Final = "RetryHold"
-"""The `kind` of the related object."""
+STANDING: Final = "StandingReservation"
+HOLD_KINDS: Final = (NOMINATION, RETRY_HOLD, STANDING)
+"""The kinds of the related objects. An owner can have one of each."""
 _ABOVE_ALL: Final = 2**31
 """Priorities are 32-bit integers."""
 
 
+class HoldCause(Enum):
+    """Why one item has a hold."""
+
+    PREEMPTION = "preemption"
+    CLAIMS = "claims"
+    RETRY = "retry"
+    WITHDRAWN = "withdrawn"
+    """Holds nothing. It overrides a nomination that the item's status may still show."""
+
+
 @dataclass(frozen=True, slots=True)
-class RetryHold:
-    """Keeps the place of an item whose bind has failed. As a related object, it is part of dumps and simulations."""
+class Hold:
+    """The hold of one item, on the candidate of this name."""
 
     candidate: str
-    """The candidate's name."""
+    cause: HoldCause = HoldCause.RETRY
 
     def related(self, item: Item) -> Related:
         """Return the object that the state stores."""
-        return Related(item.pool, RETRY_HOLD, item.namespace, item.uid, item.uid, 0, self)
+        kind = RETRY_HOLD if self.cause is HoldCause.RETRY else NOMINATION
+        return Related(item.pool, kind, item.namespace, item.uid, item.uid, 0, self)
+
+
+@dataclass(frozen=True, slots=True)
+class Standing:
+    """The hold of an item or a tree that has waited long. `uid`, `kind`, `namespace` and `name` are its owner's."""
+
+    uid: str
+    kind: str
+    namespace: str
+    name: str
+    priority: int
+    order: tuple[int, int, str]
+    """The owner's position in queue order."""
+    pools: tuple[PoolKey, ...]
+    members: frozenset[str]
+    """The UIDs of the owner's pending items."""
+    kept: Mapping[str, Requests]
+    """The capacity that the owner needs on each candidate, by the candidate's UID."""
+    created_at: int
+    """In wall microseconds, as is `expected_start`."""
+    expected_start: int | None = None
+    """When declared maximum run times will have freed all of `kept`, or None if they do not."""
+    window: float = 0.0
+    """An item whose maximum run time is at most this many seconds may use the capacity (backfill)."""
+    assignments: tuple[tuple[str, str], ...] = ()
+    """The UID of each member that is to be placed, with that of its candidate."""
+
+    @property
+    def title(self) -> str:
+        """The owner's name for messages: `PodGroup ml/train`."""
+        return f"{self.kind} {self.namespace}/{self.name}"
+
+    @property
+    def related(self) -> Related:
+        """The object that the state stores."""
+        return Related(self.pools[0], STANDING, self.namespace, self.uid, self.uid, 0, self)
 
 
 def above_holds(item: Item) -> Item:
-    """Return the item as another scheduler sees it: no waiting hold counts against it."""
+    """Return the item as another scheduler sees it: no hold counts against it."""
     return replace(item, priority=_ABOVE_ALL, group=None, nominated="")
-
-
-def retry_key(item: Item) -> RelatedKey:
-    """Return the key of an item's RetryHold in the state."""
-    return item.kind, RETRY_HOLD, item.namespace, item.uid

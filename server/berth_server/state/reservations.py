@@ -220,7 +220,7 @@ class Reservations:
     def _hold(self, reservation: Reservation, assumed: Assumptions) -> Reservation:
         item, candidate = reservation.item, reservation.candidate
         self._by_id[reservation.id] = self._by_item[item.uid] = reservation
-        self._state.hold(item, candidate.uid, candidate.name if candidate.by_name else "", assumed)
+        self._state.reserve(item, candidate.uid, candidate.name if candidate.by_name else "", assumed)
         reservation.checked_generation = self._state.generation
         self._hold_until(reservation, reservation.held_until)
         return reservation
@@ -261,7 +261,7 @@ class Reservations:
         self._by_id[reservation.id] = self._by_item[item.uid] = reservation
         if reservation.group and reservation.state.is_unsent:
             self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
-        self._state.hold(item, candidate.uid, candidate.name if candidate.by_name else "")
+        self._state.reserve(item, candidate.uid, candidate.name if candidate.by_name else "")
 
     def renew(self, reservation: Reservation, held_until: float) -> None:
         """Extend a HELD reservation to `held_until`. This never shortens it."""
@@ -288,7 +288,7 @@ class Reservations:
             return
         del self._by_item[reservation.item.uid]
         self._holds.discard(reservation.id)
-        self._state.unhold(reservation.item.uid)
+        self._state.unreserve(reservation.item.uid)
         self._ended(reservation, end)
         if reservation.id in self._by_group.get(reservation.group, ()):
             self.drop_group(reservation.group, end)

@@ -199,7 +199,7 @@ class Trial:
                 layer.targets[presence.place].add(presence.target, candidate)
         if isinstance(key, str):
             item = self._state.items.get(key) if key in self._removed.items else None
-            if item is not None and (item.holds_capacity or key in self._state.holds):
+            if item is not None and (item.holds_capacity or key in self._state.reserved):
                 self._evicted[key] = item
             else:
                 self._evicted.pop(key, None)

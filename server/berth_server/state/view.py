@@ -27,9 +27,8 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import FORBIDDEN, OLDER_API, Related
 from berth_server.objects.selectors import Selector
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
-from berth_server.state.holds import Hold
+from berth_server.state.holds import HeldRow
 from berth_server.state.indexes import RelatedIndex
-from berth_server.state.nominations import NO_NOMINEES
 from berth_server.state.occupancy import Occupancy, Place
 from berth_server.state.placed_terms import PlacedTerms
 from berth_server.state.pool import Columns, Int64s, Pool
@@ -103,11 +102,11 @@ class View:
             self._besides = {uid: presence.target for uid, presence in presences.items() if presence.place == place}
             if rows := [uid for uid in presences if uid in columns.row_of_uid]:
                 self.used = _without(occupancy, columns, item.uid, rows)
-        kept = around.nominations
-        self.nominees, self.nominated = kept.against(columns, item, besides) if kept else NO_NOMINEES
+        holds = around.holds
+        self.nominees, self.nominated = holds.nominees_against(columns, item, besides)
         # An item that has its capacity already keeps it, so that a new standing reservation cannot fail a bind.
-        self.standings = around.standings.against(item) if around.standings and not presences else ()
-        self.is_owner = bool(around.standings) and around.standings.of_member(item.uid) is not None
+        self.standings = holds.standings_against(item) if holds.standings and not presences else ()
+        self.is_owner = bool(holds.standings) and holds.standing_of(item.uid) is not None
 
     @property
     def shared(self) -> bool:
@@ -118,15 +117,15 @@ class View:
         return self.used is self.columns.used and self.nominated is None and not self.is_owner
 
     @property
-    def holds(self) -> Sequence[Hold]:
+    def holds(self) -> Sequence[HeldRow]:
         """The waiting items whose place this item must leave alone, each with its row. See `state.holds`."""
         if not self.standings:
             return self.nominees
-        return [*self.nominees, *self._around.standings.holds(self.standings, self.columns, self._tried)]
+        return [*self.nominees, *self._around.holds.members_of(self.standings, self.columns, self._tried)]
 
     def rank_among_holds(self, item: Item) -> tuple[int, str]:
         """Return what decides which nominations count against an item: its priority, and its UID if it has one."""
-        return self._around.groups.priority_of(item), item.uid if item.uid in self._around.nominations else ""
+        return self._around.groups.priority_of(item), item.uid if self._around.holds.is_nominee(item.uid) else ""
 
     @property
     def removed(self) -> Mapping[str, Item | Group]:

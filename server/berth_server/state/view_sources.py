@@ -9,13 +9,12 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.assumed import Assumed
 from berth_server.state.groups import Groups
+from berth_server.state.hold_table import HoldTable
 from berth_server.state.indexes import Indexes
-from berth_server.state.nominations import Nominations
 from berth_server.state.occupancy import Named, Occupancy, Place
 from berth_server.state.pool import Int64s
 from berth_server.state.referring import ReferenceIndex
 from berth_server.state.selecting import SelectorIndex
-from berth_server.state.standing import Standings
 from berth_server.state.targets import Target, Targets
 
 
@@ -27,11 +26,10 @@ class SharedState:
     candidates: Mapping[str, Candidate]
     candidate_uids: Mapping[Named, str]
     related: Mapping[RelatedKey, Related]
-    nominations: Nominations
+    holds: HoldTable
     selectors: SelectorIndex
     references: ReferenceIndex
     assumed: Assumed[str]
-    standings: Standings
     indexes: Indexes
     groups: Groups
     removed: Mapping[str, Item | Group]

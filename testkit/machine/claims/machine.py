@@ -66,7 +66,7 @@ class ClaimsMachine(FaultRules, RuleBasedStateMachine):
     @rule(pick=PICK)
     def delete_pod(self, pick: int) -> None:
         """A Pod is deleted, most likely one that is reserved."""
-        pods, holds = self.world.pods(), self.world.replica.service.state.holds
+        pods, holds = self.world.pods(), self.world.replica.service.state.reserved
         for pod in picked(pods + 3 * [each for each in pods if uid_of(each) in holds], pick):
             self.world.cluster.remove(pod)
 

@@ -126,7 +126,7 @@ class HoldsMachine(RuleBasedStateMachine):
     def _admit(self, name: str, _node: str) -> KubeError | None:
         if not (self._refusals and self._may_fail(name)):
             return None
-        reserved = (pod for pod in self.world.pods() if uid_of(pod) in self.world.replica.service.state.holds)
+        reserved = (pod for pod in self.world.pods() if uid_of(pod) in self.world.replica.service.state.reserved)
         self.world.safety.make("a failed write", (pod for pod in reserved if name_of(pod) == name))
         return self._refusals.pop()
 
@@ -172,7 +172,7 @@ class HoldsMachine(RuleBasedStateMachine):
         world, state = self.world, self.world.replica.service.state
         world.settle(12)
         world.check_standings()
-        standing = next(iter(state.standings), None)
+        standing = next(iter(state.holds.standings), None)
         if standing is None:
             return
         waiting = [pod for pod in world.pods() if uid_of(pod) in dict(standing.assignments)]

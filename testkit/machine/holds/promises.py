@@ -65,7 +65,7 @@ class Promises:
 
     def check(self) -> None:
         """Close the promises that have been kept, or that a standing reservation of a higher priority overrides."""
-        for standing in self._replica.service.state.standings:
+        for standing in self._replica.service.state.holds.standings:
             self.excuse(standing.priority)
         waiting = {uid_of(pod) for pod in self._replica.cluster.now("Pod").values() if not node_of(pod)}
         self._coverage.update(f"promises kept after {kept.cause}" for kept in self._open if not kept.pods & waiting)

@@ -159,7 +159,7 @@ class PreemptionSafety:
         for each in self._own:
             if each.priority < subject.priority or each.subject == subject.uid or not self._awaits(each):
                 continue
-            if not any(uid in self._replica.service.state.holds for uid in each.seats):
+            if not any(uid in self._replica.service.state.reserved for uid in each.seats):
                 gone, more = {*each.deleted}, [(view[uid], seat) for uid, seat in seats.items()]
                 self._coverage["placements beside held capacity"] += bool(seats)
                 taken = self._fits(each, gone) and not self._fits(each, gone, more)
@@ -218,7 +218,7 @@ class PreemptionSafety:
         needed = {uid for uid in decided.victims if uid in view and is_running(view[uid])}
         self._assert(needed <= announced, f"VICTIM: {name_of(pod)} is deleted before all victims were told")
         nominated = {(uid_of(each), each["status"].get("nominatedNodeName") or node_of(each)) for each in past}
-        held = self._replica.service.state.holds
+        held = self._replica.service.state.reserved
         waiting = {pair for pair in decided.seats.items() if pair[0] not in held}
         self._assert(waiting <= nominated, f"VICTIM: {name_of(pod)} is deleted before the nominations are written")
         self._assert(decided.seats.keys() <= view.keys(), f"VAIN: {name_of(pod)} is deleted for a deleted preemptor")

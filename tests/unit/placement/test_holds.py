@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from berth_server.config.queue import QueueConfig
-from berth_server.state.holds import RetryHold
+from berth_server.state.holds import Hold
 from testkit.builders import Json
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.group_objects import member_pod, pod_group
@@ -84,13 +84,13 @@ async def nominate(harness: Harness) -> None:
 
 async def retry(harness: Harness) -> None:
     state = harness.service.state
-    state.put_related(RetryHold("n1").related(state.items["ns/owner"]))
+    state.put_related(Hold("n1").related(state.items["ns/owner"]))
 
 
 async def wait_long(harness: Harness) -> None:
     await harness.drive()
     await harness.service.standing.check(QueueConfig(reserve_after=1))
-    assert len(harness.service.state.standings) == 1
+    assert len(harness.service.state.holds.standings) == 1
 
 
 def fits(harness: Harness, name: str) -> bool:
@@ -134,7 +134,7 @@ async def test_a_hold_keeps_only_the_devices_that_its_owner_needs():
 async def test_an_owner_that_waits_for_devices_has_no_expected_start_and_takes_them_when_they_are_free():
     harness = await waiting(NEEDS["one of two devices"])
     await wait_long(harness)
-    assert [standing.expected_start for standing in harness.service.state.standings] == [None]
+    assert [standing.expected_start for standing in harness.service.state.holds.standings] == [None]
     harness.put(pod_json("rival", priority=5, resourceClaims=uses("rival")))
     await harness.drive()
     await harness.delete("Pod", "running")
@@ -179,7 +179,7 @@ async def test_a_hold_has_no_gap_while_its_owner_waits_for_the_victim_of_an_equa
     held = []
 
     def look(*_):
-        held.append("ns/first" in harness.service.state.nominations)
+        held.append(harness.service.state.holds.is_nominee("ns/first"))
 
     harness.store.admit = look  # a new plan would send a dry run, while other Pods are scheduled
     await harness.terminate(own_victim)

@@ -47,7 +47,7 @@ async def settled(harness, config=ON, seconds=0.0):
 
 def kept(harness):
     names = harness.service.state.candidates
-    return {each.name: sorted(names[uid].name for uid in each.kept) for each in harness.service.state.standings}
+    return {each.name: sorted(names[uid].name for uid in each.kept) for each in harness.service.state.holds.standings}
 
 
 async def half_free(members, *more, config=ON):
@@ -307,7 +307,7 @@ async def test_a_dump_has_the_reservation(members):
     text = "".join([chunk async for chunk in dump.write(taken, RECORDS)])
     other = await stage()
     Restored(other.service, dump.read(text.encode(), RECORDS))
-    assert list(other.service.state.standings) == list(harness.service.state.standings) != []
+    assert list(other.service.state.holds.standings) == list(harness.service.state.holds.standings) != []
 
 
 @pytest.mark.parametrize(

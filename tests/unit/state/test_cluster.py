@@ -151,7 +151,7 @@ def test_removing_what_is_not_there_changes_nothing() -> None:
     state.remove_item("x")
     state.remove_candidate("x")
     state.remove_related(("Run", "PersistentWorkspace", "ns", "x"))
-    state.unhold("ns/a")
+    state.unreserve("ns/a")
     assert state.generation == before
     assert state.take_events() == []
 
@@ -163,10 +163,10 @@ def test_churn_leaves_nothing_behind() -> None:
         name = f"r{number}"
         labels = {"app": "web", "number": str(number)}
         see(state, item(name, labels=labels))
-        state.hold(state.items[f"ns/{name}"], "ns/p1")
+        state.reserve(state.items[f"ns/{name}"], "ns/p1")
         on_uid = "" if number % 3 == 0 else None
         see(state, item(name, version=2, on="p1", on_uid=on_uid, labels=labels, affinity=avoids(term(id="x"))))
-        state.unhold(f"ns/{name}")
+        state.unreserve(f"ns/{name}")
         assert used(state)["p1"] == min(number, 2) + 1
         if number >= 2:
             gone = f"ns/r{number - 2}"
@@ -177,7 +177,7 @@ def test_churn_leaves_nothing_behind() -> None:
     state.remove_item("ns/r999")
     occupancy = state.occupancy
     assert (len(occupancy.ledger), occupancy.targets, occupancy._where, occupancy._by_name) == (0, {}, {}, {})
-    assert (state.items, state.item_uids, state.holds) == ({}, {}, {})
+    assert (state.items, state.item_uids, state.reserved) == ({}, {}, {})
     assert used(state) == {"p1": 0}
 
 
@@ -188,12 +188,12 @@ def test_a_hold_survives_observations_of_its_item() -> None:
     """Neither a new message nor an assignment to another candidate frees the reserved capacity."""
     judged = item("a", requests={"runs": 2})
     state = state_of(candidate("p1"), candidate("p2"), judged)
-    state.hold(judged, "ns/p1")
+    state.reserve(judged, "ns/p1")
     see(state, item("a", version=2, message="waiting", requests={"runs": 2}))
     assert used(state) == {"p1": 2, "p2": 0}
     see(state, item("a", version=3, on="p2", requests={"runs": 2}))
     assert used(state) == {"p1": 2, "p2": 2}
-    state.unhold("ns/a")
+    state.unreserve("ns/a")
     assert used(state) == {"p1": 0, "p2": 2}
 
 
@@ -201,7 +201,7 @@ def test_a_hold_counts_on_a_candidate_that_returns() -> None:
     """A reservation still counts after its candidate disappears and returns."""
     judged = item("a")
     state = state_of(candidate("p1"), judged)
-    state.hold(judged, "ns/p1")
+    state.reserve(judged, "ns/p1")
     state.remove_candidate("ns/p1")
     see(state, candidate("p1"))
     assert used(state) == {"p1": 1}
@@ -211,12 +211,12 @@ def test_the_item_goes_before_its_hold() -> None:
     """Deleting a reserved item frees its capacity, and ending the hold afterwards changes nothing."""
     judged = item("a")
     state = state_of(candidate("p1"), judged)
-    state.hold(judged, "ns/p1")
+    state.reserve(judged, "ns/p1")
     state.remove_item("ns/a")
     assert used(state) == {"p1": 0}
-    state.unhold("ns/a")
+    state.unreserve("ns/a")
     assert used(state) == {"p1": 0}
-    assert state.holds == {}
+    assert state.reserved == {}
 
 
 # --- availability --------------------------------------------------------------------------------------------------
@@ -327,7 +327,7 @@ POD = candidate("p1", age=5.0)
             id="what it repels changes",
         ),
         pytest.param(shows(item("a", on="p1", labels=WEB, requests={"gpu": 1})), [], id="it takes more"),
-        pytest.param(lambda state: state.hold(state.items["ns/a"], "ns/p1"), [], id="is reserved where it runs"),
+        pytest.param(lambda state: state.reserve(state.items["ns/a"], "ns/p1"), [], id="is reserved where it runs"),
         pytest.param(shows(seen_workspace()), [(WORKSPACE, "")], id="a workspace comes"),
     ],
 )
@@ -365,12 +365,12 @@ def test_a_dropped_hold_frees_and_a_handed_over_one_does_not() -> None:
     """Replacing a reservation with its assignment emits no event, because capacity and targets are unchanged."""
     state = state_of(candidate("p1"), item("a"), item("b"))
     for name in ("a", "b"):
-        state.hold(state.items[f"ns/{name}"], "ns/p1")
+        state.reserve(state.items[f"ns/{name}"], "ns/p1")
     state.take_events()
     see(state, item("a", on="p1", version=2))
-    state.unhold("ns/a")
+    state.unreserve("ns/a")
     assert state.take_events() == []
-    state.unhold("ns/b")
+    state.unreserve("ns/b")
     assert [fact.change for fact in state.take_events()] == [RELEASED, NO_TARGET]
 
 

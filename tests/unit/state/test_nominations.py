@@ -98,15 +98,15 @@ def test_the_end_of_it_is_told_as_room_that_came_free() -> None:
     assert told() == ["ns/p1"]
     state.put_item(replace(COMING, nominated="p2"))
     assert told() == ["ns/p1"]
-    state.hold(replace(COMING, nominated="p2"), "ns/p1")
+    state.reserve(replace(COMING, nominated="p2"), "ns/p1")
     assert told() == ["ns/p2"]
     assert kept(state, item("b")) == {}
-    state.unhold(COMING.uid)
+    state.unreserve(COMING.uid)
     assert told() == ["ns/p1"]
     assert kept(state, item("b")) == {"p2": 1}
     state.remove_item(COMING.uid)
     assert told() == ["ns/p2"]
-    assert len(state.nominations) == 0
+    assert not state.holds
 
 
 def test_one_that_is_placed_in_a_trial_takes_its_room_there() -> None:

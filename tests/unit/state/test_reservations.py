@@ -162,7 +162,7 @@ def test_every_state_times_every_event(state: State, event: Event, want: object)
     assert desk.ends == ([want] if isinstance(want, End) else [])
     assert (desk.reservations.get(held.id) is None) is isinstance(want, End)
     assert held.state is (want if isinstance(want, State) else state)
-    assert ("ns/a" in desk.state.holds) is not isinstance(want, End)
+    assert ("ns/a" in desk.state.reserved) is not isinstance(want, End)
 
 
 @pytest.mark.parametrize(

@@ -133,7 +133,7 @@ def test_it_decides_as_the_state_would(seed: int) -> None:
                 uid = real.view.columns.uids[row]
                 trial.place(judged, uid)
                 twin.put_item(judged)
-                twin.hold(judged, uid)
+                twin.reserve(judged, uid)
 
 
 def _seen(view: View) -> Any:
@@ -181,6 +181,6 @@ def test_removals_and_undo_equal_a_state_built_that_way(seed: int) -> None:
             twin = state_of(*pods, *(each for uid, each in there.items() if uid not in removed))
             for each, where in placed.values():
                 twin.put_item(each)
-                twin.hold(each, where)
+                twin.reserve(each, where)
             for asker in (item("z"), one, there.get(old, one)):
                 assert _seen(trial.view(asker)) == _seen(twin.view(asker))

@@ -51,7 +51,7 @@ def test_an_item_is_judged_as_if_it_were_nowhere(assigned: str, reserved: str, w
     judged, twin = item("a", on=assigned, labels=WEB), item("twin", on="p1", labels=WEB)
     state = state_of(candidate("p1"), candidate("p2"), judged, twin)
     if reserved:
-        state.hold(judged, f"ns/{reserved}")
+        state.reserve(judged, f"ns/{reserved}")
     view = state.view(judged)
     assert used(view) == want
     assert view.shared is (not assigned and not reserved)
@@ -115,12 +115,12 @@ def test_a_reserved_item_is_a_target_and_repels() -> None:
     judged = item("a", labels=WEB, affinity=avoids(term(app="db")))
     state = state_of(candidate("p1"), judged)
     assert not state.view(item("b")).bears
-    state.hold(judged, "ns/p1")
+    state.reserve(judged, "ns/p1")
     view = state.view(item("b"))
     assert view.targets(selector(app="web")).rows.tolist() == [0]
     assert view.bears
     assert repellers(view, {"app": "db"}).rows.tolist() == [0]
-    state.unhold("ns/a")
+    state.unreserve("ns/a")
     assert not state.view(item("b")).targets(selector(app="web")).anywhere
 
 

@@ -108,7 +108,7 @@ class PlacementContext:
         A hold counts against the other members only until this one is placed.
         """
         kind = self.kinds.of(item)
-        has_hold = kind.eligibility.nominated(item) or item.uid in self._state.nominations
+        has_hold = kind.eligibility.nominated(item) or self._state.holds.is_nominee(item.uid)
         return bool(has_hold or avoided(kind, item, self._refusals))
 
     def count_refused(self, placed: Iterable[Placed]) -> int:

@@ -67,7 +67,7 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
         unfinished.add(item.name)
         if item.holds_capacity:
             active += 1
-        elif uid in state.holds:
+        elif uid in state.reserved:
             coming += 1
         else:
             waiting += 1

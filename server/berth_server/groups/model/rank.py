@@ -16,5 +16,5 @@ def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> Rank:
     seated = [item for item in members if counted_seat(state, item) is not None]
     if not seated or headcount(state, root).enough_soon:
         return Rank.FRESH
-    unclaimed = any(item.uid in state.holds or kinds.of(item).eligibility.is_unclaimed(item) for item in seated)
+    unclaimed = any(item.uid in state.reserved or kinds.of(item).eligibility.is_unclaimed(item) for item in seated)
     return Rank.PARTLY_BOUND if unclaimed else Rank.DEGRADED

@@ -148,7 +148,7 @@ class Explainer:
     def queue_key(self, item: Item) -> str:
         """Return the UID under which the item is queued. A waiting group member is queued under its tree's root."""
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
-        waits = isinstance(self._reader.ineligibility(item), Member) and item.uid not in self._reader.state.holds
+        waits = isinstance(self._reader.ineligibility(item), Member) and item.uid not in self._reader.state.reserved
         root = root_of(self._reader.state, group) if group is not None and waits else None
         return root.uid if isinstance(root, Group) else item.uid
 

@@ -129,7 +129,7 @@ class PendingExplainer:
         """Return `count` of the unassigned items that are neither queued nor reserved, oldest first, from `start`."""
 
         def wants(item: Item) -> bool:
-            if item.assigned or not _is_pending(item) or item.uid in self._reader.state.holds:
+            if item.assigned or not _is_pending(item) or item.uid in self._reader.state.reserved:
                 return False
             return self._explainer.queue_key(item) not in self._service.queue
 

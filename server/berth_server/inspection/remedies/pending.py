@@ -128,7 +128,9 @@ class RemedyFinder:
             return request if request and request.members else None
         eligibility, items = reader.kind(item).eligibility, [item]
         for other in self._replicas.get((item.namespace, self._controller(item)), ()):
-            is_held_back = eligibility.settled(other) or eligibility.is_gated(other) or other.uid in reader.state.holds
+            is_held_back = (
+                eligibility.settled(other) or eligibility.is_gated(other) or other.uid in reader.state.reserved
+            )
             if other.uid != item.uid and not is_held_back:
                 items.append(other)
         # They are evaluated as a gang, which is fast for equal items.

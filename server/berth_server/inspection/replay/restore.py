@@ -65,9 +65,9 @@ class Restored:
             case Table.ITEMS:
                 state.put_item(value)
                 if key in self._orphaned:
-                    state.hold(value, *self._orphaned.pop(key))
+                    state.reserve(value, *self._orphaned.pop(key))
             case Table.HOLDS if key in state.items:
-                state.hold(state.items[key], *value)
+                state.reserve(state.items[key], *value)
             case Table.HOLDS:
                 self._orphaned[key] = value
             case Table.ASSUMED:
@@ -85,6 +85,6 @@ class Restored:
             case Table.ITEMS:
                 state.remove_item(key)
             case Table.HOLDS:
-                state.unhold(key)
+                state.unreserve(key)
             case Table.ASSUMED:
                 state.assume(key, ())

@@ -8,13 +8,13 @@ from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.item import Item
-from berth_server.state.holds import Hold
+from berth_server.state.holds import HeldRow
 from berth_server.state.view import View
 
 Assumed = Mapping[ClaimKey, Assumption]
 
 
-def held_domains(view: View, key: str, holds: Iterable[Hold]) -> Mask:
+def held_domains(view: View, key: str, holds: Iterable[HeldRow]) -> Mask:
     """Return the rows that these holds cover for a topology key: the whole domain, if the owner is Berth's Pod."""
     domains, size = view.domains(key), len(view.columns)
     whole, alone = np.zeros(size, np.int64), np.zeros(size, np.bool_)

@@ -6,19 +6,19 @@ claims and volumes, and that constrains its decision.
 """
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any, Final, TypeVar
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.ports import KubeError, RefusedError
+from berth_server.api.ports import RefusedError
 from berth_server.framework.binding import Fail, PreBindStep, Reserve, Send, Wait
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle_state import guarded
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.objects.writes import ObjectWrite, PatchObject
 from berth_server.placement.binding.changes import Changes
@@ -28,8 +28,7 @@ from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.refused_candidates import RefusedCandidates
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.writes.dispatcher import Dispatcher, Lane
-from berth_server.placement.writes.requests import note_item
+from berth_server.placement.status.reporter import Reporter
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
 T = TypeVar("T")
@@ -37,7 +36,6 @@ TIMEOUT_SECONDS: Final = 600.0
 """How long an item waits for its claims. This is also kube-scheduler's default."""
 NOMINATE_SECONDS: Final = 1.0
 """An item that waits longer is nominated to its candidate, which autoscalers and the next leader respect."""
-WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
 _FORBIDDEN: Final = 403
 
 
@@ -50,7 +48,7 @@ class PreBinder:
     _attempts: Attempts
     _writer: ClaimWriter
     _changes: Changes
-    _dispatcher: Dispatcher
+    _reporter: Reporter
     _telemetry: Telemetry
     _refused_on: RefusedCandidates
     _done: Callable[[str], Awaitable[None]]
@@ -142,18 +140,11 @@ class PreBinder:
             self._telemetry.log.exception("internal error during a rollback", item=item.title, run_uid=item.uid)
 
     async def _nominate(self, held: Sequence[Reservation]) -> None:
-        """Write on each item where it will go and what it waits for. A write that fails is not repeated."""
-        for reservation in held:
-            if True:
-                if not self._is_open(reservation):
-                    continue
-                item, message = (
-                    self._item(reservation),
-                    f"waiting for {reservation.waiting_for or 'the claims of its group'}",
-                )
-                patch = self._reader.kind(item).writes.waiting(message, WAITING_FOR_CLAIMS, reservation.candidate.name)
-                with contextlib.suppress(KubeError):
-                    await self._dispatcher.send(note_item(item, patch), Lane.CONDITION)
+        """Show on each item where it will go and what it waits for."""
+        async for reservation in ShortSteps(self._reader.clock).each(held):
+            if self._is_open(reservation):
+                message = f"waiting for {reservation.waiting_for or 'the claims of its group'}"
+                self._reporter.waits_for_claims(reservation.item.uid, reservation.candidate.name, message)
 
     async def _until_ready(self, reservation: Reservation) -> Fail | None:
         """Return None when all plugins are done or the reservation has ended, otherwise the failure."""

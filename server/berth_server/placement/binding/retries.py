@@ -13,7 +13,7 @@ from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.refused_candidates import MEMORY_SECONDS
 from berth_server.placement.context.timers import Timers
-from berth_server.state.holds import RetryHold, retry_key
+from berth_server.state.holds import Hold
 from berth_server.state.reservations import End, Reservation
 
 HELD_RETRIES: Final = 6
@@ -45,8 +45,6 @@ class Retries:
         self._ingest = ingest
         self._breaker = breaker
         self._failures: dict[str, Failures] = {}
-        self._held: dict[str, Item] = {}
-        self._hold_ends = timers.deadlines(self._expire)
         self._memory_ends = timers.deadlines(self._forget)
         ingest.subscribe(self._updated)
 
@@ -67,12 +65,11 @@ class Retries:
         is_tied = bool(
             item.group or reservation.pre_bound or any(self._reader.kind(item).eligibility.claim_names(item))
         )
+        hold = Hold(reservation.candidate.name).related(item)
         if failures.is_persistent or (self._breaker.is_braked(item) and not is_tied):
-            self._release(item.uid)
-            return
-        self._held[item.uid] = item
-        self._reader.state.put_related(RetryHold(reservation.candidate.name).related(item))
-        self._hold_ends.set(item.uid, now + HOLD_SECONDS)
+            self._reader.state.remove_related(hold.key)
+        else:
+            self._ingest.put_own(hold, HOLD_SECONDS)
 
     def _updated(self, change: Update) -> None:
         before, after = change.before, change.after
@@ -85,13 +82,3 @@ class Retries:
     def _forget(self, uid: str) -> None:
         del self._failures[uid]
         self._memory_ends.cancel(uid)
-        self._release(uid)
-
-    def _expire(self, uid: str) -> None:
-        self._release(uid)
-        self._ingest.flush_events()
-
-    def _release(self, uid: str) -> None:
-        if item := self._held.pop(uid, None):
-            self._hold_ends.cancel(uid)
-            self._reader.state.remove_related(retry_key(item))

@@ -72,7 +72,6 @@ class Ingest(Timed):
         kinds: Kinds,
         clock: Clock,
         log: Log,
-        amend: Callable[[Item], Item] = lambda item: item,
         schedule_wakeup: ScheduleWakeup = lambda _: None,
     ) -> None:
         self.state = state
@@ -90,8 +89,6 @@ class Ingest(Timed):
         self._watches: dict[str, asyncio.Timeout] = {}
         self._listing: set[str] = set()
         self._publishing = False
-        self._amend = amend
-        """Gives an observed item the nomination that this process has decided, which its status may not show yet."""
 
     # --- following the store --------------------------------------------------------------------------------------
 
@@ -356,11 +353,13 @@ class Ingest(Timed):
         self._advance_to(event.kind, event.version)
 
     def put_own(self, related: Related, seconds: float | None = None) -> None:
-        """Store a decision of this process, such as a hold. With `seconds`, it is removed after that time."""
+        """Store a decision of this process, such as a hold. With `seconds`, it is removed after that time.
+
+        Call `flush_events` after the last change, if one may have freed capacity.
+        """
         self.state.put_related(related)
         if seconds is not None:
             self._related.deadlines.set(related.key, self._clock.monotonic() + seconds)
-        self.flush_events()
 
     def flush_events(self) -> None:
         """Publish state events that no watch caused. Timers and `Reservations` call this after their changes."""
@@ -412,7 +411,8 @@ class Ingest(Timed):
             case None:
                 return False
             case Item() as observed:
-                self.state.put_item(item := self._amend(observed))
+                self.state.put_item(observed)
+                item = self.state.items[observed.uid]
                 is_first_list = resource.kind in self._listing and not self.views[resource.kind].listed
                 if not (is_first_list and before is None and _is_quiet(item)):
                     self._publish(before, item)

@@ -84,7 +84,7 @@ class Evaluation:
             return verdict_of_settled(self.kind, item, settled)
         if item.admitted is not None:
             return (self._admission or Admission(reader)).refusal([item])
-        if item.uid in reader.state.holds:
+        if item.uid in reader.state.reserved:
             return Verdict(VerdictCode.PLACED, RESERVED, f"{item.title} has a reservation.")
         return None
 

@@ -38,7 +38,7 @@ class Checks:
         Raises PlacementError INTERNAL if a plugin fails.
         """
         state, custom = self._reader.state, self._custom
-        if not (custom.filters or state.holds or state.nominations or state.standings):
+        if not (custom.filters or state.reserved or state.holds):
             return {}
         view = Trial(state, without=gone).view(item) if gone else state.view(item)
         holds = self._guard.holds(view)

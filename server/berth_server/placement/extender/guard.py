@@ -16,7 +16,7 @@ from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.state.holds import Hold
+from berth_server.state.holds import HeldRow
 from berth_server.state.reservations import EXTENDER, Reservations
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
@@ -47,7 +47,7 @@ class HoldGuard:
         """The last cluster without holds, and the UIDs that it lacks. A large gang makes it slow to build."""
 
     def rejections(
-        self, item: Item, view: View, rows: Rows, holds: list[Hold], gone: Collection[str]
+        self, item: Item, view: View, rows: Rows, holds: list[HeldRow], gone: Collection[str]
     ) -> Iterator[tuple[str, Rows]]:
         """Yield each reason with the rows that it applies to. `view` lacks the items with the UIDs `gone`."""
         if not holds:
@@ -68,7 +68,7 @@ class HoldGuard:
         competing = replace(item, requests=tuple(request for request in item.requests if request[0] in resources))
         yield RESERVED, held_rows[self._codes(filters.capacity, competing, view, held_rows) != 0]
 
-    def holds(self, view: View) -> list[Hold]:
+    def holds(self, view: View) -> list[HeldRow]:
         """Return the holds that count against the view's item. The other scheduler knows those of its own items."""
         reader, row_of = self._reader, view.columns.row_of_uid
         holds = [(row, owner) for row, owner in view.holds if reader.kind(owner).eligibility.is_ours(owner)]
@@ -80,7 +80,7 @@ class HoldGuard:
         return holds
 
     def _only_by_holds(
-        self, filters: Profile, item: Item, view: View, rows: Rows, holds: list[Hold], gone: Collection[str]
+        self, filters: Profile, item: Item, view: View, rows: Rows, holds: list[HeldRow], gone: Collection[str]
     ) -> Rows:
         """Return the rows that the filters reject, and would accept without the holds and their victims."""
         rejected: Rows = rows[self._codes(filters, item, view, rows) != 0]

@@ -136,7 +136,7 @@ class GroupCommitter:
         """Return how many of the members were checked in this step, or 0 if one no longer fits."""
         for _, member in members:
             now = self._reader.state.items.get(member.item.uid)
-            if now is None or now.uid in self._reader.state.holds or not is_same(now, member.item):
+            if now is None or now.uid in self._reader.state.reserved or not is_same(now, member.item):
                 return 0
             if self._reader.member_ineligibility(now):
                 return 0

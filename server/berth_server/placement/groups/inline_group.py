@@ -260,7 +260,7 @@ def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> d
                 by_key[there.kind, there.name] = replace(new, uid=uid, arrival=there.arrival, admitted=admitted)
     for name, item in by_key.items() if any(other.claims for other in groups) else ():
         by_key[name] = replace(item, draft_group=groups.named(POD_GROUP, item.namespace, item.group or ""))
-    if real.nominations:
+    if real.holds:
         # To decide whether a nominated Pod outranks a member, the state uses the priority of the member's group, or the
         # member's own priority if that group is not in the cluster. So copy the group's priority to each member.
         return {item.uid: replace(item, priority=groups.priority_of(item)) for item in by_key.values()}

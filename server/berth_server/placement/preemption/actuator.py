@@ -21,7 +21,7 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.placement.context.ingest import Ingest, Update
@@ -35,13 +35,14 @@ from berth_server.placement.preemption.evictor import Eviction, EvictionCause, E
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.lost_places import lost_place
 from berth_server.placement.preemption.marks import mark_of
-from berth_server.placement.preemption.nominator import Nominator, is_waiting
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.units import Unit
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
+from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import for_each
+from berth_server.state.holds import Hold, HoldCause
 from berth_server.state.reservations import End, Reservations
 
 RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
@@ -119,7 +120,7 @@ class Actuator:
     _tasks: Tasks
     _bind_check: BindCheck
     _reservations: Reservations
-    _nominator: Nominator
+    _reporter: Reporter
     _evictor: Evictor
     _departures: Departures
     _validator: Validator
@@ -140,10 +141,6 @@ class Actuator:
         self._reviews = timers.deadlines(self._start_review)
         self._next_review = -inf
 
-    def is_preempting(self, item: Item) -> bool:
-        """Whether the item is nominated by an ongoing preemption."""
-        return item.uid in self._of_member
-
     def start(
         self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, message: str, cause: EvictionCause
     ) -> None:
@@ -158,9 +155,9 @@ class Actuator:
             self.end(other, DID_NOT_FIT if is_own else "its group has changed")
         for item in pending:
             if item.uid in names:
-                self._nominator.nominate(item.uid, names[item.uid], message)
+                self._reporter.nominate(item.uid, names[item.uid], message)
             else:
-                self._nominator.clear(item.uid, message)
+                self._reporter.withdraw(item.uid, message)
         evictions = [eviction_of(self._reader, unit, preemptor, plan, cause) for unit in plan.victims]
         for eviction in evictions:
             self._evictor.begin(eviction)
@@ -174,6 +171,8 @@ class Actuator:
 
     def follow(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
         """Wait for the victims and the awaited items of a plan whose members are nominated."""
+        for member in plan.placed:
+            self._ingest.put_own(Hold(member.item.nominated, HoldCause.PREEMPTION).related(member.item))
         ongoing = self._track(preemptor, plan, profile)
         self._taint(ongoing)
         return ongoing
@@ -209,7 +208,7 @@ class Actuator:
             self._conclude(ongoing)
         for uid in sorted(ongoing.waiting):
             del self._of_member[uid]
-            self._nominator.clear(uid, f"preemption: {why}")
+            self._reporter.withdraw(uid, f"preemption: {why}")
         if ongoing.has_progress:
             self._limits.forget(ongoing.uid)
         label = "scheduled" if ongoing.has_progress else result or ongoing.result
@@ -255,7 +254,7 @@ class Actuator:
         evictions = ongoing.evictions
         if ongoing.failures and (why := await self._objection(ongoing)):
             return why
-        if not await for_each(sorted(ongoing.waiting), self._nominator.write) or not self._is_current(ongoing):
+        if not await for_each(sorted(ongoing.waiting), self._reporter.confirm) or not self._is_current(ongoing):
             return None
         if self._tainter is not None and not await self._tainter.confirm(ongoing.tainted):
             return None if self._tainter.is_allowed else "the API server has refused the taint"
@@ -325,14 +324,14 @@ class Actuator:
         ]
         for item in lower:
             if item.uid not in self._of_member and self._reader.kind(item).eligibility.is_ours(item):
-                self._nominator.clear(item.uid, "preemption: a higher priority took its nominated place")
+                self._reporter.withdraw(item.uid, "preemption: a higher priority took its nominated place")
                 self._wakeups.now(item.uid)
         self._review_soon()
 
     def _nominees(self, placed: Sequence[Placed]) -> Iterable[Item]:
         state = self._reader.state
         candidates = filter(None, map(state.candidates.get, {member.candidate for member in placed}))
-        return [item for candidate in candidates for item in state.nominations.on(candidate)]
+        return [item for candidate in candidates for item in state.holds.nominees_on(candidate)]
 
     # --- reviews --------------------------------------------------------------------------------------------------
 
@@ -368,6 +367,7 @@ class Actuator:
             is_taken = await misfit() and not await misfit(without=intruders)
             if is_taken and (candidate := self._reader.state.candidates.get(uid)):
                 self._ingest.put_own(lost_place(candidate, clock.wall() + round(seconds * SECOND)), seconds)
+                self._ingest.flush_events()
 
     # --- events ---------------------------------------------------------------------------------------------------
 
@@ -399,14 +399,13 @@ class Actuator:
         candidate = state.candidate_named(item.pool, item.assigned_name)
         if candidate is None:
             return
-        for nominee in state.nominations.on(candidate):
+        for nominee in state.holds.nominees_on(candidate):
             ongoing = self._of_member.get(nominee.uid)
             # A higher priority may take what was freed, with any scheduler.
             if ongoing is not None and state.groups.priority_of(item) <= ongoing.plan.priority:
                 ongoing.intruders.setdefault(candidate.uid, set()).add(item.uid)
 
     def _stopped_waiting(self, uid: str, item: Item | None) -> None:
-        self._nominator.forget(uid)
         self._bind_check.forget(uid)
         if item is None or item.resizing_from is None:  # otherwise it is still a preemptor; see `resizes`
             self._limits.forget(uid)

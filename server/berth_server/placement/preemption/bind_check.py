@@ -10,11 +10,10 @@ from typing import Final
 
 from berth_server.api.ports import KubeError, OutcomeUnknownError, RefusedError
 from berth_server.groups.model.outcome import Placed
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.writes import Binding
 from berth_server.placement.binding.retries import Retries
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.preemption.nominator import is_waiting
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane

@@ -139,7 +139,9 @@ class Contest:
             return []
         binding = []
         for candidate in filter(None, map(state.candidates.get, {member.candidate: None for member in plan.placed})):
-            rivals = [item for item in state.nominations.on(candidate) if reader.kind(item).eligibility.is_rival(item)]
+            rivals = [
+                item for item in state.holds.nominees_on(candidate) if reader.kind(item).eligibility.is_rival(item)
+            ]
             occupants = filter(None, map(state.items.get, state.occupancy.ledger.items_on(candidate.uid)))
             if rivals and not any(item.terminating for item in occupants):
                 binding += [Placed(rival, candidate.uid) for rival in rivals]
@@ -148,8 +150,8 @@ class Contest:
     def _held_for_others(self) -> set[str]:
         """Return the candidates to which items of Berth are nominated."""
         reader, state = self._reader, self._reader.state
-        nominated = filter(None, map(state.candidate_uids.get, state.nominations.where(state.items.keys())))
-        nominees = ((uid, item) for uid in nominated for item in state.nominations.on(state.candidates[uid]))
+        nominated = filter(None, map(state.candidate_uids.get, state.holds.where(state.items.keys())))
+        nominees = ((uid, item) for uid in nominated for item in state.holds.nominees_on(state.candidates[uid]))
         return {uid for uid, item in nominees if reader.kind(item).eligibility.is_ours(item)}
 
     def _pending(self, plan: Preemption) -> list[list[Item]]:

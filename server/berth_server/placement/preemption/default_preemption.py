@@ -21,7 +21,7 @@ from berth_server.groups.model.assembly import MAX_DEPTH, ReadyTree, members_bel
 from berth_server.groups.model.declared import is_unavailable
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.binding.retries import Retries
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.ingest import Ingest
@@ -33,7 +33,6 @@ from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.evictor import EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
-from berth_server.placement.preemption.nominator import Nominator, is_waiting
 from berth_server.placement.preemption.planner import POLICY_NEVER, PreemptionPlanner
 from berth_server.placement.preemption.resizes import Resizes
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
@@ -42,6 +41,7 @@ from berth_server.placement.preemption.search.units import InFlight
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.wakeups import Wakeups
+from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.state.reservations import Reservations
 
@@ -79,6 +79,7 @@ class DefaultPreemption(PostFilter):
         reservations: Reservations,
         retries: Retries,
         tainter: Tainter,
+        reporter: Reporter,
     ) -> None:
         self._config = config
         self._planner = planner
@@ -97,7 +98,6 @@ class DefaultPreemption(PostFilter):
         self._departures = departures = Departures(reader, config.termination_timeout, timers, self._victim_left)
         self._validator = validator = Validator(reader, departures, reservations, config.hard_budgets)
         self._evictor = evictor = Evictor(reader, dispatcher, telemetry, departures, timers)
-        self.nominator = nominator = Nominator(reader, ingest, dispatcher, telemetry.log, timers)
         taints = tainter if config.taint_nodes else None
         self.actuator = Actuator(
             reader,
@@ -106,7 +106,7 @@ class DefaultPreemption(PostFilter):
             tasks,
             self._bind_check,
             reservations,
-            nominator,
+            reporter,
             evictor,
             departures,
             validator,
@@ -214,7 +214,7 @@ class DefaultPreemption(PostFilter):
         placed = tuple(
             Placed(item, candidate.uid)
             for item in members
-            if item and item.nominated and is_waiting(item) and not self.actuator.is_preempting(item)
+            if item and item.nominated and is_waiting(item) and not state.holds.is_preempting(item.uid)
             if (candidate := state.candidate_named(item.pool, item.nominated))
         )
         awaited = tuple(state.items[uid] for uid in sorted(self._departures.on(member.candidate for member in placed)))
@@ -287,7 +287,7 @@ class DefaultPreemption(PostFilter):
         state = self._reader.state
         return all(
             member.candidate in state.candidates
-            and member.item.uid not in state.holds
+            and member.item.uid not in state.reserved
             and is_waiting(state.items.get(member.item.uid))
             for member in plan.placed
         )
@@ -306,7 +306,7 @@ class DefaultPreemption(PostFilter):
         may_change = self._config.hard_budgets or self._config.min_run_time or plan.reason is Obstacle.CONTESTED
         lacks_a_list = any(view.overdue for view in self._ingest.views.values())
         seconds = RECHECK_SECONDS if may_change or lacks_a_list else LATER_SECONDS
-        if any(state.groups.priority_of(state.items[uid]) < priority for uid in state.holds if uid in state.items):
+        if any(state.groups.priority_of(state.items[uid]) < priority for uid in state.reserved if uid in state.items):
             seconds = SOON_SECONDS  # an item that is being bound is no candidate yet, and its bind wakes nobody
         what = "pod" if isinstance(request.preemptor, Item) else "preemptor"
         return self._again(request, seconds, f"No preemption victims found for incoming {what}: {plan.message}")

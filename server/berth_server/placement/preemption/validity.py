@@ -14,12 +14,11 @@ from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.assembly import ReadyTree, seat_of
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import leaves
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.marks import running_members
-from berth_server.placement.preemption.nominator import is_waiting
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.units import Unit, Units, VictimRules, disruption_root
 from berth_server.state.reservations import Reservation, Reservations, State
@@ -96,7 +95,7 @@ class Validator:
         leaving = self.departures.on(member.candidate for member in plan.placed)
         leaving.update(filter(self.departures.is_leaving, (item.uid for item in plan.awaited)))
         leaving.update(reservation.item.uid for reservation in self.yielding(plan))
-        own = (item.uid for item in pending_of(preemptor) if item.uid not in state.holds)
+        own = (item.uid for item in pending_of(preemptor) if item.uid not in state.reserved)
         return {*leaving, *(item.uid for item in plan.items), *(uid for uid in own if is_waiting(state.items.get(uid)))}
 
     def yielding(self, plan: Preemption) -> list[Reservation]:
@@ -160,7 +159,7 @@ class Validator:
         return [
             Placed(item, member.candidate)
             for item, member in zip(items, plan.placed, strict=True)
-            if item is not None and is_waiting(item) and item.uid not in state.holds
+            if item is not None and is_waiting(item) and item.uid not in state.reserved
         ]
 
     async def _has_same_needs(self, then: ReadyTree, plan: Preemption, pause: Pause) -> bool:

@@ -71,7 +71,7 @@ class EventHandlers:
         """Apply an update of the state to the reservations and the queue."""
         before, after = change.before, change.after
         one = after or before
-        held = None if one is None else self._reader.state.holds.get(one.uid)
+        held = None if one is None else self._reader.state.reserved.get(one.uid)
         if after is not None:
             self._reservations.item_seen(after)
             self._groups.member_changed(before, after, held)

@@ -257,7 +257,10 @@ class GroupKeys:
         """Return the pending, unreserved members under the key with this UID, in no particular order."""
         state = self._reader.state
         return [
-            state.items[member] for uids in self._waiting_by_leaf(uid) for member in uids if member not in state.holds
+            state.items[member]
+            for uids in self._waiting_by_leaf(uid)
+            for member in uids
+            if member not in state.reserved
         ]
 
     def _waiting_by_leaf(self, uid: str) -> list[Collection[str]]:
@@ -375,7 +378,7 @@ def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
     Only a tree with no placed members has a signature. The members of each PodGroup must also be alike, because
     otherwise their order affects the result. Raises PluginError.
     """
-    if not 0 < len(waiting) <= MOST_MEMBERS or any(item.uid in reader.state.nominations for item in waiting):
+    if not 0 < len(waiting) <= MOST_MEMBERS or any(reader.state.holds.is_nominee(item.uid) for item in waiting):
         return None
     if len(waiting) < _size(reader, top):
         return None  # some members are placed or have finished

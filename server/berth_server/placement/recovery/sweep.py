@@ -54,7 +54,7 @@ class Sweeper:
         return rescued
 
     def _fits(self, item: Item) -> bool:
-        if item.uid in self._reader.state.holds or not self._warm_ups.try_now(item.namespace, [item]):
+        if item.uid in self._reader.state.reserved or not self._warm_ups.try_now(item.namespace, [item]):
             return False
         if self._reader.ineligibility(item) is not None:
             return False

@@ -35,7 +35,7 @@ from berth_server.placement.standing.forecast import Blockers, Blocks, Forecast,
 from berth_server.placement.standing.patience import Patience
 from berth_server.queue.key import QueueKey
 from berth_server.queue.pending import PendingQueue
-from berth_server.state.standing import Standing
+from berth_server.state.holds import Standing
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
 
@@ -137,7 +137,7 @@ class StandingKeeper:
         self._forget_past(config)
         given_up_priority = -inf
         try:
-            for standing in self._state.standings:
+            for standing in self._state.holds.standings:
                 # One without a history comes from a dump.
                 if standing.uid in self._progress and await self._maintain(standing, check):
                     given_up_priority = max(given_up_priority, standing.priority)
@@ -151,7 +151,7 @@ class StandingKeeper:
     def _forget_past(self, config: QueueConfig) -> None:
         """Account for the reservations that the state has ended, and drop what has expired."""
         state, now = self._state, self._reader.clock.monotonic()
-        for uid in [uid for uid in self._progress if state.standings.get(uid) is None]:
+        for uid in [uid for uid in self._progress if state.holds.standing(uid) is None]:
             progress = self._progress.pop(uid)
             members = filter(None, (state.items.get(member.item.uid) for _, member in progress.plan.placed))
             # Only a start is progress, and only where it happens. A deleted owner leaves its time to the next one.
@@ -174,7 +174,7 @@ class StandingKeeper:
                 return False
             standing = reviewed
         wait, missing = await self._prospect(standing, progress.plan, check)
-        if self._state.standings.get(standing.uid) is None:
+        if self._state.holds.standing(standing.uid) is None:
             return False  # the owner was placed during a pause
         if self._time_in_vain(standing, wait, missing) < check.config.give_up_after:
             self._publish(standing, wait, missing)
@@ -210,7 +210,7 @@ class StandingKeeper:
         there = await self._prospect(new, plan, check)
         if valid and not _is_better(there, await self._prospect(standing, valid, check)):
             return replace(standing, members=new.members, order=new.order)
-        if self._state.standings.get(standing.uid) is not None:
+        if self._state.holds.standing(standing.uid) is not None:
             progress.plan, progress.promised = plan, inf
             progress.counted_until = self._reader.clock.monotonic()
             self._count("moved")
@@ -220,7 +220,7 @@ class StandingKeeper:
     async def _create(self, check: _Check, *, above_priority: float) -> None:
         """Reserve for the first waiting key that could ever fit. At the limit, it must go before another owner."""
         due = self._reader.clock.wall() - round(check.config.reserve_after * SECOND)
-        taken = list(self._state.standings)
+        taken = list(self._state.holds.standings)
         last = taken[-1] if len(taken) >= check.config.max_reservations else None
         skipped = {*self._hopeless, *(standing.uid for standing in taken)}
         keys = (key for key in self._queue.short_of_capacity() if key.arrival <= due and key.uid not in skipped)
@@ -340,7 +340,7 @@ class StandingKeeper:
     def _is_current(self, owner: _Owner, plan: _Plan) -> bool:
         """Whether the members still wait and the candidates still exist, after the pauses of an evaluation."""
         items = (self._state.items.get(item.uid) for item in owner.members)
-        waits = all(item is not None and not item.assigned and item.uid not in self._state.holds for item in items)
+        waits = all(item is not None and not item.assigned and item.uid not in self._state.reserved for item in items)
         return waits and all(member.candidate in self._state.candidates for _, member in plan.placed)
 
     async def _context(
@@ -357,7 +357,7 @@ class StandingKeeper:
         now, wall = self._reader.clock.monotonic(), self._reader.clock.wall()
         start, window = (None, 0.0) if wait == inf else (wall + round(wait * SECOND), max(wait - PERIOD_SECONDS, 0.0))
         standing = replace(standing, expected_start=start, window=window)
-        if standing != self._state.standings.get(standing.uid):
+        if standing != self._state.holds.standing(standing.uid):
             self._state.put_related(standing.related)
         if not missing and self._queue.is_backing_off(standing.uid):
             self._queue.activate(standing.uid, now, reset=True)

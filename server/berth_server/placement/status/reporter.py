@@ -1,8 +1,8 @@
-"""Decides when to write the status message of a pending item.
+"""Decides when to write the status of a pending item: its message, and the nomination that the table of holds has.
 
 Autoscalers and other components act on the condition's reason and generation, and on the nomination. So an item's first
 message and a change of those are *urgent*: they go before all other messages, and wait only a second after the item's
-last write. The same write clears a nomination that cannot come true.
+last write. A nomination that cannot come true is withdrawn with the message that says why.
 
 Any other message is written at most once a minute per item, and only if its reasons or their order have changed.
 
@@ -12,7 +12,7 @@ item at a time, as the rate of messages allows, so the cost does not grow with t
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
 from typing import Final
@@ -20,7 +20,8 @@ from typing import Final
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import recheck
 from berth_server.objects.conditions import SCHEDULER_ERROR, without_counts
-from berth_server.objects.item import Item, Stage
+from berth_server.objects.item import Item, Stage, is_waiting
+from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.writes.dispatcher import Lane
@@ -28,9 +29,12 @@ from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import Request, note_item, ref_of
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.cluster import ClusterState
+from berth_server.state.holds import Hold, HoldCause
+from berth_server.state.reservations import Reservations, State
 from berth_server.state.trial import Trial
 
 _WHAT: Final = "a status message"
+WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
 NOTE_PAUSE_SECONDS: Final = 60.0
 _URGENT_PAUSE_SECONDS: Final = 1.0
 
@@ -44,6 +48,8 @@ class _Waiting:
     decision_id: str = ""
     drains: bool = False
     """For a group member: whether capacity is being freed for its tree."""
+    is_owed: bool = False
+    """Whether the nomination has changed. The view cannot tell whether the item's status has the new one."""
 
 
 class Reporter:
@@ -52,22 +58,25 @@ class Reporter:
     def __init__(
         self,
         reader: Reader,
+        ingest: Ingest,
+        reservations: Reservations,
         queue: PendingQueue,
         reconciler: Reconciler,
         telemetry: Telemetry,
         *,
         members: Callable[[str], Iterable[Item]],
-        is_preempting: Callable[[Item], bool],
     ) -> None:
         self._reader = reader
+        self._ingest = ingest
+        self._reservations = reservations
         self._queue = queue
         self._reconciler = reconciler
         self._telemetry = telemetry
+        self._wanted: dict[str, _Waiting] = {}
+        """What has yet to be written, by UID."""
         self._noted_at: dict[str, float] = {}
         self._members = members
         """Returns the pending members of a group tree, given the UID of its root."""
-        self._is_preempting = is_preempting
-        """Whether a preemption holds capacity for an item. The preemption then writes the item's status."""
         self._unreported: OrderedDict[str, _Waiting] = OrderedDict()
         """The messages of group members and declined items that have yet to be reported, by UID."""
 
@@ -112,20 +121,25 @@ class Reporter:
         self._telemetry.recorder.record(
             ref_of(item), "FailedScheduling", note or waiting.message, decision_id=waiting.decision_id
         )
+        if self._reader.state.holds.is_preempting(item.uid):
+            return  # the preemption writes the item's status
+        if self._ends_nomination(item, waiting):
+            self.withdraw(item.uid, waiting.message, waiting.reason)
+            return
+        waiting = replace(waiting, is_owed=self._is_owed(item.uid))
         if item.stage is Stage.PENDING and self._is_news(item, waiting):
-            self._schedule_write(item, waiting)
+            self._wanted[item.uid] = waiting
+            self._schedule_write(item)
         else:
-            self._reconciler.forget((_WHAT, item.uid))
+            self._drop(item.uid)
 
     def _is_news(self, item: Item, waiting: _Waiting) -> bool:
-        if self._is_preempting(item):
-            return False
         return not same_reasons(item.message, waiting.message) or self._is_urgent(item, waiting)
 
     def _is_urgent(self, item: Item, waiting: _Waiting) -> bool:
         is_first = bool(waiting.message) and not item.message
         shows_reason = self._reader.kind(item).writes.shows_reason(item, waiting.reason)
-        return is_first or not shows_reason or self._ends_nomination(item, waiting)
+        return is_first or not shows_reason or waiting.is_owed or bool(item.nominated and waiting.reason)
 
     def _ends_nomination(self, item: Item, waiting: _Waiting) -> bool:
         if not item.nominated:
@@ -136,7 +150,7 @@ class Reporter:
 
     def forget(self, uid: str) -> None:
         """Forget an item that is no longer pending."""
-        self._reconciler.forget((_WHAT, uid))
+        self._drop(uid)
         self._noted_at.pop(uid, None)
         self._unreported.pop(uid, None)
 
@@ -144,7 +158,7 @@ class Reporter:
         state = self._reader.state
         if self._unreported and self._reader.replica.leader:
             uid, waiting = self._unreported.popitem(last=False)
-            if uid in state.items and uid not in state.holds:
+            if uid in state.items and uid not in state.reserved:
                 self._report(state.items[uid], waiting)
         elif self._queue.has_unreported and (unreported := self._queue.take_unreported()) is not None:
             if unreported[0] in state.items:
@@ -153,21 +167,81 @@ class Reporter:
                 self.group_waits(*unreported)
         self.schedule_messages()
 
-    def _schedule_write(self, item: Item, waiting: _Waiting) -> None:
-        is_urgent = self._is_urgent(item, waiting)
+    # --- nominations ----------------------------------------------------------------------------------------------
+
+    def nominate(self, uid: str, candidate: str, message: str) -> None:
+        """Hold a candidate for a preemptor at once. Nothing is written until `confirm` or `withdraw`."""
+        self._put(uid, Hold(candidate, HoldCause.PREEMPTION), message)
+
+    async def confirm(self, uid: str) -> bool:
+        """Write a preemptor's nomination, unless it is written already. Return False if that must be tried again.
+
+        The write is conditional, so its success proves that the item still exists as the state shows it.
+        """
+        await self._reconciler.confirm((_WHAT, uid), partial(self._desired, uid))
+        # An item that is being bound needs no nomination, unless that fails.
+        return not self._is_owed(uid) or uid in self._reader.state.reserved
+
+    def waits_for_claims(self, uid: str, candidate: str, message: str) -> None:
+        """Nominate a reserved item to its candidate, which autoscalers and the next leader respect."""
+        cause = HoldCause.PREEMPTION if self._reader.state.holds.is_preempting(uid) else HoldCause.CLAIMS
+        if item := self._put(uid, Hold(candidate, cause), message, WAITING_FOR_CLAIMS):
+            self._schedule_write(item)
+
+    def withdraw(self, uid: str, message: str, reason: str = "") -> None:
+        """End an item's nomination at once, if it has one, and write that in the background."""
+        item = self._reader.state.items.get(uid)
+        if item and item.nominated and self._put(uid, Hold("", HoldCause.WITHDRAWN), message, reason):
+            self._schedule_write(item)
+
+    def _put(self, uid: str, hold: Hold, message: str, reason: str = "") -> Item | None:
+        """Change the nomination of an item and return it, unless it no longer waits."""
+        item = self._reader.state.items.get(uid)
+        if item is None or not is_waiting(item):
+            return None
+        self.forget(uid)
+        self._wanted[uid] = _Waiting(message, reason, is_owed=True)
+        self._ingest.put_own(hold.related(item))
+        self._ingest.flush_events()
+        return item
+
+    def _is_owed(self, uid: str) -> bool:
+        return uid in self._wanted and self._wanted[uid].is_owed
+
+    # --- the write ------------------------------------------------------------------------------------------------
+
+    def _drop(self, uid: str) -> None:
+        self._wanted.pop(uid, None)
+        self._reconciler.forget((_WHAT, uid))
+
+    def _schedule_write(self, item: Item) -> None:
+        is_urgent = self._is_urgent(item, self._wanted[item.uid])
         lane, pause = (Lane.CONDITION, _URGENT_PAUSE_SECONDS) if is_urgent else (Lane.STATUS, NOTE_PAUSE_SECONDS)
         delay = self._noted_at.get(item.uid, -inf) + pause - self._reader.clock.monotonic()
-        self._reconciler.reconcile((_WHAT, item.uid), partial(self._desired, item.uid, waiting), lane, delay)
+        self._reconciler.reconcile((_WHAT, item.uid), partial(self._desired, item.uid), lane, delay)
 
-    def _desired(self, uid: str, waiting: _Waiting) -> Request[int | None] | None:
-        state = self._reader.state
-        item = state.items.get(uid)
-        # Skip a reserved item, which may be bound at any moment. If the bind fails, the next attempt reports again.
-        if item is None or item.stage is not Stage.PENDING or uid in state.holds or not self._is_news(item, waiting):
+    def _desired(self, uid: str) -> Request[int | None] | None:
+        item, waiting = self._reader.state.items.get(uid), self._wanted.get(uid)
+        if item is None or waiting is None or not self._is_true(item, waiting) or not self._is_news(item, waiting):
             return None
-        self._noted_at[uid] = self._reader.clock.monotonic()
-        nominated = "" if self._ends_nomination(item, waiting) else None
-        return note_item(item, self._reader.kind(item).writes.waiting(waiting.message, waiting.reason, nominated))
+        if not waiting.is_owed:  # the message that follows a nomination must not wait for it
+            self._noted_at[uid] = self._reader.clock.monotonic()
+        hold = self._reader.state.holds.nomination(uid)
+        patch = self._reader.kind(item).writes.waiting(
+            waiting.message, waiting.reason, hold.candidate if hold else None
+        )
+        return note_item(item, patch).then(partial(self._written, uid, waiting))
+
+    def _is_true(self, item: Item, waiting: _Waiting) -> bool:
+        reservation = self._reservations.of_item(item.uid)
+        if waiting.reason == WAITING_FOR_CLAIMS:
+            return reservation is not None and reservation.state is State.PRE_BINDING
+        # A reserved item may be bound at any moment. If the bind fails, the next attempt reports again.
+        return reservation is None and item.stage is Stage.PENDING
+
+    def _written(self, uid: str, waiting: _Waiting, version: int | None) -> None:
+        if version and self._wanted.get(uid) is waiting:
+            del self._wanted[uid]
 
 
 def same_reasons(written: str, message: str) -> bool:

@@ -72,7 +72,7 @@ def test_members_whichever_came_first() -> None:
     )
     held = member("held")
     state.put_item(held)
-    state.hold(held, "ns/p2")
+    state.reserve(held, "ns/p2")
     leaf = leaf_of(assembled(state))
     assert [each.name for each in leaf.pending] == ["early", "late", "urgent"]
     assert leaf.seats == ("ns/p1", "ns/p2")

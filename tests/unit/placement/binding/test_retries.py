@@ -62,7 +62,7 @@ async def test_a_gang_keeps_the_place_of_a_member_whose_bind_fails(stage, error,
     harness.store.admit = lambda name, _: errors.pop() if name == "b" and errors else None
     await harness.run_for(15)
     assert [node_of(harness, name) for name in ("a", "b", "small")] == ["n1", "n1", ""]
-    assert not harness.service.state.nominations
+    assert not harness.service.state.holds
     await check_replay(harness, tmp_path)
 
 
@@ -118,16 +118,16 @@ async def test_a_pod_that_is_always_refused_gets_no_standing_reservation(stage):
     harness = await stage(node_json(), pod_json("refused", cpu="2", **NEVER), pod_json("small"), refuses="refused")
     await harness.run_for(3 * HOLD_SECONDS)
     await harness.service.standing.check(QueueConfig(reserve_after=1))
-    assert (node_of(harness, "small"), len(harness.service.state.standings)) == ("n1", 0)
+    assert (node_of(harness, "small"), len(harness.service.state.holds.standings)) == ("n1", 0)
 
 
 async def test_a_hold_ends_with_its_owner(stage):
     harness = await stage(node_json(), pod_json("refused"), refuses="refused")
     await harness.drive()
-    assert "ns/refused" in harness.service.state.nominations
+    assert harness.service.state.holds.is_nominee("ns/refused")
     await harness.delete("Pod", "refused")
     await harness.drive()
-    assert not harness.service.state.nominations
+    assert not harness.service.state.holds
     check_nothing_left(harness)
 
 

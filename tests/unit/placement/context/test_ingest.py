@@ -304,7 +304,7 @@ def test_facts_without_an_observation() -> None:
     feed.sees(P1)
     feed.sees(run())
     feed.changes.clear()
-    feed.state.hold(feed.state.items["ns/a"], "ns/p1")
+    feed.state.reserve(feed.state.items["ns/a"], "ns/p1")
     feed.ingest.flush_events()
     assert [(change.before, change.after) for change in feed.changes] == [(None, None)]
     assert [fact.change for fact in feed.changes[0].events] == [ChangeKind.TARGET_ADDED]

@@ -278,4 +278,4 @@ async def test_a_run_that_is_claimed_after_the_decision_keeps_running():
     assert h.service.preemption.actuator.ongoing
     await h.run_for(10)
     assert (h.status("low")["phase"], h.status("high")["phase"]) == ("Running", "Pending")
-    assert not h.service.state.nominations
+    assert not h.service.state.holds

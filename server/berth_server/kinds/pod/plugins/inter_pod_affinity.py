@@ -29,7 +29,7 @@ from berth_server.kinds.pod.related import NAMESPACE, namespace_labels
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import EVERYTHING
 from berth_server.queue.events import QueueingHints
-from berth_server.state.holds import Hold
+from berth_server.state.holds import HeldRow
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -182,9 +182,9 @@ def _bearing(item: Item, view: View) -> list[tuple[PlacedTerm, Int64s]]:
     return view.terms(bears, (namespace, frozenset(labels.items()), frozenset(around.items())))
 
 
-def _repelling_holds(item: Item, view: View) -> dict[str, list[Hold]]:
+def _repelling_holds(item: Item, view: View) -> dict[str, list[HeldRow]]:
     """Return the holds whose owner's required anti-affinity matches this Pod, by topology key."""
-    by_key: dict[str, list[Hold]] = {}
+    by_key: dict[str, list[HeldRow]] = {}
     for row, owner in view.holds:
         for term in needs_of(owner).affinities.repelled if owner.terms else ():
             if _selects(term, item, view) and view.domains(term.topology_key).present[row]:
@@ -192,7 +192,7 @@ def _repelling_holds(item: Item, view: View) -> dict[str, list[Hold]]:
     return by_key
 
 
-def _matching_holds(terms: tuple[Term, ...], view: View) -> list[Hold]:
+def _matching_holds(terms: tuple[Term, ...], view: View) -> list[HeldRow]:
     """Return the holds whose owner matches all of the terms, on rows that have the topology keys."""
     return [
         (row, other)

@@ -35,7 +35,7 @@ def choose_for_resize(units: Units, item: Item, is_tied: Callable[[Item], bool])
         other for other in _occupants(state, candidate) if units.is_leaving(other) and units.rules.can_await(other)
     ]
     # What is freed for a nominee stays its own. The kubelet may give it to the resize, but then the victims repay it.
-    nominees = state.nominations.on(state.candidates[candidate]) if resources else []
+    nominees = state.holds.nominees_on(state.candidates[candidate]) if resources else []
     held = _granted(other for other in nominees if state.groups.priority_of(other) >= units.priority)
     lacking = shortage(state, item) + held - _granted(leaving)
 

@@ -128,7 +128,7 @@ def test_a_reserved_run_is_a_target() -> None:
     """When two seeds are planned together, the second joins the first before that one is assigned."""
     first, second = (item(name, labels=WEB, affinity=joins(term(app="web"))) for name in ("a", "b"))
     state = state_of(*PODS, first, second)
-    state.hold(first, "ns/p2")
+    state.reserve(first, "ns/p2")
     assert reasons_in(cycle_of(state, second)) == verdict(AFFINE, "")
     assert reasons_in(cycle_of(state, first)) == verdict("", ""), "it is no target of itself"
 
@@ -198,7 +198,7 @@ def test_a_reserved_run_repels() -> None:
     """A Run's anti-affinity applies to other Runs as soon as it is reserved."""
     first, second = item("a", affinity=avoids(term(app="web"))), item("b", labels=WEB)
     state = state_of(*PODS, first, second)
-    state.hold(first, "ns/p1")
+    state.reserve(first, "ns/p1")
     assert reasons_in(cycle_of(state, second)) == verdict(EXISTING, "")
 
 

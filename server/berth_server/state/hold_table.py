@@ -1,0 +1,256 @@
+"""The one table of holds: their records, and what they keep on each candidate. See `state.holds`.
+
+A *nominee* is an item with a hold of its own, or with a nomination that another process has written. Nominees are keyed
+by candidate name, so the candidate need not be known. Only `ClusterState` changes the table.
+"""
+
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass, replace
+from operator import attrgetter
+from typing import Final
+
+import numpy as np
+
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item, Requests, Stage, is_waiting
+from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.related import Related
+from berth_server.state.groups import Groups
+from berth_server.state.holds import NOMINATION, RETRY_HOLD, STANDING, HeldRow, Hold, HoldCause, Standing
+from berth_server.state.occupancy import Named
+from berth_server.state.pool import Columns, Int64s
+
+Held = tuple[Sequence[HeldRow], Int64s | None]
+"""Nominees, and the sum of their requests if there are any."""
+NO_NOMINEES: Final[Held] = (), None
+_MOST: Final = MAX_UNITS - 1
+"""Caps nominated amounts, so that free capacity minus this still fits an int64."""
+
+
+@dataclass(slots=True)
+class _Counted:
+    """The nominees of at least one priority, on one layout of a pool."""
+
+    columns: Columns
+    priority: int
+    groups_version: int
+    by_uid: dict[str, HeldRow]
+    held: Int64s
+    """The sum of their requests. It is replaced and never changed, because views share it."""
+
+
+class HoldTable:
+    """It is false while nothing is held. An item that is reserved or assigned must not be among the nominees."""
+
+    __slots__ = ("_by_name", "_groups", "_items", "_known", "_last", "_records", "standings")
+
+    def __init__(self, groups: Groups, items: Mapping[str, Item]) -> None:
+        self._groups = groups
+        self._items = items
+        self._records: dict[tuple[str, str], Related] = {}
+        """By kind and the owner's UID."""
+        self.standings: tuple[Standing, ...] = ()
+        """The standing reservations among them, in queue order. There are only a few."""
+        self._by_name: dict[Named, dict[str, Item]] = {}
+        self._known: dict[str, Named] = {}
+        self._last: _Counted | None = None
+
+    # --- records --------------------------------------------------------------------------------------------------
+
+    def apply(self, record: Related, *, is_removed: bool = False) -> None:
+        """Add, replace or remove a record. The caller must then `follow` its owner, if that is an item."""
+        if is_removed:
+            del self._records[record.kind, record.uid]
+        else:
+            self._records[record.kind, record.uid] = record
+        if record.kind == STANDING:
+            others = [standing for standing in self.standings if standing.uid != record.uid]
+            self.standings = tuple(sorted(others if is_removed else [*others, record.value], key=attrgetter("order")))
+
+    def records(self) -> Iterable[Related]:
+        """Return all records."""
+        return self._records.values()
+
+    def records_of(self, uid: str) -> list[Related]:
+        """Return the records that end when the item with this UID no longer waits."""
+        if not self._records:
+            return []
+        standing = self.standing_of(uid)
+        keys = (NOMINATION, uid), (RETRY_HOLD, uid), (STANDING, standing.uid if standing else uid)
+        return [self._records[key] for key in keys if key in self._records]
+
+    def nomination(self, uid: str) -> Hold | None:
+        """Return what this process has decided about an item's nomination, if anything."""
+        record = self._records.get((NOMINATION, uid))
+        return None if record is None else record.value
+
+    def with_nomination(self, item: Item) -> Item:
+        """Return an observed item with the nomination of the table, which its status may not show yet."""
+        hold = self.nomination(item.uid) if self._records else None
+        return item if hold is None or not is_waiting(item) else replace(item, nominated=hold.candidate)
+
+    def is_preempting(self, uid: str) -> bool:
+        """Whether an ongoing preemption holds a place for the item."""
+        hold = self.nomination(uid)
+        return hold is not None and hold.cause is HoldCause.PREEMPTION
+
+    # --- standing reservations ------------------------------------------------------------------------------------
+
+    def standing(self, owner: str) -> Standing | None:
+        """Return the standing reservation of the item or root group with this UID."""
+        return next((standing for standing in self.standings if standing.uid == owner), None)
+
+    def standing_of(self, member: str) -> Standing | None:
+        """Return the standing reservation that is kept for the item with this UID."""
+        return next((standing for standing in self.standings if member in standing.members), None)
+
+    def standings_against(self, item: Item) -> tuple[Standing, ...]:
+        """Return the standing reservations whose capacity the item may not use.
+
+        It may use its own, those of lower priority, those that it will leave in time, and, if it has one itself, those
+        of later owners.
+        """
+        own, priority = self.standing_of(item.uid), self._groups.priority_of(item)
+        return tuple(
+            standing
+            for standing in self.standings
+            if item.pool in standing.pools
+            and standing.priority >= priority
+            and (own is None or standing.order < own.order)
+            and not (item.max_run_time and item.max_run_time <= standing.window)
+        )
+
+    def members_of(self, standings: Iterable[Standing], columns: Columns, besides: Container[str]) -> list[HeldRow]:
+        """Return the members of standing reservations on the rows of `columns`, except those in `besides`."""
+        items, row_of = self._items, columns.row_of_uid
+        return [
+            (row_of[candidate], items[uid])
+            for standing in standings
+            for uid, candidate in standing.assignments
+            if candidate in row_of and uid in items and uid not in besides
+        ]
+
+    # --- nominees -------------------------------------------------------------------------------------------------
+
+    def follow(self, item: Item) -> Named | None:
+        """Update an item's nomination. Return the candidate where this may have freed capacity, or None."""
+        before = self._kept(item.uid)
+        where = self.forget(item.uid)
+        candidate = self._wanted_by(item)
+        if not candidate:
+            return where
+        name = (item.kind, item.pool.namespace, candidate)
+        self._by_name.setdefault(name, {})[item.uid] = item
+        self._known[item.uid] = name
+        self._recount(item.uid, name)
+        return None if before is not None and where == name and _held(before) == _held(item) else where
+
+    def forget(self, uid: str) -> Named | None:
+        """Remove an item's nomination. Return the candidate that it was nominated to, or None."""
+        name = self._known.pop(uid, None)
+        if name is not None:
+            del self._by_name[name][uid]
+            if not self._by_name[name]:
+                del self._by_name[name]
+            self._recount(uid, name)
+        return name
+
+    def nominees_against(self, columns: Columns, item: Item, besides: AbstractSet[str]) -> Held:
+        """Return the other nominated items that `item` must leave capacity for, on the rows of `columns`.
+
+        `besides` has the UIDs of items that a what-if `Trial` has placed or removed. Their nominations are ignored.
+        """
+        if not self._known:
+            return NO_NOMINEES
+        counted = self._from_priority(columns, self._groups.priority_of(item))
+        others, held = counted.by_uid, counted.held
+        left_out = (others.keys() & besides) | (others.keys() & {item.uid})
+        if len(left_out) == len(others):
+            return NO_NOMINEES
+        if left_out:
+            others = others.copy()
+            for uid in left_out:
+                del others[uid]
+            held = self._summed_again(counted, others, {self._known[uid] for uid in left_out})
+        return list(others.values()), held
+
+    def _from_priority(self, columns: Columns, priority: int) -> _Counted:
+        """Return the nominees of at least this priority. The last answer is kept up to date."""
+        last, version = self._last, self._groups.version
+        if last is None or last.columns is not columns or (last.priority, last.groups_version) != (priority, version):
+            by_uid = {
+                uid: (row, other)
+                for name, items in self._by_name.items()
+                if (row := _row_of(columns, name)) is not None
+                for uid, other in items.items()
+                if self._groups.priority_of(other) >= priority
+            }
+            held = summed(columns, ((row, item.requests) for row, item in by_uid.values()))
+            last = self._last = _Counted(columns, priority, version, by_uid, held)
+        return last
+
+    def _recount(self, uid: str, name: Named) -> None:
+        """Update the last answer, after an item was nominated to a candidate or has lost that nomination."""
+        last = self._last
+        if last is None or (row := _row_of(last.columns, name)) is None:
+            return
+        last.by_uid.pop(uid, None)
+        if (item := self._kept(uid)) is not None and self._groups.priority_of(item) >= last.priority:
+            last.by_uid[uid] = row, item
+        last.held = self._summed_again(last, last.by_uid, [name])
+
+    def _summed_again(self, counted: _Counted, by_uid: Mapping[str, HeldRow], names: Collection[Named]) -> Int64s:
+        """Return a copy of the sums, in which the named candidates count only the nominees of `by_uid`."""
+        held = counted.held.copy()
+        for name in names:
+            held[:, _row_of(counted.columns, name)] = 0
+        nominees = (by_uid[uid] for name in names for uid in self._by_name.get(name, ()) if uid in by_uid)
+        return summed(counted.columns, ((row, item.requests) for row, item in nominees), held)
+
+    def nominees_on(self, candidate: Candidate) -> list[Item]:
+        """Return the items that are nominated to a candidate."""
+        return list(self._by_name.get((candidate.pool.kind, candidate.pool.namespace, candidate.name), {}).values())
+
+    def where(self, uids: AbstractSet[str]) -> list[Named]:
+        """Return the candidates that any of these items is nominated to."""
+        return sorted({name for uid, name in self._known.items() if uid in uids})
+
+    def _wanted_by(self, item: Item) -> str:
+        """Return the name of the candidate that is held for an item, or ""."""
+        if item.stage is not Stage.PENDING or item.assigned or item.terminating:
+            return ""
+        retry = self._records.get((RETRY_HOLD, item.uid))
+        return item.nominated or ("" if retry is None else retry.value.candidate)
+
+    def _kept(self, uid: str) -> Item | None:
+        name = self._known.get(uid)
+        return None if name is None else self._by_name[name][uid]
+
+    def is_nominee(self, uid: str) -> bool:
+        """Whether a candidate is held for this item alone."""
+        return uid in self._known
+
+    def __bool__(self) -> bool:
+        return bool(self._known or self.standings)
+
+
+def _row_of(columns: Columns, name: Named) -> int | None:
+    return columns.row_of_name.get(name[2]) if name[:2] == columns.key[:2] else None
+
+
+def summed(columns: Columns, kept: Iterable[tuple[int, Requests]], start: Int64s | None = None) -> Int64s:
+    """Add up what is kept on each row, as a read-only int64[resources, candidates]. `start` is changed in place."""
+    held = np.zeros(columns.used.shape, np.int64) if start is None else start
+    for row, requests in kept:
+        for resource, amount in requests:
+            index = columns.resources.get(resource)
+            if index is not None:
+                held[index, row] = min(held.item(index, row) + amount, _MOST)
+    held.flags.writeable = False
+    return held
+
+
+def _held(item: Item) -> object:
+    """Return the fields through which a nominated item affects other items."""
+    return item.priority, item.requests, item.labels, item.terms
