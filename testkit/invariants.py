@@ -164,7 +164,6 @@ def check_nothing_left(harness: Harness) -> None:
             *service.reporter._noted_at,
             *service.dispatcher.tasks,
         ],
-        "views to wait for": service.handlers._stale,
     }
     assert not any(left.values()), f"LEAK: {[(name, value) for name, value in left.items() if value]}"
 

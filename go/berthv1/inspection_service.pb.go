@@ -1585,7 +1585,11 @@ type PendingItem struct {
 	// The time left until `not_before`, or 0 if it has passed.
 	BackoffLeft *durationpb.Duration `protobuf:"bytes,10,opt,name=backoff_left,json=backoffLeft,proto3" json:"backoff_left,omitempty"`
 	// The number of consecutive attempts that ended in an error.
-	Errors        int32 `protobuf:"varint,11,opt,name=errors,proto3" json:"errors,omitempty"`
+	Errors int32 `protobuf:"varint,11,opt,name=errors,proto3" json:"errors,omitempty"`
+	// Why the entry waits, such as Unschedulable, Preempting or Brake. Empty while it is active or in flight.
+	WaitReason string `protobuf:"bytes,12,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
+	// When the entry is looked at again at the latest. Unset if only a change in the cluster ends its wait.
+	WaitUntil     *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=wait_until,json=waitUntil,proto3" json:"wait_until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1695,6 +1699,20 @@ func (x *PendingItem) GetErrors() int32 {
 		return x.Errors
 	}
 	return 0
+}
+
+func (x *PendingItem) GetWaitReason() string {
+	if x != nil {
+		return x.WaitReason
+	}
+	return ""
+}
+
+func (x *PendingItem) GetWaitUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.WaitUntil
+	}
+	return nil
 }
 
 // A page of the queue.
@@ -3368,7 +3386,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12%\n" +
 	"\x0elabel_selector\x18\x04 \x01(\tR\rlabelSelector\x12)\n" +
-	"\x10include_unqueued\x18\x05 \x01(\bR\x0fincludeUnqueued\"\x9a\x03\n" +
+	"\x10include_unqueued\x18\x05 \x01(\bR\x0fincludeUnqueued\"\xf6\x03\n" +
 	"\vPendingItem\x12'\n" +
 	"\x04item\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyR\x04item\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.berth.v1.PendingStateR\x05state\x12\x1a\n" +
@@ -3382,7 +3400,11 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\rpool_position\x18\t \x01(\x05R\fpoolPosition\x12<\n" +
 	"\fbackoff_left\x18\n" +
 	" \x01(\v2\x19.google.protobuf.DurationR\vbackoffLeft\x12\x16\n" +
-	"\x06errors\x18\v \x01(\x05R\x06errors\"j\n" +
+	"\x06errors\x18\v \x01(\x05R\x06errors\x12\x1f\n" +
+	"\vwait_reason\x18\f \x01(\tR\n" +
+	"waitReason\x129\n" +
+	"\n" +
+	"wait_until\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\twaitUntil\"j\n" +
 	"\x13ListPendingResponse\x12+\n" +
 	"\x05items\x18\x01 \x03(\v2\x15.berth.v1.PendingItemR\x05items\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x80\x01\n" +
@@ -3665,76 +3687,77 @@ var file_berth_v1_inspection_service_proto_depIdxs = []int32{
 	1,  // 21: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
 	46, // 22: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
 	47, // 23: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
-	18, // 24: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
-	49, // 25: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
-	50, // 26: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
-	18, // 27: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
-	45, // 28: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
-	51, // 29: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
-	52, // 30: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
-	22, // 31: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
-	53, // 32: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
-	46, // 33: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
-	46, // 34: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
-	21, // 35: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
-	23, // 36: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
-	31, // 37: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
-	25, // 38: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
-	54, // 39: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
-	55, // 40: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
-	56, // 41: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
-	45, // 42: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
-	57, // 43: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
-	50, // 44: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
-	44, // 45: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
-	27, // 46: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
-	24, // 47: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
-	55, // 48: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
-	28, // 49: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
-	54, // 50: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
-	29, // 51: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
-	46, // 52: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	46, // 53: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	42, // 54: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
-	33, // 55: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	47, // 56: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
-	35, // 57: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
-	34, // 58: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	43, // 59: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	46, // 60: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	37, // 61: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
-	12, // 62: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	2,  // 63: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	5,  // 64: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	8,  // 65: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	11, // 66: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	15, // 67: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	17, // 68: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	20, // 69: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	26, // 70: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
-	58, // 71: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	59, // 72: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
-	32, // 73: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	60, // 74: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	61, // 75: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	4,  // 76: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	7,  // 77: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	10, // 78: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	14, // 79: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	16, // 80: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	19, // 81: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	24, // 82: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	30, // 83: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	62, // 84: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	63, // 85: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
-	36, // 86: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	64, // 87: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	65, // 88: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	76, // [76:89] is the sub-list for method output_type
-	63, // [63:76] is the sub-list for method input_type
-	63, // [63:63] is the sub-list for extension type_name
-	63, // [63:63] is the sub-list for extension extendee
-	0,  // [0:63] is the sub-list for field type_name
+	46, // 24: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
+	18, // 25: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
+	49, // 26: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
+	50, // 27: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
+	18, // 28: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
+	45, // 29: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
+	51, // 30: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
+	52, // 31: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
+	22, // 32: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
+	53, // 33: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
+	46, // 34: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
+	46, // 35: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
+	21, // 36: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
+	23, // 37: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
+	31, // 38: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
+	25, // 39: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
+	54, // 40: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
+	55, // 41: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
+	56, // 42: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
+	45, // 43: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
+	57, // 44: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
+	50, // 45: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
+	44, // 46: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
+	27, // 47: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
+	24, // 48: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
+	55, // 49: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
+	28, // 50: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
+	54, // 51: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
+	29, // 52: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
+	46, // 53: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	46, // 54: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	42, // 55: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	33, // 56: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
+	47, // 57: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	35, // 58: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
+	34, // 59: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
+	43, // 60: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	46, // 61: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	37, // 62: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
+	12, // 63: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	2,  // 64: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	5,  // 65: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	8,  // 66: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	11, // 67: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	15, // 68: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	17, // 69: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	20, // 70: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	26, // 71: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	58, // 72: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	59, // 73: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	32, // 74: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	60, // 75: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	61, // 76: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	4,  // 77: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	7,  // 78: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	10, // 79: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	14, // 80: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	16, // 81: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	19, // 82: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	24, // 83: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	30, // 84: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	62, // 85: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	63, // 86: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	36, // 87: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	64, // 88: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	65, // 89: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	77, // [77:90] is the sub-list for method output_type
+	64, // [64:77] is the sub-list for method input_type
+	64, // [64:64] is the sub-list for extension type_name
+	64, // [64:64] is the sub-list for extension extendee
+	0,  // [0:64] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }

@@ -6,8 +6,8 @@ from math import inf
 from berth_server.objects.candidate import PoolKey
 from berth_server.queue.events import ClusterEvent, QueueingHints, Scope
 from berth_server.queue.key import KeyState, QueueKey
-from berth_server.queue.outcomes import Conflict, DidNotFit, Error, Forget, Requeue, RetryAt
 from berth_server.queue.precedence import BURST_SECONDS, Precedence
+from berth_server.queue.wait import Wait, WaitReason
 
 JITTER = 0.5
 ACTIVE, BACKOFF, UNSCHEDULABLE = KeyState.ACTIVE, KeyState.BACKOFF, KeyState.UNSCHEDULABLE
@@ -163,26 +163,26 @@ class Model:
         ready = [record for record in self.among(BACKOFF) if not record.errors]
         return min(ready, key=lambda record: (record.until, record.key.order), default=None)
 
-    def done(self, record: Record, outcome: Requeue, now: float) -> None:
+    def done(self, record: Record, outcome: Wait | None, now: float) -> None:
         """See PendingQueue."""
-        if isinstance(outcome, Forget):
+        if outcome is None:
             del self.records[record.key.uid]
             return
-        record.errors = record.errors + 1 if isinstance(outcome, Error) else 0
+        record.errors = record.errors + 1 if outcome.reason is WaitReason.ERROR else 0
         record.reasons = ()
         match outcome:
-            case DidNotFit(reasons=reasons):
+            case Wait(reason=WaitReason.UNSCHEDULABLE, reasons=reasons):
                 record.state, record.reasons = UNSCHEDULABLE, reasons
                 record.attempts += 1
                 if record.is_early:
                     self.budget.charge(record.started, now)
                 record.until = now + delay(record.attempts)
-            case Error(not_before=not_before):
+            case Wait(reason=WaitReason.ERROR, until=until):
                 record.state = BACKOFF
-                record.until = max(now + delay(record.errors), not_before)
-            case RetryAt(until=until):
+                record.until = max(now + delay(record.errors), until or now)
+            case Wait(reason=WaitReason.RETRY_DELAY, until=until):
                 record.state, record.retry_at = RETRY_DELAY, until
-            case Conflict():
+            case Wait(reason=WaitReason.CONFLICT):
                 record.state = ACTIVE
             case _:
                 record.state = UNSCHEDULABLE

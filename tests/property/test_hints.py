@@ -14,10 +14,10 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ADDED, ClusterEvent, QueueingHint, Scope
 from berth_server.queue.key import KeyState, QueueKey
-from berth_server.queue.outcomes import DidNotFit
 from berth_server.queue.pending import PendingQueue
 from testkit.builders import pod, run, workspace
 from testkit.harness import Harness
+from testkit.waits import rejected
 from tests.property.test_wake import ENGINES, HINTS, WAITS, Event, capacity, comes, gone, label, ready, spec, status
 
 DECLARED = {
@@ -51,10 +51,10 @@ def test_every_pair(kind: str, reason: str, change: ChangeKind) -> None:
         (popped,) = queue.pop(0.0)
         queue.planned(popped.attempt, 0.0)
         if not in_flight:
-            queue.done(popped.attempt, DidNotFit((reason,), ""), 0.0)
+            queue.done(popped.attempt, rejected((reason,), ""), 0.0)
         queue.happened(ClusterEvent(change, PoolKey(kind, *where)), 0.0)
         if in_flight:
-            queue.done(popped.attempt, DidNotFit((reason,), ""), 0.0)
+            queue.done(popped.attempt, rejected((reason,), ""), 0.0)
         wants = any(QueueingHint(change, scope) in DECLARED[kind, reason] for scope in REACH[place])
         assert (queue.state_of("a") is KeyState.BACKOFF) is wants, (place, in_flight)
 

@@ -1,6 +1,7 @@
 """Compares the queue with a list-based model under random calls: no key is lost, duplicated or out of order."""
 
 from collections import Counter
+from dataclasses import replace
 from math import inf
 
 import pytest
@@ -10,11 +11,13 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
+from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER
 from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
 from berth_server.queue.key import KeyState, QueueKey
-from berth_server.queue.outcomes import Conflict, DidNotFit, Error, Forget, Held, Requeue, ReservedForOther, RetryAt
 from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import Wait
 from testkit.property.queue_model import JITTER, Model, Record
+from testkit.waits import delayed, failed, not_eligible, rejected
 
 HINTS = {
     "Full": frozenset(
@@ -109,7 +112,7 @@ class Queue(RuleBasedStateMachine):
             self.planned(0)
             if event is not None:
                 self.happened(event)
-            self.done(0, DidNotFit(reasons, ""))
+            self.done(0, rejected(reasons, ""))
 
     def flying(self, pick: int) -> Record:
         """Return one of the attempts in flight."""
@@ -128,18 +131,15 @@ class Queue(RuleBasedStateMachine):
     @rule(
         pick=ATTEMPTS,
         outcome=st.one_of(
-            st.builds(DidNotFit, REASONS, st.just("")),
-            st.sampled_from([Forget(), Held("x", ""), ReservedForOther(), Conflict(), Error()]),
-            st.builds(RetryAt, SOON) | st.builds(Error, st.just(""), SOON),
+            st.builds(rejected, REASONS, st.just("")),
+            st.sampled_from([None, not_eligible("x", ""), RESERVED_FOR_OTHER, CONFLICT, failed()]),
+            st.builds(delayed, SOON) | st.builds(failed, st.just(""), SOON),
         ),
     )
-    def done(self, pick: int, outcome: Requeue) -> None:
+    def done(self, pick: int, outcome: Wait | None) -> None:
         """An attempt ends; times of outcomes are drawn relative to now."""
-        match outcome:
-            case RetryAt(until=seconds):
-                outcome = RetryAt(self.now + seconds)
-            case Error(not_before=seconds):
-                outcome = Error("", self.now + seconds)
+        if outcome is not None and outcome.until is not None:
+            outcome = replace(outcome, until=self.now + outcome.until)
         record = self.flying(pick)
         assert self.queue.done(record.attempt, outcome, self.now)
         self.over.append(record.attempt)
@@ -151,7 +151,7 @@ class Queue(RuleBasedStateMachine):
         """The queue rejects calls for an attempt that has ended."""
         attempt = self.over[pick % len(self.over)]
         assert not self.queue.planned(attempt, self.now)
-        assert not self.queue.done(attempt, Conflict(), self.now)
+        assert not self.queue.done(attempt, CONFLICT, self.now)
 
     @rule(seconds=SOON)
     def wait(self, seconds: float) -> None:

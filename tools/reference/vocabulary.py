@@ -12,7 +12,7 @@ from berth_server.config.settings import Settings
 from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.assembly import IncompleteReason
-from berth_server.inspection.explain.reason import WaitReason
+from berth_server.inspection.explain.reason import FitReason
 from berth_server.kinds.pod.messages import PHRASES
 from berth_server.rpc import errors
 from tools.reference.markdown import code, table
@@ -52,7 +52,7 @@ def reasons() -> Iterator[str]:
     yield "## Why something waits otherwise"
     others = {
         "[an item is not eligible](Plan.md)": IneligibleReason,
-        "[an item fits](Explain.md)": WaitReason,
+        "[an item fits](Explain.md)": FitReason,
         "[a group is not evaluated](../concepts/groups.md)": IncompleteReason,
     }
     yield table(["when", "reasons"], [[when, code(*(each.value for each in words))] for when, words in others.items()])

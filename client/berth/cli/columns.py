@@ -57,6 +57,12 @@ def _state(row: "inspection_pb.PendingItem", _now: datetime) -> str:
     return word(messages.PendingState, row.state)
 
 
+def _wait(row: "inspection_pb.PendingItem", now: datetime) -> str:
+    if row.HasField("not_before"):
+        return span(row.backoff_left.seconds)
+    return span(max(row.wait_until.seconds - int(now.timestamp()), 0)) if row.HasField("wait_until") else ""
+
+
 def _reservation_state(row: "pb.Reservation", _now: datetime) -> str:
     from berth.v1 import resources_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
@@ -159,7 +165,8 @@ PENDING: Final = (
     Column("STATE", _state),
     Column("POSITION", lambda row, _: str(row.position or ""), ticks=True),
     Column("ATTEMPTS", lambda row, _: str(row.attempts) if row.position else ""),
-    Column("WAIT", lambda row, _: span(row.backoff_left.seconds) if row.HasField("not_before") else "", ticks=True),
+    Column("WAIT", _wait, ticks=True),
+    Column("REASON", lambda row, _: row.wait_reason),
     Column("UID", lambda row, _: row.item.uid, wide=True),
     Column("MESSAGE", lambda row, _: row.message),
 )

@@ -18,6 +18,7 @@ _WITHOUT_CANDIDATE: Final = (OTHER_SCHEDULER, "SchedulingGated", "SchedulerSilen
 """The reasons of an item that fits whose message does not say where."""
 _INCOMPLETE: Final = "The search for remedies reached its limit."
 _CANDIDATE: Final = {"Pod": "node"}
+_EXPLAINED: Final = ("", "Unschedulable", "NotJudged", "NotEligible", "ReservedForOther", "RetryDelay")
 _STALE_SECONDS: Final = 60
 """An idle watch is renewed about every 30 s, so a younger view is healthy."""
 
@@ -122,10 +123,22 @@ def status(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
             parts.append(f"created {span(answer.now.seconds - answer.created_at.seconds)} ago")
         if answer.HasField("queue"):
             parts += _queued(answer.queue, answer.plan.pool)
+        yield from _wait(answer)
         yield Line(f"Status: {', '.join(parts)}", "status")
     age = answer.plan.snapshot.view_age.seconds
     if age > _STALE_SECONDS:
         yield f"The server's view of the cluster is {span(age)} old."
+
+
+def _wait(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
+    """Yield what holds the item back in the queue, unless the cause above has said so."""
+    item, now = answer.queue.item, answer.now.seconds
+    if item.wait_reason in (*_EXPLAINED, answer.reason) or item.message in answer.message:
+        return
+    # The message of a preemptor begins with the rejections, which are shown already.
+    detail = item.message.rpartition("preemption: ")[2].removesuffix(".")
+    again = f" Next check within {span(max(item.wait_until.seconds - now, 1))}." if item.HasField("wait_until") else ""
+    yield f"Waiting ({item.wait_reason}): {detail}.{again}"
 
 
 def _queued(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") -> Iterator[str]:

@@ -885,6 +885,8 @@ class PendingItem(_message.Message):
     POOL_POSITION_FIELD_NUMBER: _builtins.int
     BACKOFF_LEFT_FIELD_NUMBER: _builtins.int
     ERRORS_FIELD_NUMBER: _builtins.int
+    WAIT_REASON_FIELD_NUMBER: _builtins.int
+    WAIT_UNTIL_FIELD_NUMBER: _builtins.int
     state: Global___PendingState.ValueType
     position: _builtins.int
     """The position among all entries in the same state, starting at 1."""
@@ -898,6 +900,8 @@ class PendingItem(_message.Message):
     """The position among the entries in the same state and pool, starting at 1."""
     errors: _builtins.int
     """The number of consecutive attempts that ended in an error."""
+    wait_reason: _builtins.str
+    """Why the entry waits, such as Unschedulable, Preempting or Brake. Empty while it is active or in flight."""
     @_builtins.property
     def item(self) -> _resources_pb2.ObjectKey: ...
     @_builtins.property
@@ -911,6 +915,10 @@ class PendingItem(_message.Message):
     @_builtins.property
     def backoff_left(self) -> _duration_pb2.Duration:
         """The time left until `not_before`, or 0 if it has passed."""
+
+    @_builtins.property
+    def wait_until(self) -> _timestamp_pb2.Timestamp:
+        """When the entry is looked at again at the latest. Unset if only a change in the cluster ends its wait."""
 
     def __init__(
         self,
@@ -926,10 +934,12 @@ class PendingItem(_message.Message):
         pool_position: _builtins.int = ...,
         backoff_left: _duration_pb2.Duration | None = ...,
         errors: _builtins.int = ...,
+        wait_reason: _builtins.str = ...,
+        wait_until: _timestamp_pb2.Timestamp | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["backoff_left", b"backoff_left", "item", b"item", "not_before", b"not_before"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["backoff_left", b"backoff_left", "item", b"item", "not_before", b"not_before", "wait_until", b"wait_until"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "backoff_left", b"backoff_left", "errors", b"errors", "item", b"item", "kind", b"kind", "message", b"message", "not_before", b"not_before", "pool_position", b"pool_position", "position", b"position", "reasons", b"reasons", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "backoff_left", b"backoff_left", "errors", b"errors", "item", b"item", "kind", b"kind", "message", b"message", "not_before", b"not_before", "pool_position", b"pool_position", "position", b"position", "reasons", b"reasons", "state", b"state", "wait_reason", b"wait_reason", "wait_until", b"wait_until"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

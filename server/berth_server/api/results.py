@@ -294,6 +294,9 @@ class PendingItem:
     """The seconds until `not_before`."""
     errors: int
     """The number of consecutive errors."""
+    wait_reason: str = ""
+    """The value of a `WaitReason`, or empty."""
+    wait_until: datetime | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -58,6 +58,7 @@ from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Referring, Related
 from berth_server.objects.selectors import Operator, Requirement, Selector
 from berth_server.queue.key import KeyState, PendingRow, QueueKey, Rank
+from berth_server.queue.wait import WaitReason
 from berth_server.state.holds import Hold, HoldCause, Standing
 from berth_server.state.journal import Table
 from berth_server.state.refusals import RefusedPlace
@@ -144,6 +145,7 @@ RECORDS: Final = Registry(
     Record("QueueEntry", PendingRow),
     Record("QueueKey", QueueKey),
     Record("QueueState", KeyState),
+    Record("WaitReason", WaitReason),
     Record("QueueRank", Rank),
     Record("JournalTable", Table),
     # Decisions

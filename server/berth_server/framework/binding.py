@@ -29,7 +29,7 @@ class Send:
 
 
 @dataclass(frozen=True, slots=True)
-class Wait:
+class Await:
     """Another component has to act. PreBind is called again when one of `uids` changes, and every second."""
 
     message: str
@@ -51,7 +51,7 @@ class Fail:
     """The devices at fault."""
 
 
-PreBindStep = Send | Wait | Fail | None
+PreBindStep = Send | Await | Fail | None
 """None means that the item may be bound."""
 
 

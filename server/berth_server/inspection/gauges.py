@@ -7,6 +7,7 @@ from typing import Final
 
 from berth_server.placement.recovery import rescue
 from berth_server.placement.service import PlacementService
+from berth_server.queue.wait import WaitReason
 
 PERIOD_SECONDS: Final = 5.0
 
@@ -24,6 +25,9 @@ def refresh(service: PlacementService) -> None:
             if not item.assigned
         )
     )
+    waiting = service.queue.waiting()
+    for reason, gauge in metrics.waiting.items():
+        gauge.set(waiting[WaitReason(reason)])
     metrics.standing.set(len(service.state.holds.standings))
     metrics.partly_bound_groups.set(len(service.partial_groups))
     metrics.partly_bound_oldest_age.set(service.partial_groups.oldest_age)

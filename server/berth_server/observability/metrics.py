@@ -35,6 +35,12 @@ ACTIVATION_CAUSES: Final = (
 STANDING_CHANGES: Final = ("created", "moved", "ended", "displaced", "given_up")
 PREEMPTION_RESULTS: Final = ("scheduled", "displaced", "timed_out", "cancelled", "failed")
 CYCLE_PHASES: Final = ("decide", "pre_bind", "bind")
+WAIT_REASONS: Final = (
+    *("Unschedulable", "NotJudged", "Preempting", "Nominated"),
+    *("PreemptionLimited", "PreemptionContested", "PreemptionBlocked"),
+    *("BindRefused", "PreBindFailed", "PluginFailed", "Error"),
+    *("NotEligible", "ReservedForOther", "RetryDelay", "WarmingUp", "HeadStart", "StaleView", "Brake"),
+)
 QUEUES: Final = ("active", "backoff", "unschedulable", "gated")
 WATCH_RESTART_CAUSES: Final = ("gone", "error", "closed")
 EVENT_RESULTS: Final = ("sent", "dropped", "failed")
@@ -185,6 +191,12 @@ class Metrics:
             "Pending Runs, Pods and groups, by queue. `gated` counts Pods that wait for their scheduling gates.",
             "queue",
             QUEUES,
+        )
+        self.waiting = self._gauges(
+            "berth_waiting",
+            "Runs, Pods and groups that wait in the queue, by what holds them back.",
+            "reason",
+            WAIT_REASONS,
         )
         self.assumed = self._gauge("berth_assumed", "Reservations whose assignment the watch has not shown yet.")
         self.assumed_oldest_age = self._gauge(

@@ -65,11 +65,9 @@ from berth_server.placement.preemption.default_preemption import DefaultPreempti
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.units import InFlight
 from berth_server.placement.preemption.tainter import Tainter
-from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.queueing.requeuer import Requeuer
-from berth_server.placement.queueing.stale_view import StaleViewTracker
 from berth_server.placement.queueing.work_queue import WorkQueue
 from berth_server.placement.recovery.conflicts import ConflictReporter
 from berth_server.placement.recovery.group_sweep import GroupSweeper
@@ -86,6 +84,7 @@ from berth_server.queue.backoff import Jitter
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
+from berth_server.queue.wait import WaitReason
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
@@ -119,8 +118,8 @@ class PlacementService(Service):
         self.kinds, self.clock, self.metrics = kinds, clock, metrics = given.kinds, given.clock, given.metrics
         self.telemetry = telemetry = Telemetry(metrics, given.log, given.tracer, given.recorder)
         self.store = given.store
-        notifier, stale = Notifier(clock), StaleViewTracker()
-        self.timers = timers = Timers(clock, after=notifier.notify)
+        notifier = Notifier(clock)
+        self.timers = timers = Timers(clock)
         wakeup = timers.schedule_wakeup
         self.state = state = ClusterState(given.standing_at, wakeup)
         self.ingest = ingest = Ingest(given.store, state, kinds, clock, given.log, wakeup)
@@ -128,29 +127,31 @@ class PlacementService(Service):
         self.reconciler = reconciler = Reconciler(api, clock, given.log, wakeup)
         self.reader = reader = Reader(ingest, kinds, given.engines, clock, given.replica)
         self.reservations = held = Reservations(state, self._reservation_ended, wakeup, ingest.flush_events)
-        self.queue = queue = PendingQueue(_hints(kinds, given.engines), given.jitter, wakeup, self._signature)
+        self.queue = queue = PendingQueue(
+            _hints(kinds, given.engines), given.jitter, wakeup, self._signature, notifier.notify
+        )
         # Timers run in the order in which they are added: the state first, so that the others see it up to date.
         timers.add(ingest, held)
-        self.attempts = attempts = Attempts(queue, notifier, clock, timers, self._lease_expired)
-        self.breaker = breaker = CircuitBreaker(clock, wakeup, partial(_resume, queue, notifier, clock))
+        self.attempts = attempts = Attempts(queue, clock, timers, self._lease_expired)
+        self.breaker = breaker = CircuitBreaker(clock, wakeup, partial(_resume, queue, clock))
         self.refused_on = refused_on = RefusedCandidates(reader, ingest, timers)
         self.retries = Retries(reader, ingest, breaker, timers)
         self.decisions = decisions = DecisionRing(given.replica.instance, state, clock, given.tracer)
 
-        self.warm_ups = warm_ups = WarmUps(reader, queue, notifier, given.log)
-        keys = GroupKeys(reader, queue, timers, notifier, self._group_waits)
+        self.warm_ups = warm_ups = WarmUps(reader, queue, given.log)
+        keys = GroupKeys(reader, queue, timers, self._group_waits)
         self.reporter = reporter = Reporter(reader, ingest, held, queue, reconciler, telemetry, members=keys.waiting)
         ingest.subscribe(keys.cluster_changed)
-        self._requeuer = requeuer = Requeuer(reader, held, queue, api, breaker, telemetry, reporter, stale, keys)
+        self._requeuer = requeuer = Requeuer(reader, held, queue, api, breaker, telemetry, reporter, self.retries, keys)
         self.work = WorkQueue(reader, held, attempts, queue, breaker, reporter, requeuer, keys, notifier)
-        self.handlers = EventHandlers(reader, held, attempts, queue, breaker, metrics, reporter, notifier, stale, keys)
+        self.handlers = EventHandlers(reader, held, attempts, queue, breaker, metrics, reporter, keys)
         ingest.subscribe(self.handlers.updated)
         ingest.subscribe_rewound(self.handlers.rewound)
         self.group_reporter = GroupReporter(reader, reconciler, telemetry, ingest)
         timers.add(queue, breaker, reconciler)
 
         self.rivals = rivals = Rivals(reader, ingest)
-        self.preemption_planner, self.preemption = self._preemption(given.preemption, notifier)
+        self.preemption_planner, self.preemption = self._preemption(given.preemption)
         self._reserver = Reserver(reader, held, attempts, decisions, telemetry)
         self.settler = Settler(reader, held, api, telemetry, given.jitter, self._bind_landed)
         changes = Changes(clock)
@@ -178,22 +179,19 @@ class PlacementService(Service):
 
         self.sweeper = Sweeper(reader, queue, telemetry, warm_ups)
         self.group_sweeper = GroupSweeper(reader, queue, telemetry, keys, self._group_placer.would_fit)
-        self.standing = StandingKeeper(reader, queue, ingest, notifier, telemetry, self.retries)
+        self.standing = StandingKeeper(reader, queue, ingest, telemetry, self.retries)
         self.conflicts = ConflictReporter(reader, telemetry)
         self.volcano_phases = VolcanoPhases(reader, ingest, reconciler)
         self.rescuer = Rescuer(reader, reconciler, telemetry)
         self.partial_groups = PartialGroups(reader, api, telemetry, keys, timeout=given.partial_timeout)
 
-    def _preemption(
-        self, config: PreemptionConfig, notifier: Notifier
-    ) -> tuple[PreemptionPlanner, DefaultPreemption | None]:
+    def _preemption(self, config: PreemptionConfig) -> tuple[PreemptionPlanner, DefaultPreemption | None]:
         """Build the planner, which previews need too, and the PostFilter if preemption is enabled."""
         self.tainter = Tainter(self.reader, self.ingest, self.reconciler)
         planner = PreemptionPlanner(self.reader, config, self._preemptions_in_flight, rivals=self.rivals)
         if not config.enabled:
             return planner, None
-        wakeups = Wakeups(self.queue, notifier, self.clock, self.timers)
-        parts = self.ingest, self.dispatcher, self.telemetry, self.decisions, wakeups, self.timers
+        parts = self.ingest, self.dispatcher, self.telemetry, self.decisions, self.queue, self.timers
         return planner, DefaultPreemption(
             config, planner, *parts, self.reservations, self.retries, self.tainter, self.reporter
         )
@@ -344,11 +342,11 @@ class PlacementService(Service):
         self.handlers.reservation_ended(reservation, end)
 
 
-def _resume(queue: PendingQueue, notifier: Notifier, clock: Clock, uids: Iterable[str]) -> None:
+def _resume(queue: PendingQueue, clock: Clock, uids: Iterable[str]) -> None:
     """Return parked keys to the queue, and wake the drivers."""
     for uid in uids:
-        queue.resume(uid, clock.monotonic())
-    notifier.notify()
+        if queue.waits_for(uid, WaitReason.BRAKE):
+            queue.activate(uid, clock.monotonic())
 
 
 def _hints(kinds: Kinds, engines: Engines) -> QueueingHints:

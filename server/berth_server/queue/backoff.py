@@ -8,13 +8,9 @@ Jitter = Callable[[], float]
 """Returns a number in [0, 1)."""
 BASE: Final = 1.0
 LIMIT: Final = 10.0
-ALONE_LIMIT: Final = 300.0
-"""The longest backoff, in seconds, when the API server refuses one item's writes but accepts those of other items."""
-PREEMPTOR_EXTRA: Final = 4.0
-"""The seconds added to the backoff of a key while it waits for its victims. Every victim that goes is an event."""
 _JITTER_SHARE: Final = 0.1
 _DOUBLINGS: Final = 9
-"""Caps the exponent, because 2.0**1024 overflows. Nine doublings exceed ALONE_LIMIT."""
+"""Caps the exponent, because 2.0**1024 overflows. Nine doublings exceed the limit of any single item."""
 
 
 def limit_of(size: int) -> float:

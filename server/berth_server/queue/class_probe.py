@@ -88,11 +88,13 @@ class ClassProbe:
         known = self._places.waiting.class_of(entry.key.uid)
         assert known is not None
         entry.signature = known.signature
-        is_news = known.reasons and known.reasons != entry.reasons
+        is_news = known.wait.reasons and known.wait.reasons != entry.wait.reasons
         self._unreported.update(dict.fromkeys(known.members if is_news else known.newcomers))
         self._unreported.pop(entry.key.uid, None)
         known.newcomers.clear()
-        self._places.waiting.judge(known, hints, entry.reasons, entry.message)
+        self._places.waiting.judge(known, hints, entry.wait)
+        if entry.wait.until is not None:
+            self._schedule_wakeup(entry.wait.until)
 
     def forget(self, entry: Entry, now: float) -> None:
         """Drop a key that was removed from the queue, and end its turn."""
@@ -109,6 +111,7 @@ class ClassProbe:
             return False
         known.trying = first[1]
         entry = self._places.entries[known.trying]
+        entry.wait = known.wait  # it may never have been tried itself
         if entry.backoff_until > now:
             self._trade_backoff(known, entry)
         self._places.leave(entry)
@@ -163,12 +166,16 @@ class ClassProbe:
     # --- time -----------------------------------------------------------------------------------------------------
 
     def next_due(self) -> float:
-        """Return when the next turn times out, in monotonic seconds, or infinity if no turn is in flight."""
-        head = self._ends.head()
-        return inf if head is None else head[0]
+        """Return when the next turn or the next wait of a class ends, in monotonic seconds, or infinity."""
+        turn, wait = self._ends.head(), self._places.waiting.deadlines.head()
+        return min(inf if turn is None else turn[0], inf if wait is None else wait[0][0])
 
     def pass_time(self, now: float) -> None:
-        """End the turns that have timed out."""
+        """End the waits and the turns that have timed out."""
+        deadlines = self._places.waiting.deadlines
+        while (head := deadlines.head()) is not None and head[0][0] <= now:
+            deadlines.pop()
+            self.clear(head[1], now)
         while self.next_due() <= now:
             uid = self._ends.pop()
             assert uid is not None
@@ -192,4 +199,4 @@ class ClassProbe:
         if known.is_clear:
             known.newcomers.append(uid)
             return None
-        return uid, known.message
+        return uid, known.wait.message

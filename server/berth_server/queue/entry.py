@@ -6,8 +6,10 @@ Keys with the same signature (all the fields that filters read) form a class, an
 from dataclasses import dataclass
 from math import inf
 
+from berth_server.queue.backoff import LIMIT, Jitter, backoff, limit_of
 from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.unschedulable import ClassId, Signature
+from berth_server.queue.wait import FAILED, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
 
 
 @dataclass(slots=True, eq=False)
@@ -24,7 +26,6 @@ class Entry:
     """The number of consecutive errors. Any other outcome resets it to 0."""
     backoff_until: float = -inf
     """When the backoff ends. It is kept in every state, because a later activation must still wait for it."""
-    retry_at: float = -inf
     attempt: int = 0
     """The ID of the attempt in flight."""
     activated: bool = False
@@ -37,16 +38,12 @@ class Entry:
     """Whether the item itself changed, so that it is tried even if its class is blocked."""
     has_waited: bool = False
     """Whether the key has ever been unschedulable."""
-    is_preempting: bool = False
-    """Whether the key waits for victims. Its backoff is then longer, and ends early only before a lower priority."""
-    is_parked: bool = False
-    """Whether the key is in backoff without an attempt, because the binds of its workload are failing."""
     started: float = 0.0
     """When the latest attempt started."""
     is_early: bool = False
     """Whether that attempt started during the backoff, in place of a later key's attempt."""
-    reasons: tuple[str, ...] = ()
-    message: str = ""
+    wait: Wait = NOT_TRIED
+    """The latest wait. It stays after it has ended, so that listings can show the last rejection."""
 
     @property
     def class_id(self) -> ClassId:
@@ -55,11 +52,28 @@ class Entry:
             return self.key.pool, self.key.uid
         return self.key.pool, self.signature
 
-    def set_reasons(self, state: KeyState, reasons: tuple[str, ...] = (), message: str = "") -> KeyState:
-        """Store the reasons and the message of an outcome, and return `state` unchanged."""
-        self.reasons = reasons
-        self.message = message
-        return state
+    def begin(self, wait: Wait, now: float, jitter: Jitter) -> KeyState:
+        """Begin to wait after an attempt, and return the next state."""
+        self.errors = self.errors + 1 if wait.reason in FAILED else 0
+        if wait.reason is WaitReason.MORE_MEMBERS:
+            self.attempts, self.backoff_until, self.wait = 0, -inf, NOT_TRIED
+        if wait.reason in IMMEDIATE:
+            return KeyState.ACTIVE
+        self.wait = wait
+        if wait.reason in FAILED:
+            self.backoff_until = max(now + backoff(self.errors, jitter, limit_of(wait.size)), wait.until or now)
+            return KeyState.BACKOFF
+        if wait.reason in REJECTED:
+            self.attempts += 1
+            seconds = LIMIT if self.is_preempting else backoff(self.attempts, jitter, limit_of(wait.size))
+            self.backoff_until = now + seconds
+            return KeyState.UNSCHEDULABLE
+        return KeyState.UNSCHEDULABLE if wait.until is None else KeyState.RETRY_DELAY
+
+    @property
+    def is_preempting(self) -> bool:
+        """Every victim that goes is an event, so a preemptor gets the longest backoff. Its last victim ends that."""
+        return self.wait.reason is WaitReason.PREEMPTING
 
     @property
     def not_before(self) -> float | None:
@@ -68,7 +82,7 @@ class Entry:
             case KeyState.BACKOFF:
                 return self.backoff_until
             case KeyState.RETRY_DELAY:
-                return self.retry_at
+                return self.wait.until
             case _:
                 return None
 

@@ -1,27 +1,6 @@
-"""Looks up the queueing hints of rejection reasons, and records the outcome of a scheduling attempt.
+"""Looks up the queueing hints of rejection reasons."""
 
-The outcome and the backoff are stored in the queue entry. Only `PendingQueue` moves the entry between sub-queues.
-"""
-
-from math import inf
-
-from berth_server.queue.backoff import ALONE_LIMIT, PREEMPTOR_EXTRA, Jitter, backoff, limit_of
-from berth_server.queue.entry import Entry
 from berth_server.queue.events import QueueingHint, QueueingHints
-from berth_server.queue.key import KeyState
-from berth_server.queue.outcomes import (
-    RESERVED_FOR_OTHER,
-    Conflict,
-    DidNotFit,
-    Error,
-    Forget,
-    Held,
-    Left,
-    Postponed,
-    Requeue,
-    ReservedForOther,
-    RetryAt,
-)
 from berth_server.queue.unschedulable import NO_HINTS
 
 
@@ -42,38 +21,3 @@ class HintTable:
             hints = NO_HINTS.union(*(self._hints[reason] for reason in known))
             self._of_reasons[known] = hints
         return hints
-
-
-def note(entry: Entry, outcome: Requeue, now: float, jitter: Jitter) -> KeyState:
-    """Record the outcome of an attempt on its entry, and return the entry's next state.
-
-    `now` is the end of the attempt, in monotonic seconds.
-    """
-    if not isinstance(outcome, Error):
-        entry.errors = 0
-    entry.is_preempting = isinstance(outcome, DidNotFit) and outcome.is_preempting and not entry.activated
-    match outcome:
-        case DidNotFit(reasons=reasons, message=message, size=size):
-            entry.attempts += 1
-            entry.backoff_until = now + backoff(entry.attempts, jitter, limit_of(size))
-            entry.backoff_until += PREEMPTOR_EXTRA * entry.is_preempting
-            return entry.set_reasons(KeyState.UNSCHEDULABLE, reasons, message)
-        case Held(reason=reason, message=message):
-            return entry.set_reasons(KeyState.UNSCHEDULABLE, (reason,), message)
-        case ReservedForOther():
-            return entry.set_reasons(KeyState.UNSCHEDULABLE, (RESERVED_FOR_OTHER,))
-        case RetryAt(until=until):
-            entry.retry_at = until
-            return entry.set_reasons(KeyState.RETRY_DELAY)
-        case Error(message=message, not_before=not_before, alone=alone, size=size):
-            entry.errors += 1
-            limit = ALONE_LIMIT if alone else limit_of(size)
-            entry.backoff_until = max(now + backoff(entry.errors, jitter, limit), not_before)
-            return entry.set_reasons(KeyState.BACKOFF, (), message)
-        case Left():
-            entry.attempts = 0
-            entry.backoff_until = -inf
-            return entry.set_reasons(KeyState.ACTIVE)
-        case Conflict() | Postponed() | Forget():
-            # Keep the reasons and the message of the previous attempt.
-            return KeyState.ACTIVE

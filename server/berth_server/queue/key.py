@@ -8,6 +8,7 @@ from enum import Enum, IntEnum
 from typing import Final
 
 from berth_server.objects.candidate import PoolKey
+from berth_server.queue.wait import WaitReason
 
 _ABOVE_ALL: Final = 2**40
 """A level above every priority, which is an int32."""
@@ -37,7 +38,7 @@ class KeyState(Enum):
     IN_FLIGHT = "in_flight"
     """An attempt is under way."""
     RETRY_DELAY = "retry_delay"
-    """Waits for the retry delay of the item itself to end."""
+    """Waits until a set time, such as the end of the item's own retry delay."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,3 +109,7 @@ class PendingRow:
     message: str
     not_before: float | None
     """The end of the backoff or retry delay in monotonic seconds, or None in other states."""
+    wait_reason: WaitReason | None = None
+    """None while the key is active or in flight."""
+    wait_until: float | None = None
+    """When the key is tried again at the latest, in monotonic seconds. None if only a change ends its wait."""

@@ -11,24 +11,22 @@ the filters reject a member. A member that cannot be tried now is skipped.
 `now` is always monotonic seconds from the caller, so a jump of the wall clock neither delays nor releases a key.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from math import inf
-from typing import Final
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
-from berth_server.queue.backoff import PREEMPTOR_EXTRA, Jitter
+from berth_server.queue.backoff import Jitter, backoff, limit_of
 from berth_server.queue.class_probe import ClassProbe, unlike_others
 from berth_server.queue.entry import Entry
 from berth_server.queue.events import ClusterEvent, QueueingHints
-from berth_server.queue.hint_table import HintTable, note
+from berth_server.queue.hint_table import HintTable
 from berth_server.queue.key import KeyState, PendingRow, Popped, QueueKey
-from berth_server.queue.outcomes import DidNotFit, Forget, Postponed, Requeue
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NO_HINTS, Signature
-
-_PARK_SECONDS: Final = 60.0
-"""A parked key that is not resumed is looked at again after this long, so that no key is lost."""
+from berth_server.queue.wait import NOT_TRIED, REJECTED, Wait, WaitReason
 
 
 def _never() -> bool:
@@ -46,15 +44,16 @@ class PendingQueue:
         jitter: Jitter,
         schedule_wakeup: ScheduleWakeup = ignored,
         signature: Callable[[str], Signature] = unlike_others,
+        notify: Callable[[], None] = lambda: None,
     ) -> None:
-        """Create an empty queue. `hints` must have every reason that an `DidNotFit` outcome can name.
+        """Create an empty queue. `hints` must have every reason that a rejection can name.
 
         `schedule_wakeup` is called with the end of each backoff and retry delay. `signature` returns the signature of a
-        key, given its UID.
+        key, given its UID. `notify` is called whenever `pop` may have something new.
         """
         self._hints = HintTable(hints)
         self._jitter = jitter
-        self._places = SubQueues(schedule_wakeup)
+        self._places = SubQueues(schedule_wakeup, notify)
         self._turns = ClassProbe(self._places, signature, schedule_wakeup)
 
     def __len__(self) -> int:
@@ -89,7 +88,8 @@ class PendingQueue:
             self._turns.step_aside(entry, now)
             self._places.leave(entry)
         entry.key, entry.alone = key, True
-        self._places.enter(entry, entry.set_reasons(KeyState.UNSCHEDULABLE, (reason,), message))
+        entry.wait = Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(reason,))
+        self._places.enter(entry, KeyState.UNSCHEDULABLE)
         self._turns.settle(entry, NO_HINTS)
 
     def restore(self, row: PendingRow) -> None:
@@ -98,8 +98,9 @@ class PendingQueue:
             return  # the dump lists it twice, because it moved during the listing
         entry = self._places.entries[row.key.uid] = Entry(row.key, attempts=row.attempts, errors=row.errors, alone=True)
         if row.not_before is not None:
-            entry.backoff_until = entry.retry_at = row.not_before
-        self._places.enter(entry, entry.set_reasons(row.state, row.reasons, row.message))
+            entry.backoff_until = row.not_before
+        entry.wait = Wait(row.wait_reason or NOT_TRIED.reason, row.message, row.not_before, row.reasons)
+        self._places.enter(entry, row.state)
         if row.state is KeyState.UNSCHEDULABLE:
             self._turns.settle(entry, NO_HINTS)
 
@@ -139,12 +140,12 @@ class PendingQueue:
         self,
         now: float,
         limit: int = 1,
-        parks: Callable[[QueueKey], str] | None = None,
+        brake: Callable[[QueueKey], Wait | None] | None = None,
         must_pause: Callable[[], bool] = _never,
     ) -> list[Popped]:
         """Start attempts on the next keys, at most `limit`.
 
-        A key for which `parks` returns a message is not returned, but backs off until `resume` is called. If no key
+        A key for which `brake` returns a wait is not returned, but waits without an attempt. If no key
         is active, the key whose backoff ends first is taken early, with the exceptions of `SubQueues.take_next`.
 
         If a key's class is waiting for an event, the key joins that class and is not returned. Finding the class takes
@@ -156,7 +157,7 @@ class PendingQueue:
             entry = self._places.take_next(now)
             if entry is None:
                 break
-            if self._turns.joins_its_class(entry, now) or (parks and self._park(entry, parks(entry.key), now)):
+            if self._turns.joins_its_class(entry, now) or (brake and self._skip(entry, brake(entry.key), now)):
                 if must_pause():
                     break
                 continue
@@ -171,14 +172,6 @@ class PendingQueue:
             if entry.signature is not None and must_pause():
                 break
         return popped
-
-    def resume(self, uid: str, now: float) -> None:
-        """Activate a key if it is parked."""
-        entry = self._places.entries.get(uid)
-        if entry is not None and entry.is_parked:
-            entry.backoff_until = now
-            self._places.leave(entry)
-            self._places.enter(entry, KeyState.ACTIVE)
 
     def planned(self, attempt: int, now: float) -> bool:
         """Record that the attempt takes its snapshot now, so that only later events can activate the key again.
@@ -204,25 +197,28 @@ class PendingQueue:
         if entry is not None:
             self._turns.succeeded(entry, now)
 
-    def done(self, attempt: int, outcome: Requeue, now: float) -> bool:
-        """End an attempt and requeue its key by `outcome`. Returns False, with no effect, if it has already ended.
+    def done(self, attempt: int, wait: Wait | None, now: float) -> bool:
+        """End an attempt. Without a `wait`, its key is removed. Returns False, with no effect, if it has ended.
 
         Raises KeyError, with no effect, for a reason that is not in the hint table.
         """
         entry = self._places.in_flight.get(attempt)
         if entry is None:
             return False
-        if isinstance(outcome, Forget):
+        if wait is None:
             self.remove(entry.key.uid, now)
             return True
-        hints = self._hints.of(outcome.reasons) if isinstance(outcome, DidNotFit) else NO_HINTS
+        is_rejected = wait.reason in REJECTED
+        hints = self._hints.of(wait.reasons) if is_rejected else NO_HINTS
         cured = self._places.log.cured(attempt, entry.key, hints)
         self._places.leave(entry)
-        if isinstance(outcome, Postponed) or (entry.is_early and isinstance(outcome, DidNotFit)):
+        if wait.reason is WaitReason.POSTPONED or (entry.is_early and is_rejected):
             self._places.precedence.charge(entry.started, now)
-        state = note(entry, outcome, now, self._jitter)
+        if wait.reason in (WaitReason.PREEMPTING, WaitReason.NOMINATED):
+            self._turns.succeeded(entry, now)  # the next key of its class may be able to preempt too
+        state = entry.begin(wait, now, self._jitter)
         is_news = cured or entry.activated
-        is_verdict = isinstance(outcome, DidNotFit) and outcome.shared and not is_news
+        is_verdict = wait.shared and not is_news
         if state is not KeyState.ACTIVE:
             self._turns.step_aside(entry, now, is_verdict=is_verdict)
         if is_verdict:
@@ -230,7 +226,7 @@ class PendingQueue:
         entry.alone = state is KeyState.UNSCHEDULABLE and not is_verdict
         self._places.enter(entry, state)
         if is_news:
-            self._activate(entry, now, reset=entry.reset, by_event=True)
+            self._activate(entry, now, reset=entry.reset, by_event=not entry.activated)
         elif state is KeyState.UNSCHEDULABLE:
             self._turns.settle(entry, hints)
         entry.activated = entry.reset = False
@@ -240,6 +236,20 @@ class PendingQueue:
         """Return the state of a key, or None if it is unknown."""
         entry = self._places.entries.get(uid)
         return entry.state if entry else None
+
+    def waits_for(self, uid: str, reason: WaitReason) -> bool:
+        """Whether a key waits for this reason now."""
+        wait = self.wait_of(uid)
+        return wait is not None and wait.reason is reason
+
+    def wait_of(self, uid: str) -> Wait | None:
+        """Return why a key waits, or None if it is active, in flight or unknown."""
+        entry = self._places.entries.get(uid)
+        return None if entry is None else self._places.wait_of(entry)
+
+    def waiting(self) -> Counter[WaitReason]:
+        """Count the waiting keys by reason."""
+        return self._places.waiting_by_reason()
 
     def key_of(self, attempt: int) -> str | None:
         """Return the UID of an in-flight attempt's key, or None if the attempt has ended or the key was removed."""
@@ -288,7 +298,7 @@ class PendingQueue:
     def is_backing_off(self, uid: str) -> bool:
         """Whether the key is woken, and waits only for the backoff after a rejection."""
         entry = self._places.entries.get(uid)
-        return entry is not None and entry.state is KeyState.BACKOFF and not (entry.errors or entry.is_parked)
+        return entry is not None and entry.state is KeyState.BACKOFF and not entry.errors
 
     def waits_for_event(self, uid: str) -> bool:
         """Whether the key is retried only after an event or a change of the item itself."""
@@ -332,13 +342,11 @@ class PendingQueue:
             return
         is_hurried = entry.is_preempting and not by_event
         if is_hurried:
-            entry.is_preempting = False
-            entry.backoff_until -= PREEMPTOR_EXTRA
+            entry.wait = replace(entry.wait, reason=WaitReason.UNSCHEDULABLE)
+            entry.backoff_until = entry.started + backoff(entry.attempts, self._jitter, limit_of(entry.wait.size))
         if reset:
             entry.attempts = entry.errors = 0
             entry.backoff_until = -inf
-        if entry.is_parked:
-            entry.backoff_until = -inf  # the change may have moved the item to another workload
         entry.own_turn = True
         if entry.state is KeyState.ACTIVE:
             return
@@ -348,14 +356,14 @@ class PendingQueue:
             self._places.leave(entry)
             self._places.enter(entry, state)
 
-    def _park(self, entry: Entry, message: str, now: float) -> bool:
-        """Move a popped key to BACKOFF if there is a message, and return whether it was moved."""
-        if not message:
+    def _skip(self, entry: Entry, wait: Wait | None, now: float) -> bool:
+        """Let a popped key wait instead of being tried, if there is a wait. Return whether there is."""
+        if wait is None:
             return False
         self._turns.step_aside(entry, now)
         self._places.precedence.discard(entry.key.uid)
-        entry.is_parked, entry.backoff_until = True, now + _PARK_SECONDS
-        self._places.enter(entry, entry.set_reasons(KeyState.BACKOFF, (), message))
+        entry.wait = wait
+        self._places.enter(entry, KeyState.RETRY_DELAY)
         return True
 
     def _rekey(self, entry: Entry, key: QueueKey, now: float) -> None:

@@ -7,6 +7,7 @@ equal filter inputs wait together as a class.
 from collections import Counter
 from collections.abc import Callable, Iterator
 from heapq import heapify, heappop
+from itertools import chain
 from math import inf
 from typing import TYPE_CHECKING, Any
 
@@ -18,6 +19,7 @@ from berth_server.queue.inflight import InFlightLog
 from berth_server.queue.key import KeyState, PendingRow
 from berth_server.queue.precedence import Precedence
 from berth_server.queue.unschedulable import UnschedulablePool
+from berth_server.queue.wait import IMMEDIATE, Wait, WaitReason
 
 if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
@@ -45,6 +47,7 @@ class SubQueues:
         "_backoff",
         "_full_backoff",
         "_last_attempt",
+        "_notify",
         "_retry_delay",
         "_schedule_wakeup",
         "entries",
@@ -54,7 +57,8 @@ class SubQueues:
         "waiting",
     )
 
-    def __init__(self, schedule_wakeup: ScheduleWakeup) -> None:
+    def __init__(self, schedule_wakeup: ScheduleWakeup, notify: Callable[[], None]) -> None:
+        self._notify = notify
         self._schedule_wakeup = schedule_wakeup
         self._last_attempt = 0
         self.precedence = Precedence()
@@ -71,23 +75,24 @@ class SubQueues:
     def enter(self, entry: Entry, state: KeyState) -> None:
         """Add an entry to the container for `state`. It must not be in any container."""
         entry.state = state
-        entry.is_parked &= state is KeyState.BACKOFF
         key = entry.key
         if state is KeyState.UNSCHEDULABLE:
             entry.has_waited = True
             self.precedence.discard(key.uid)
-        elif entry.has_waited and not (entry.errors or entry.is_parked) and state in _WOKEN:
+        elif entry.has_waited and not entry.errors and state in _WOKEN:
             self.precedence.add(key.last_of_level() if entry.is_preempting else key, self._last_attempt)
+        if state in _WOKEN:
+            self._notify()
         match state:
             case KeyState.ACTIVE:
                 self._active.push(key)
             case KeyState.BACKOFF:
-                is_full = entry.errors or entry.is_parked or key.is_group or entry.is_preempting
+                is_full = entry.errors or key.is_group or entry.is_preempting
                 (self._full_backoff if is_full else self._backoff).push(key.uid, entry.order)
                 self._schedule_wakeup(entry.backoff_until)
             case KeyState.RETRY_DELAY:
                 self._retry_delay.push(key.uid, entry.order)
-                self._schedule_wakeup(entry.retry_at)
+                self._schedule_wakeup(entry.order[0])
             case KeyState.UNSCHEDULABLE:
                 # Within a class, only the backoff of the first group applies, because groups cost more to try.
                 self.waiting.add(key, entry.class_id, inf if key.is_group else entry.backoff_until)
@@ -120,7 +125,7 @@ class SubQueues:
     def take_next(self, now: float) -> Entry | None:
         """Remove and return the next active entry or, if there is none, the entry whose backoff ends first.
 
-        Groups, preemptors, parked keys and keys that back off after an error are not taken early just because no key is
+        Groups, preemptors and keys that back off after an error are not taken early just because no key is
         active. But a woken key is taken in place of a later key of its pool; see `Precedence`.
         """
         uid = self._active.pop() if self._active else self._backoff.pop()
@@ -156,9 +161,26 @@ class SubQueues:
         """Return when the next backoff or retry delay ends, or infinity if there is none."""
         return min(_due(self._backoff), _due(self._full_backoff), _due(self._retry_delay))
 
+    def wait_of(self, entry: Entry) -> Wait | None:
+        """Return why an entry waits, or None if it is active or in flight."""
+        if entry.state in (KeyState.ACTIVE, KeyState.IN_FLIGHT):
+            return None
+        known = self.waiting.class_of(entry.key.uid)
+        wait = entry.wait if known is None else known.wait
+        return None if wait.reason in IMMEDIATE else wait
+
+    def waiting_by_reason(self) -> Counter[WaitReason]:
+        """Count the waiting entries. A class costs the same whatever its size."""
+        timed = chain(self._backoff, self._full_backoff, self._retry_delay)
+        counts = Counter(self.entries[uid].wait.reason for uid in timed)
+        for known in self.waiting.classes():
+            counts[known.wait.reason] += len(known.line)
+        return counts
+
     def row(self, entry: Entry, position: int, pool_position: int) -> PendingRow:
         """Return the listing row of an entry. A key that waits with a class shows the class's reasons and message."""
-        known = self.waiting.class_of(entry.key.uid)
+        wait = self.wait_of(entry)
+        last = wait or entry.wait
         return PendingRow(
             key=entry.key,
             state=entry.state,
@@ -166,9 +188,11 @@ class SubQueues:
             pool_position=pool_position,
             attempts=entry.attempts,
             errors=entry.errors,
-            reasons=entry.reasons if known is None else known.reasons,
-            message=entry.message if known is None else known.message,
+            reasons=last.reasons,
+            message=last.message,
             not_before=entry.not_before,
+            wait_reason=None if wait is None else wait.reason,
+            wait_until=None if wait is None else entry.not_before or wait.until,
         )
 
     def listed(self, must_pause: Callable[[], bool]) -> Iterator[tuple[Entry, int, int] | None]:

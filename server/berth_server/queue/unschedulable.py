@@ -14,13 +14,14 @@ event thus depends only on the classes that it wakes.
 from collections import Counter
 from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field
-from itertools import chain, product
+from itertools import chain, count, product
 from typing import Final
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.events import ClusterEvent, Near, QueueingHint, Scope, near
 from berth_server.queue.key import QueueKey
+from berth_server.queue.wait import NOT_TRIED, Wait
 
 NO_HINTS: Final[frozenset[QueueingHint]] = frozenset()
 Signature = tuple[Hashable, ...] | None
@@ -39,8 +40,7 @@ class KeyClass:
     pools: _Pools
     """The pools in which a matching event must happen."""
     hints: frozenset[QueueingHint] = NO_HINTS
-    reasons: tuple[str, ...] = ()
-    message: str = ""
+    wait: Wait = NOT_TRIED
     is_clear: bool = False
     """Whether a matching event happened since the last rejection. If so, members are tried one by one."""
     newcomers: list[str] = field(default_factory=list)
@@ -74,13 +74,16 @@ class _Lot:
 class UnschedulablePool:
     """Holds each waiting key once, and each class while it has members. Only `PendingQueue` changes it."""
 
-    __slots__ = ("_class_of", "_classes", "_index", "_lots", "_pools")
+    __slots__ = ("_class_of", "_classes", "_index", "_lots", "_pools", "_serials", "deadlines")
 
     def __init__(self) -> None:
         self._classes: dict[ClassId, KeyClass] = {}
         self._class_of: dict[str, KeyClass] = {}
         self._pools: Counter[PoolKey] = Counter()
         """The number of waiting classes in each pool. Zero counts are removed."""
+        self.deadlines: LazyHeap[KeyClass, tuple[float, int]] = LazyHeap()
+        """When the wait of a class ends without an event. It outlasts the member that was tried."""
+        self._serials = count()
         self._lots: dict[_LotKey, _Lot] = {}
         # Keyed by `Near`, then by pool name. The name is None for hints whose scope is the namespace.
         self._index: dict[Near, dict[str | None, dict[_Lot, None]]] = {}
@@ -107,13 +110,14 @@ class UnschedulablePool:
         known.backoffs.discard(uid)
         if not known.line:
             self._delist(known)
+            self.deadlines.discard(known)
             del self._classes[known.id]
             self._pools[known.id[0]] -= 1
             if not self._pools[known.id[0]]:
                 del self._pools[known.id[0]]
 
-    def judge(self, known: KeyClass, hints: frozenset[QueueingHint], reasons: tuple[str, ...], message: str) -> None:
-        """Record a rejection, and block the class until an event matches `hints`.
+    def judge(self, known: KeyClass, hints: frozenset[QueueingHint], wait: Wait) -> None:
+        """Record a rejection, and block the class until an event matches `hints` or the wait ends.
 
         With no hints, each member waits until its own item changes.
         """
@@ -121,7 +125,10 @@ class UnschedulablePool:
             self._delist(known)
             known.hints = hints
             self._enlist(known)
-        known.reasons, known.message, known.is_clear = reasons, message, False
+        known.wait, known.is_clear = wait, False
+        self.deadlines.discard(known)
+        if wait.until is not None:
+            self.deadlines.push(known, (wait.until, next(self._serials)))
 
     def has_pool(self, pool: PoolKey) -> bool:
         """Whether any key of that pool waits."""

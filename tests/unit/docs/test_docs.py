@@ -21,11 +21,11 @@ from berth_server.config.settings import FILE_SETTINGS, Settings
 from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
-from berth_server.inspection.explain.reason import WaitReason
+from berth_server.inspection.explain.reason import FitReason
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE, MESSAGES
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.faults import INVALID_AFFINITY, UNSUPPORTED_FIELD
-from berth_server.queue.outcomes import RESERVED_FOR_OTHER
+from berth_server.placement.context.cycle_result import RESERVED_FOR_OTHER
 from berth_server.rpc.errors import TABLE
 from berth_server.rpc.method_rights import RIGHTS
 from berth_server.state.reservations import State
@@ -119,7 +119,7 @@ def test_every_rpc_has_a_page_with_an_example(method: str) -> None:
 def test_every_word_of_explain_is_described() -> None:
     """The Explain page lists the wait reasons. Reasons specific to a kind are on that kind's page."""
     text = _read(reference.FOLDER / "Explain.md")
-    waits = {each.value for each in WaitReason} - {"Assigned", "Reserved"}
+    waits = {each.value for each in FitReason} - {"Assigned", "Reserved"}
     assert {row[0] for row in markdown.table(text, "word", "means")} == waits | {"NotJudged"}
     assert "`Assigned`" in text
     assert "`Reserved`" in text

@@ -22,6 +22,7 @@ WANT_FAMILIES = {
     "berth_plugin_duration_seconds": "histogram",
     "berth_plugin_errors": "counter",
     "berth_pending": "gauge",
+    "berth_waiting": "gauge",
     "berth_assumed": "gauge",
     "berth_assumed_oldest_age_seconds": "gauge",
     "berth_snapshot_age_seconds": "gauge",

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from berth_server.api.ports import OutcomeUnknownError, RefusedError
-from berth_server.framework.binding import Send, Wait
+from berth_server.framework.binding import Await, Send
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
@@ -40,7 +40,7 @@ class Provisioning(Flat):
         if claim.version == assumed[0].value:
             patch = {"metadata": {"annotations": {"node": candidate.name}}}
             return Send([PatchObject(CLAIM, "ns", item.name, claim.uid, claim.version, patch)])
-        return None if claim.value.volume else Wait("a volume", [claim.uid])
+        return None if claim.value.volume else Await("a volume", [claim.uid])
 
     def roll_back(self, item, assumed, view):
         return ()

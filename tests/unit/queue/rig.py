@@ -6,8 +6,9 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
 from berth_server.queue.key import KeyState, QueueKey
-from berth_server.queue.outcomes import DidNotFit, Requeue, RetryAt
 from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import Wait
+from testkit.waits import delayed, rejected
 
 HINTS = {
     "Full": frozenset(
@@ -16,8 +17,8 @@ HINTS = {
     "Lonely": frozenset({QueueingHint(ChangeKind.TARGET_ADDED, Scope.NAMESPACE)}),
     "Hopeless": frozenset[QueueingHint](),
 }
-FULL = DidNotFit(("Full",), "0/1 runtime pods: 1 Full")
-LONELY = DidNotFit(("Lonely",), "0/1 runtime pods: 1 Lonely")
+FULL = rejected(("Full",), "0/1 runtime pods: 1 Full")
+LONELY = rejected(("Lonely",), "0/1 runtime pods: 1 Lonely")
 NOW = 1000.0
 LONG = 30.0
 
@@ -56,7 +57,7 @@ def attempt(queue: PendingQueue, now: float, want_uid: str = "a") -> int:
     return popped.attempt
 
 
-def fail(queue: PendingQueue, now: float, outcome: Requeue = FULL) -> None:
+def fail(queue: PendingQueue, now: float, outcome: Wait | None = FULL) -> None:
     """Pop the next key and end its attempt with `outcome`."""
     (popped,) = queue.pop(now)
     queue.done(popped.attempt, outcome, now)
@@ -69,7 +70,7 @@ def queue_in(state: KeyState) -> tuple[PendingQueue, int]:
         return queue, 0
     number = attempt(queue, NOW)
     if state is KeyState.RETRY_DELAY:
-        queue.done(number, RetryAt(NOW + LONG), NOW)
+        queue.done(number, delayed(NOW + LONG), NOW)
     elif state is not KeyState.IN_FLIGHT:
         queue.done(number, FULL, NOW)
         if state is KeyState.BACKOFF:

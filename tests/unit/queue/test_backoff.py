@@ -5,10 +5,12 @@ from math import inf
 
 import pytest
 
+from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER
 from berth_server.queue.backoff import backoff
 from berth_server.queue.key import KeyState, PendingRow
-from berth_server.queue.outcomes import Conflict, Error, Forget, Held, Requeue, ReservedForOther, RetryAt
 from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import Wait
+from testkit.waits import delayed, failed, not_eligible
 from tests.unit.queue.rig import FULL, LONG, NOW, RELEASED, attempt, fail, key, queue_in, queue_of
 
 FIGURES = [1.0, 2.0, 4.0, 8.0, 10.0, 10.0, 10.0, 10.0, 10.0, 10.0]
@@ -35,8 +37,8 @@ def test_the_count_has_no_limit() -> None:
 
 
 @pytest.mark.parametrize("jitter", [0.0, 0.999])
-@pytest.mark.parametrize("outcome", [FULL, Error()], ids=["unschedulable", "error"])
-def test_backoff_grows_across_jumps_of_the_clock(outcome: Requeue, jitter: float) -> None:
+@pytest.mark.parametrize("outcome", [FULL, failed()], ids=["unschedulable", "error"])
+def test_backoff_grows_across_jumps_of_the_clock(outcome: Wait | None, jitter: float) -> None:
     """The failure count survives long gaps between attempts, and the backoff starts when the attempt ends."""
     queue = queue_of(key("a"), jitter=lambda: jitter)
     now = NOW
@@ -68,7 +70,7 @@ def test_a_stream_of_wakeups_ends_no_backoff() -> None:
 def test_backoff_ends_inclusively_at_its_time() -> None:
     """A timer that is set for that very moment finds the key active."""
     queue = queue_of(key("a"))
-    fail(queue, NOW, Error())
+    fail(queue, NOW, failed())
     assert queue.pop(NOW + 0.999) == []
     assert not queue.ready(NOW + 0.999)
     assert queue.ready(NOW + 1.0)
@@ -96,7 +98,7 @@ def test_the_earliest_goes_early_and_only_after_the_active() -> None:
     fail(queue, NOW)
     queue.activate("short", NOW)
     queue.add(key("error", priority=9), NOW)
-    fail(queue, NOW, Error())
+    fail(queue, NOW, failed())
     queue.add(key("active"), NOW)
     assert [popped.key.uid for popped in queue.pop(NOW, limit=9)] == ["active", "short", "long"]
     assert queue.state_of("error") is KeyState.BACKOFF
@@ -105,7 +107,7 @@ def test_the_earliest_goes_early_and_only_after_the_active() -> None:
 def test_a_failing_server_is_not_hurried() -> None:
     """Only keys that may now fit are popped early, not those whose last attempt had an error."""
     queue = queue_of(key("a"))
-    fail(queue, NOW, Error())
+    fail(queue, NOW, failed())
     queue.activate("a", NOW)
     queue.happened(RELEASED, NOW)
     assert queue.pop(NOW) == []
@@ -117,7 +119,7 @@ def test_errors_and_verdicts_count_apart() -> None:
     queue = queue_of(key("a"))
     now = NOW
     got = []
-    outcomes: list[Requeue] = [FULL, FULL, Error(), Error(), Error(), FULL, Error()]
+    outcomes: list[Wait | None] = [FULL, FULL, failed(), failed(), failed(), FULL, failed()]
     for outcome in outcomes:
         fail(queue, now, outcome)
         queue.activate("a", now)
@@ -129,21 +131,21 @@ def test_errors_and_verdicts_count_apart() -> None:
 
 
 @pytest.mark.parametrize(
-    "outcome", [Held("x", ""), ReservedForOther(), Conflict(), RetryAt(NOW)], ids=lambda o: type(o).__name__
+    "outcome", [not_eligible("x", ""), RESERVED_FOR_OTHER, CONFLICT, delayed(NOW)], ids=lambda o: o.reason.value
 )
-def test_other_outcomes_end_a_row_of_errors_only(outcome: Requeue) -> None:
+def test_other_outcomes_end_a_row_of_errors_only(outcome: Wait | None) -> None:
     """These outcomes show that the servers respond, but not that the item fits."""
     queue = queue_of(key("a"))
     fail(queue, NOW)
     queue.activate("a", NOW)
-    fail(queue, NOW, Error())
+    fail(queue, NOW, failed())
     assert (only_row(queue).attempts, only_row(queue).errors) == (1, 1)
     queue.done(attempt(queue, NOW + LONG), outcome, NOW + LONG)
     assert (only_row(queue).attempts, only_row(queue).errors) == (1, 0)
 
 
-@pytest.mark.parametrize("outcome", [Held("x", ""), ReservedForOther()], ids=lambda o: type(o).__name__)
-def test_an_earlier_backoff_still_counts(outcome: Requeue) -> None:
+@pytest.mark.parametrize("outcome", [not_eligible("x", ""), RESERVED_FOR_OTHER], ids=lambda o: o.reason.value)
+def test_an_earlier_backoff_still_counts(outcome: Wait | None) -> None:
     """A key that was popped early and then held or reserved for another caller keeps its original backoff."""
     queue, _ = queue_in(KeyState.BACKOFF)
     queue.done(attempt(queue, NOW), outcome, NOW)
@@ -151,8 +153,8 @@ def test_an_earlier_backoff_still_counts(outcome: Requeue) -> None:
     assert only_row(queue).not_before == NOW + 1.0
 
 
-@pytest.mark.parametrize("outcome", [Conflict(), RetryAt(NOW + LONG)], ids=lambda o: type(o).__name__)
-def test_an_earlier_backoff_holds_back_no_other_wait(outcome: Requeue) -> None:
+@pytest.mark.parametrize("outcome", [CONFLICT, delayed(NOW + LONG)], ids=lambda o: o.reason.value)
+def test_an_earlier_backoff_holds_back_no_other_wait(outcome: Wait | None) -> None:
     """A conflict is retried at once, and a retry delay has its own timing."""
     queue, _ = queue_in(KeyState.BACKOFF)
     queue.done(attempt(queue, NOW), outcome, NOW)
@@ -169,8 +171,8 @@ def _by_activate(queue: PendingQueue) -> None:
 
 
 @pytest.mark.parametrize("change", [_by_add, _by_activate])
-@pytest.mark.parametrize("outcome", [FULL, Error()], ids=["unschedulable", "error"])
-def test_a_new_spec_starts_anew(outcome: Requeue, change: Callable[[PendingQueue], None]) -> None:
+@pytest.mark.parametrize("outcome", [FULL, failed()], ids=["unschedulable", "error"])
+def test_a_new_spec_starts_anew(outcome: Wait | None, change: Callable[[PendingQueue], None]) -> None:
     """The counters and the backoff belonged to the old spec, so they are reset."""
     queue = queue_of(key("a"))
     fail(queue, NOW, outcome)
@@ -183,7 +185,7 @@ def test_a_new_spec_starts_anew(outcome: Requeue, change: Callable[[PendingQueue
 def test_success_starts_anew() -> None:
     """A Run that is bound, fails and is queued again does not inherit its earlier backoff."""
     queue, _ = queue_in(KeyState.BACKOFF)
-    queue.done(attempt(queue, NOW), Forget(), NOW)
+    queue.done(attempt(queue, NOW), None, NOW)
     queue.add(key("a"), NOW)
     assert only_row(queue).attempts == 0
     fail(queue, NOW)

@@ -6,14 +6,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER
 from berth_server.queue.backoff import LIMIT
 from berth_server.queue.key import KeyState
-from berth_server.queue.outcomes import Conflict, DidNotFit, Error, Forget, Held, Requeue, ReservedForOther, RetryAt
 from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import Wait
+from testkit.waits import delayed, failed, not_eligible, rejected
 from tests.unit.queue.rig import FULL, HINTS, LONELY, NOW, RELEASED, key
 
 LATER = NOW + 60.0
-HELD = Held("MemberOfGroup", "waits for its group")
+HELD = not_eligible("MemberOfGroup", "waits for its group")
 
 
 def alike(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
@@ -33,14 +35,14 @@ def full(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
     return queue
 
 
-def attempt(queue: PendingQueue, now: float, outcome: Requeue) -> str | None:
+def attempt(queue: PendingQueue, now: float, outcome: Wait | None) -> str | None:
     """Try the next key and return its UID, or None if there is none. For `Forget`, capacity is reserved first."""
     popped = queue.pop(now)
     if not popped:
         return None
     number = popped[0].attempt
     assert queue.planned(number, now)
-    if isinstance(outcome, Forget):
+    if outcome is None:
         queue.reserved(number, now)
     queue.done(number, outcome, now)
     return popped[0].key.uid
@@ -72,8 +74,8 @@ def test_a_cure_lets_them_be_tried_one_after_the_other_until_a_verdict() -> None
     """Keys are tried in queue order, and the result of the first one that does not fit applies to the rest."""
     queue = full("a", "b", "c", "d", "e")
     assert queue.happened(RELEASED, LATER) == 1
-    assert attempt(queue, LATER, Forget()) == "a"
-    assert attempt(queue, LATER, Forget()) == "b"
+    assert attempt(queue, LATER, None) == "a"
+    assert attempt(queue, LATER, None) == "b"
     assert attempt(queue, LATER, FULL) == "c"
     assert attempt(queue, LATER, FULL) is None
     assert queue.unschedulable() == ["d", "e", "c"]
@@ -92,20 +94,20 @@ def test_the_next_one_waits_for_no_bind() -> None:
 @pytest.mark.parametrize(
     "outcome",
     [
-        pytest.param(Error("422", refused=True), id="refused by the API server"),
-        pytest.param(ReservedForOther(), id="reserved by a client"),
-        pytest.param(RetryAt(LATER + 60), id="in its retry delay"),
+        pytest.param(failed("422"), id="refused by the API server"),
+        pytest.param(RESERVED_FOR_OTHER, id="reserved by a client"),
+        pytest.param(delayed(LATER + 60), id="in its retry delay"),
         pytest.param(HELD, id="a member of a group"),
-        pytest.param(DidNotFit(("Full",), "not judged", shared=False), id="judged by something else"),
-        pytest.param(Forget(), id="gone"),
+        pytest.param(rejected(("Full",), "not judged", shared=False), id="judged by something else"),
+        pytest.param(None, id="gone"),
     ],
 )
-def test_whoever_cannot_be_tried_steps_aside(outcome: Requeue) -> None:
+def test_whoever_cannot_be_tried_steps_aside(outcome: Wait | None) -> None:
     """Only a filter result applies to the rest of the class."""
     queue = full("a", "b", "c")
     queue.happened(RELEASED, LATER)
     assert attempt(queue, LATER, outcome) == "a"
-    assert attempt(queue, LATER, Forget()) == "b"
+    assert attempt(queue, LATER, None) == "b"
 
 
 def test_the_head_is_tried_while_any_member_is_out_of_backoff() -> None:
@@ -123,9 +125,9 @@ def test_a_conflict_keeps_its_turn() -> None:
     """After a conflict, the same key is retried at once."""
     queue = full("a", "b")
     queue.happened(RELEASED, LATER)
-    assert attempt(queue, LATER, Conflict()) == "a"
-    assert attempt(queue, LATER, Forget()) == "a"
-    assert attempt(queue, LATER, Forget()) == "b"
+    assert attempt(queue, LATER, CONFLICT) == "a"
+    assert attempt(queue, LATER, None) == "a"
+    assert attempt(queue, LATER, None) == "b"
 
 
 def _deleted(queue: PendingQueue) -> None:
@@ -191,7 +193,7 @@ def test_likeness_is_that_of_the_moment() -> None:
     signature["a"] = ("repelled",)
     queue.happened(RELEASED, NOW + 0.5)
     assert attempt(queue, NOW + 0.5, LONELY) == "a"
-    assert attempt(queue, NOW + 0.5, Forget()) == "b"
+    assert attempt(queue, NOW + 0.5, None) == "b"
 
 
 def test_an_event_in_flight_opens_the_class_again() -> None:
@@ -202,15 +204,15 @@ def test_an_event_in_flight_opens_the_class_again() -> None:
     queue.planned(first.attempt, LATER)
     queue.happened(RELEASED, LATER)
     queue.done(first.attempt, FULL, LATER)
-    assert [attempt(queue, LATER, Forget()) for _ in "ab"] == ["a", "b"]
+    assert [attempt(queue, LATER, None) for _ in "ab"] == ["a", "b"]
 
 
 @given(
     rooms=st.lists(st.integers(1, 4), min_size=1, max_size=6),
-    asides=st.lists(st.sampled_from([None, None, Error(), Conflict(), ReservedForOther(), HELD]), max_size=12),
+    asides=st.lists(st.sampled_from([None, None, failed(), CONFLICT, RESERVED_FOR_OTHER, HELD]), max_size=12),
     in_flight=st.booleans(),
 )
-def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Requeue | None], *, in_flight: bool) -> None:
+def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Wait | None], *, in_flight: bool) -> None:
     """Keys are tried while slots are free, however many an event frees and whatever happens to the head."""
     is_undisturbed = not any(asides)
     uids = [f"u{number:02}" for number in range(40)]
@@ -233,7 +235,7 @@ def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Requeu
                 queue.done(one.attempt, FULL, now)
             else:
                 queue.reserved(one.attempt, now)
-                queue.done(one.attempt, Forget(), now)
+                queue.done(one.attempt, None, now)
                 placed.append(one.key.uid)
                 free -= 1
         assert free == 0

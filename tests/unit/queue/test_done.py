@@ -5,32 +5,34 @@ from math import inf
 import pytest
 
 from berth_server.objects.changes import ChangeKind
+from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER
 from berth_server.queue.events import ClusterEvent
 from berth_server.queue.key import KeyState
-from berth_server.queue.outcomes import Conflict, DidNotFit, Error, Forget, Held, Requeue, ReservedForOther, RetryAt
+from berth_server.queue.wait import Wait
+from testkit.waits import delayed, failed, not_eligible, rejected
 from tests.unit.queue.rig import FOREIGN, FULL, LONELY, NOW, RELEASED, attempt, event, fail, key, queue_in, queue_of
 
 ACTIVE, BACKOFF, UNSCHEDULABLE = KeyState.ACTIVE, KeyState.BACKOFF, KeyState.UNSCHEDULABLE
 RETRY_DELAY = KeyState.RETRY_DELAY
-HELD = Held("MemberOfGroup", "waits for its group")
+HELD = not_eligible("MemberOfGroup", "waits for its group")
 
 
 @pytest.mark.parametrize(
     ("outcome", "want_state", "want_attempts", "want_errors", "want_not_before", "want_words"),
     [
-        pytest.param(Forget(), None, 0, 0, None, None, id="forgotten"),
+        pytest.param(None, None, 0, 0, None, None, id="forgotten"),
         pytest.param(FULL, UNSCHEDULABLE, 1, 0, None, (("Full",), FULL.message), id="unschedulable"),
         pytest.param(HELD, UNSCHEDULABLE, 0, 0, None, (("MemberOfGroup",), "waits for its group"), id="held"),
-        pytest.param(ReservedForOther(), UNSCHEDULABLE, 0, 0, None, (("ReservedForOther",), ""), id="reserved"),
-        pytest.param(Conflict(), ACTIVE, 0, 0, None, ((), ""), id="conflict"),
-        pytest.param(RetryAt(NOW + 7), RETRY_DELAY, 0, 0, NOW + 7, ((), ""), id="retry delay"),
-        pytest.param(Error("down"), BACKOFF, 0, 1, NOW + 1, ((), "down"), id="error"),
-        pytest.param(Error("429", NOW + 60), BACKOFF, 0, 1, NOW + 60, ((), "429"), id="error, told when"),
-        pytest.param(Error("429", NOW + 0.1), BACKOFF, 0, 1, NOW + 1, ((), "429"), id="error, told too soon"),
+        pytest.param(RESERVED_FOR_OTHER, UNSCHEDULABLE, 0, 0, None, (("ReservedForOther",), ""), id="reserved"),
+        pytest.param(CONFLICT, ACTIVE, 0, 0, None, ((), ""), id="conflict"),
+        pytest.param(delayed(NOW + 7), RETRY_DELAY, 0, 0, NOW + 7, ((), ""), id="retry delay"),
+        pytest.param(failed("down"), BACKOFF, 0, 1, NOW + 1, ((), "down"), id="error"),
+        pytest.param(failed("429", NOW + 60), BACKOFF, 0, 1, NOW + 60, ((), "429"), id="error, told when"),
+        pytest.param(failed("429", NOW + 0.1), BACKOFF, 0, 1, NOW + 1, ((), "429"), id="error, told too soon"),
     ],
 )
 def test_first_outcome(
-    outcome: Requeue,
+    outcome: Wait | None,
     want_state: KeyState | None,
     want_attempts: int,
     want_errors: int,
@@ -55,17 +57,17 @@ def test_first_outcome(
 @pytest.mark.parametrize(
     ("outcome", "want"),
     [
-        pytest.param(Forget(), (None, None, None, None), id="forgotten"),
+        pytest.param(None, (None, None, None, None), id="forgotten"),
         pytest.param(FULL, (BACKOFF, BACKOFF, ACTIVE, UNSCHEDULABLE), id="unschedulable"),
         pytest.param(HELD, (UNSCHEDULABLE, ACTIVE, ACTIVE, UNSCHEDULABLE), id="held"),
-        pytest.param(ReservedForOther(), (UNSCHEDULABLE, ACTIVE, ACTIVE, UNSCHEDULABLE), id="reserved"),
-        pytest.param(Conflict(), (ACTIVE, ACTIVE, ACTIVE, ACTIVE), id="conflict"),
-        pytest.param(RetryAt(NOW + 7), (RETRY_DELAY, ACTIVE, ACTIVE, RETRY_DELAY), id="retry delay"),
-        pytest.param(Error(), (BACKOFF, BACKOFF, ACTIVE, BACKOFF), id="error"),
+        pytest.param(RESERVED_FOR_OTHER, (UNSCHEDULABLE, ACTIVE, ACTIVE, UNSCHEDULABLE), id="reserved"),
+        pytest.param(CONFLICT, (ACTIVE, ACTIVE, ACTIVE, ACTIVE), id="conflict"),
+        pytest.param(delayed(NOW + 7), (RETRY_DELAY, ACTIVE, ACTIVE, RETRY_DELAY), id="retry delay"),
+        pytest.param(failed(), (BACKOFF, BACKOFF, ACTIVE, BACKOFF), id="error"),
     ],
 )
 def test_what_happens_in_flight_takes_effect_at_the_end(
-    outcome: Requeue, want: tuple[KeyState | None, ...], disturbance: str
+    outcome: Wait | None, want: tuple[KeyState | None, ...], disturbance: str
 ) -> None:
     """An activation or a matching event counts as if it came right after the outcome. Other events are ignored."""
     queue, number = queue_in(KeyState.IN_FLIGHT)
@@ -109,7 +111,7 @@ def test_a_remembered_activation_is_spent_once() -> None:
 )
 @pytest.mark.parametrize("waits", [True, False], ids=["waiting", "in flight"])
 def test_an_event_cures_alike_in_flight_and_after(
-    outcome: DidNotFit, event: ClusterEvent, want: KeyState, *, waits: bool
+    outcome: Wait, event: ClusterEvent, want: KeyState, *, waits: bool
 ) -> None:
     """It makes no difference whether the event comes just before or just after the attempt ends."""
     queue, number = queue_in(KeyState.IN_FLIGHT)
@@ -135,13 +137,15 @@ def test_only_the_last_look_counts() -> None:
 def test_several_reasons_are_cured_by_any() -> None:
     """Resolving any one reason may be enough to make the item fit."""
     queue, number = queue_in(KeyState.IN_FLIGHT)
-    queue.done(number, DidNotFit(("Hopeless", "Lonely", "Full"), ""), NOW)
+    queue.done(number, rejected(("Hopeless", "Lonely", "Full"), ""), NOW)
     assert queue.happened(event(ChangeKind.TARGET_ADDED, "ns/js"), NOW + 5) == 1
     assert queue.state_of("a") is ACTIVE
 
 
-@pytest.mark.parametrize("outcome", [FULL, Forget(), Error(), Conflict(), RetryAt(inf)], ids=lambda o: type(o).__name__)
-def test_the_end_of_an_attempt_that_is_over(outcome: Requeue) -> None:
+@pytest.mark.parametrize(
+    "outcome", [FULL, None, failed(), CONFLICT, delayed(inf)], ids=lambda o: o.reason.value if o else "done"
+)
+def test_the_end_of_an_attempt_that_is_over(outcome: Wait | None) -> None:
     """Done for an old attempt neither restores a removed key nor affects a new key with the same UID."""
     queue, old = queue_in(KeyState.IN_FLIGHT)
     queue.happened(RELEASED, NOW)
@@ -163,19 +167,19 @@ def test_an_unknown_reason_changes_nothing() -> None:
     """It raises KeyError, and the attempt can still be ended with an error."""
     queue, number = queue_in(KeyState.IN_FLIGHT)
     with pytest.raises(KeyError):
-        queue.done(number, DidNotFit(("Full", "Typo"), ""), NOW)
+        queue.done(number, rejected(("Full", "Typo"), ""), NOW)
     assert queue.state_of("a") is KeyState.IN_FLIGHT
-    assert queue.done(number, Error("bug"), NOW)
+    assert queue.done(number, failed("bug"), NOW)
 
 
 def test_a_verdict_needs_a_reason() -> None:
     """Without a reason, no event could ever wake the key."""
     with pytest.raises(ValueError, match="reason"):
-        DidNotFit((), "")
+        rejected((), "")
 
 
 def test_a_conflict_keeps_its_turn() -> None:
     """The loser of a race is tried before those that came later."""
     queue = queue_of(key("a", arrival=1), key("b", arrival=2))
-    queue.done(attempt(queue, NOW), Conflict(), NOW)
+    queue.done(attempt(queue, NOW), CONFLICT, NOW)
     attempt(queue, NOW, "a")

@@ -1,8 +1,8 @@
 """The log of events that in-flight attempts have not seen must be complete and stay small."""
 
 from berth_server.objects.changes import ChangeKind
+from berth_server.placement.context.cycle_result import CONFLICT
 from berth_server.queue.inflight import InFlightLog
-from berth_server.queue.outcomes import Conflict, Forget
 from tests.unit.queue.rig import FOREIGN, FULL, HINTS, NOW, RELEASED, event, fail, key, queue_of
 
 ADDED = event(ChangeKind.TARGET_ADDED, "ns/js")
@@ -73,11 +73,11 @@ def test_a_storm_beside_stuck_attempts_is_bounded() -> None:
         queue.happened(storm[number % len(storm)], NOW)
     assert queue.inflight_events == len(storm)
     queue.remove("a1", NOW)
-    queue.done(attempts["a1"], Forget(), NOW)
+    queue.done(attempts["a1"], None, NOW)
     for uid in sorted(attempts.keys() - {"a1", "a9"}):
-        queue.done(attempts[uid], Conflict(), NOW)
+        queue.done(attempts[uid], CONFLICT, NOW)
     assert queue.inflight_events == len(storm)
-    queue.done(attempts["a9"], Forget(), NOW)
+    queue.done(attempts["a9"], None, NOW)
     assert queue.inflight_events == 0
     fail(queue, NOW, FULL)
     assert queue.inflight_events == 0

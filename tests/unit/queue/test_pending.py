@@ -4,8 +4,9 @@ from math import inf
 
 import pytest
 
+from berth_server.placement.context.cycle_result import CONFLICT
 from berth_server.queue.key import KeyState
-from berth_server.queue.outcomes import Conflict, Error, Requeue, RetryAt
+from testkit.waits import delayed, failed
 from tests.unit.queue.rig import FULL, LONELY, LONG, NOW, RELEASED, attempt, drain, fail, key, queue_in, queue_of
 
 ACTIVE, BACKOFF, UNSCHEDULABLE = KeyState.ACTIVE, KeyState.BACKOFF, KeyState.UNSCHEDULABLE
@@ -73,7 +74,7 @@ def test_a_known_key_takes_on_its_new_values(state: KeyState) -> None:
     moved = key("a", pool="ns/js", priority=5, arrival=9)
     queue.add(moved, NOW)
     if state is IN_FLIGHT:
-        queue.done(number, Conflict(), NOW)
+        queue.done(number, CONFLICT, NOW)
     queue.add(key("b", priority=4), NOW)
     if queue.state_of("a") is ACTIVE:
         assert drain(queue) == ["a", "b"]
@@ -106,7 +107,7 @@ def test_attempts_have_numbers_of_their_own() -> None:
     queue = queue_of(key("a"), key("b"))
     first = queue.pop(NOW, limit=2)
     for one in first:
-        queue.done(one.attempt, Conflict(), NOW)
+        queue.done(one.attempt, CONFLICT, NOW)
     numbers = [one.attempt for one in first + queue.pop(NOW, limit=2)]
     assert len(set(numbers)) == 4
 
@@ -124,7 +125,7 @@ def test_retry_delay_ends_at_its_time_and_never_early() -> None:
 def test_due_timers_fall_in_line_by_priority() -> None:
     """A key whose backoff ended goes before a less important one that was active all along."""
     queue = queue_of(key("urgent", priority=1))
-    fail(queue, NOW, Error())
+    fail(queue, NOW, failed())
     queue.add(key("plain"), NOW)
     assert drain(queue, NOW + 1.0) == ["urgent", "plain"]
 
@@ -133,9 +134,9 @@ def test_next_due_is_the_earliest_timer_of_all() -> None:
     """One timer is enough to drive the queue."""
     queue = queue_of(key("a", priority=3), key("b", priority=2), key("c", priority=1))
     assert queue.next_due() == inf
-    queue.done(attempt(queue, NOW, "a"), RetryAt(NOW + 5), NOW)
+    queue.done(attempt(queue, NOW, "a"), delayed(NOW + 5), NOW)
     assert queue.next_due() == NOW + 5
-    fail(queue, NOW, Error(not_before=NOW + 3))
+    fail(queue, NOW, failed(until=NOW + 3))
     assert queue.next_due() == NOW + 3
     fail(queue, NOW)
     assert queue.next_due() == NOW + 3
@@ -146,13 +147,13 @@ def test_next_due_is_the_earliest_timer_of_all() -> None:
 def test_rows_are_in_the_order_of_what_comes_next() -> None:
     """The order is active, in flight, backoff (by time), retry delay, unschedulable. Positions start at 1 per state."""
     queue = queue_of()
-    outcomes: dict[str, Requeue] = {"e": Error(not_before=NOW + 2), "v": FULL, "u2": LONELY, "u1": FULL}
+    outcomes = {"e": failed(until=NOW + 2), "v": FULL, "u2": LONELY, "u1": FULL}
     for uid, outcome in outcomes.items():
         queue.add(key(uid, arrival=int(uid[1:] or 0)), NOW)
         fail(queue, NOW, outcome)
     queue.activate("v", NOW)
     queue.add(key("r"), NOW)
-    queue.done(attempt(queue, NOW, "r"), RetryAt(NOW + 1), NOW)
+    queue.done(attempt(queue, NOW, "r"), delayed(NOW + 1), NOW)
     queue.add(key("f"), NOW)
     attempt(queue, NOW, "f")
     queue.add(key("a1", arrival=1), NOW)

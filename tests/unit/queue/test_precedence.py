@@ -4,8 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from berth_server.queue.outcomes import Error, Postponed
 from berth_server.queue.precedence import BURST_SECONDS, SHARE, Precedence
+from berth_server.queue.wait import Wait, WaitReason
+from testkit.waits import failed
 from tests.unit.queue.rig import FULL, NOW, RELEASED, attempt, drain, fail, key, pool_of, queue_of
 
 
@@ -40,7 +41,7 @@ def test_a_group_goes_first_in_each_of_its_pools():
 
 
 def test_a_backoff_after_an_error_is_kept():
-    queue = woken(key("a", priority=5), Error())
+    queue = woken(key("a", priority=5), failed())
     queue.add(key("b"), NOW)
     assert drain(queue) == ["b"]
 
@@ -79,6 +80,6 @@ def test_an_attempt_is_postponed_for_a_key_that_is_woken_after_its_pop(priority,
     assert not queue.is_outranked(number, NOW)
     queue.happened(RELEASED, NOW)
     assert queue.is_outranked(number, NOW) is want
-    queue.done(number, Postponed(), NOW)
+    queue.done(number, Wait(WaitReason.POSTPONED), NOW)
     popped = queue.pop(NOW, 1) + queue.pop(NOW, 1)
     assert [(each.key.uid, queue.is_outranked(each.attempt, NOW)) for each in popped] == [("a", False), ("b", False)]

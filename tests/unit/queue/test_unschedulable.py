@@ -4,6 +4,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ClusterEvent, QueueingHint
 from berth_server.queue.key import QueueKey
 from berth_server.queue.unschedulable import KeyClass, UnschedulablePool
+from berth_server.queue.wait import NOT_TRIED
 from tests.unit.queue.rig import FOREIGN, HINTS, NOW, RELEASED, event, key
 
 ADDED = event(ChangeKind.TARGET_ADDED, "ns/js")
@@ -15,7 +16,7 @@ def wait(
 ) -> KeyClass:
     """Add a key that waits for `hints`, in a shared class if `alike`. Its backoff ends `rest` seconds after NOW."""
     known = room.add(one, (one.pool, ALIKE if alike else one.uid), NOW + rest)
-    room.judge(known, hints, (), "")
+    room.judge(known, hints, NOT_TRIED)
     return known
 
 

@@ -82,7 +82,6 @@ class EmbeddedCluster:
             service.run_due_timers()
             for row in [row for row in service.queue.rows() if row.state is KeyState.BACKOFF]:
                 service.queue.activate(row.key.uid, service.clock.monotonic(), reset=True)
-            service.work.notifier.notify()
             await service.drain()
             await self.until_idle()
 

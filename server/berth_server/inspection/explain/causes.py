@@ -1,10 +1,10 @@
 """Finds the cause for which an item is pending, in a form that is equal for items with the same cause.
 
-It evaluates the item itself and does not use the queue, so it works for the items of every scheduler.
+It evaluates the item itself, so it works for the items of every scheduler. The queue is asked only if the item fits.
 """
 
 import re
-from collections.abc import Hashable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -20,7 +20,7 @@ from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
 from berth_server.framework.kind import Kind
 from berth_server.inspection.explain.nearest import nearest_candidate
-from berth_server.inspection.explain.reason import WaitReason
+from berth_server.inspection.explain.reason import FitReason
 from berth_server.inspection.hints import held_for_nominees
 from berth_server.inspection.remedies.search import nearest_domain
 from berth_server.objects.advice import Cause
@@ -29,6 +29,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.groups.verdict import left_out
+from berth_server.queue.wait import REJECTED, Wait
 
 _WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
@@ -81,7 +82,10 @@ class _GroupAnswer:
 class CauseFinder:
     """Finds causes during one call. It evaluates each class of items, and each group, only once."""
 
-    def __init__(self, reader: Reader, service: Service, read: ReadOptions, now: int) -> None:
+    def __init__(
+        self, reader: Reader, service: Service, read: ReadOptions, now: int, wait_of: Callable[[Item], Wait | None]
+    ) -> None:
+        self._wait_of = wait_of
         self._reader = reader
         self._service = service
         self._read = read
@@ -145,7 +149,7 @@ class CauseFinder:
         """Return the cause of an item that fits."""
         item, kind, unjudged = evaluation.item, evaluation.kind, evaluation.if_unjudged()
         why = self._reader.ineligibility(item)
-        reason = why.why if isinstance(why, Ineligible) else WaitReason.PENDING_EVALUATION
+        reason = why.why if isinstance(why, Ineligible) else FitReason.PENDING_EVALUATION
         stalled = kind.advice and kind.advice.stalled(item, evaluation.cycle.view)
         if cause := stalled or _unserved(kind, item):
             return WaitCause((reason.value,), cause.summary, verdict=unjudged or FITS, cause=cause)
@@ -160,7 +164,10 @@ class CauseFinder:
         if unjudged is not None:
             blockers = kind.eligibility.blockers(item, evaluation.cycle.view, evaluation.cycle.profile)
             return WaitCause((unjudged.reason,), f"Berth cannot evaluate {', '.join(blockers)}", verdict=unjudged)
-        return WaitCause((WaitReason.PENDING_EVALUATION.value,), "fits, and is waiting in the queue")
+        wait = self._wait_of(item)
+        if wait is not None and wait.message and wait.reason not in REJECTED:
+            return WaitCause((FitReason.PENDING_EVALUATION.value, wait.reason.value), f"fits, but {wait.message}")
+        return WaitCause((FitReason.PENDING_EVALUATION.value,), "fits, and is waiting in the queue")
 
     async def _of_member(self, item: Item) -> WaitCause:
         """The group's evaluation decides. If the member does not fit even alone, that is the more exact cause."""
@@ -196,7 +203,7 @@ def _settled(evaluation: Evaluation) -> WaitCause:
     item, kind = evaluation.item, evaluation.kind
     match kind.eligibility.settled(item):
         case AlreadyAssigned():
-            wait = WaitCause((WaitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")
+            wait = WaitCause((FitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")
         case Invalid(violations=[violation, *_]):
             return WaitCause((violation.reason,), violation.message).worded(violation.message)
         case Ineligible(why=IneligibleReason.UNSUPPORTED_FIELD as why, detail=detail):
@@ -204,7 +211,7 @@ def _settled(evaluation: Evaluation) -> WaitCause:
         case Ineligible(why=why, detail=detail):
             return WaitCause((why.value,), detail)
         case _:
-            wait = WaitCause((WaitReason.RESERVED.value,), "reserved, and not bound yet")
+            wait = WaitCause((FitReason.RESERVED.value,), "reserved, and not bound yet")
     stalled = kind.advice and kind.advice.stalled(item, evaluation.cycle.view)
     return replace(wait, summary=stalled.summary, cause=stalled) if stalled else wait
 
@@ -228,7 +235,7 @@ def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> WaitCause | Non
     group = f"group {namespace}/{plan.root.group.name if plan.root else name}"
     miss = plan.root and plan.root.nearest_miss
     problem = miss.message if miss else plan.message
-    reasons = (WaitReason.MEMBER_OF_GROUP.value, plan.reason or plan.outcome.value)
+    reasons = (FitReason.MEMBER_OF_GROUP.value, plan.reason or plan.outcome.value)
     message = f"{group}: {reasons[1]}"
     wait = WaitCause(reasons, f"{group}: {problem}", unschedulable=True, message=message, domain=nearest_domain(plan))
     lead = f"its {group} {'does not fit' if miss else 'is not placed'}"

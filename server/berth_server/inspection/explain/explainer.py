@@ -37,6 +37,7 @@ from berth_server.placement.cycle.evaluation import RESERVED, Evaluation
 from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import Wait
 from berth_server.state.reservations import Reservations
 
 
@@ -121,6 +122,10 @@ class Explainer:
     def now(self) -> int:
         """Return the cluster's time in wall microseconds."""
         return self._as_of or self._reader.clock.wall()
+
+    def wait_of(self, item: Item) -> Wait | None:
+        """Return what holds the item or its tree back in the queue."""
+        return self._queue.wait_of(self.queue_key(item))
 
     async def _place(self, item: Item) -> QueuePlace | None:
         """Return the queue position of the item or its group tree, or None if this replica has not queued it."""

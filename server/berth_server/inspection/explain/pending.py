@@ -137,7 +137,7 @@ class PendingExplainer:
         return [self._row(item, cause) for item, cause in await self._causes(items, self._finder(ReadOptions()).of)]
 
     def _finder(self, read: ReadOptions) -> CauseFinder:
-        return CauseFinder(self._reader, self._service, read, self._explainer.now())
+        return CauseFinder(self._reader, self._service, read, self._explainer.now(), self._explainer.wait_of)
 
     def _advisor(self, read: ReadOptions, work: int) -> Advisor:
         return Advisor(self._finder(read), RemedyFinder(self._reader, self._simulator, read, work))

@@ -25,7 +25,7 @@ from berth_server.placement.cycle.admission import refusal_message
 from berth_server.placement.cycle.descriptions import not_eligible
 
 
-class WaitReason(Enum):
+class FitReason(Enum):
     """The reasons for an item that fits, is reserved or is assigned."""
 
     ASSIGNED = evaluation.ASSIGNED
@@ -65,7 +65,7 @@ def reason_of(
     why = ineligibility if isinstance(ineligibility, Ineligible | Invalid) else result
     match why:
         case AlreadyAssigned(candidate=candidate):
-            return WaitReason.ASSIGNED.value, f"{item.title} is on {candidate.name or candidate.uid or '(unknown)'}."
+            return FitReason.ASSIGNED.value, f"{item.title} is on {candidate.name or candidate.uid or '(unknown)'}."
         case Ineligible(why=IneligibleReason.OTHER_SCHEDULER as word, detail=detail):
             return word.value, f"{detail[:1].upper()}{detail[1:]}."
         case Ineligible(why=word):
@@ -92,18 +92,18 @@ def wait_of(
     assert isinstance(result, Fits | Unschedulable)
     if (held := result.reservation) is not None:
         waits = f", and waits for {held.waiting_for}" if held.waiting_for else ""
-        return WaitReason.RESERVED.value, f"is reserved on {held.candidate.name} by {held.owner}{waits}"
+        return FitReason.RESERVED.value, f"is reserved on {held.candidate.name} by {held.owner}{waits}"
     assert isinstance(result, Fits)
     fits = f"fits on {result.candidate.name}"
     as_member = f"{fits} by itself, but is placed only with its group {item.group}"
     if brake is None:
-        return WaitReason.FITS.value, as_member if item.group else f"would go to {result.candidate.name}"
+        return FitReason.FITS.value, as_member if item.group else f"would go to {result.candidate.name}"
     if blocked:
         return IneligibleReason.NOT_JUDGED.value, f"{fits}, but has unsupported constraints, so Berth will not place it"
     if isinstance(ineligibility, Member):
-        return WaitReason.MEMBER_OF_GROUP.value, f"{as_member}. Placement is paused: {brake}" if brake else as_member
+        return FitReason.MEMBER_OF_GROUP.value, f"{as_member}. Placement is paused: {brake}" if brake else as_member
     if brake:
-        return WaitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}"
+        return FitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}"
     return _queue_reason(fits, place)
 
 
@@ -118,12 +118,14 @@ def _no_fit(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:
 
 def _queue_reason(fits: str, place: QueuePlace | None) -> tuple[str, str]:
     if place is not None and place.item.state is PendingState.IN_FLIGHT:
-        return WaitReason.IN_FLIGHT.value, f"{fits}, and is being placed"
+        return FitReason.IN_FLIGHT.value, f"{fits}, and is being placed"
     if place is not None and place.item.state is PendingState.BACKOFF:
         left = f"{place.item.backoff_left:.0f} s"
         after = _attempts(place) + (f": {place.item.message}" if place.item.errors and place.item.message else "")
-        return WaitReason.BACKING_OFF.value, f"{fits}, but is in backoff for another {left} after {after}"
-    return WaitReason.PENDING_EVALUATION.value, f"{fits}, and is waiting in the queue"
+        return FitReason.BACKING_OFF.value, f"{fits}, but is in backoff for another {left} after {after}"
+    if place is not None and place.item.state is PendingState.RETRY_DELAY and place.item.message:
+        return FitReason.PENDING_EVALUATION.value, f"{fits}, but {place.item.message}"
+    return FitReason.PENDING_EVALUATION.value, f"{fits}, and is waiting in the queue"
 
 
 def _attempts(place: QueuePlace) -> str:

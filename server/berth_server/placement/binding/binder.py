@@ -35,7 +35,7 @@ from berth_server.placement.binding.assign import assign
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.breaker import UNREACHABLE, BindFailure, CircuitBreaker
-from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER, CycleResult, Done
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.refused_candidates import RefusedCandidates
 from berth_server.placement.context.telemetry import Telemetry
@@ -44,6 +44,7 @@ from berth_server.placement.cycle.descriptions import check_owner, check_single,
 from berth_server.placement.cycle.reserve import Reserver, invalidity
 from berth_server.placement.writes.dispatcher import Dispatcher
 from berth_server.placement.writes.requests import ref_of
+from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservations import EXTENDER, End, Reservation, Reservations, State
 
 DEFAULT_HOLD_SECONDS: Final = 30.0
@@ -94,9 +95,7 @@ class Binder:
             outcome, result = results.BindOutcome.BOUND, await asyncio.shield(self._writes[target.id])
         else:
             result = (
-                CycleResult(CycleStatus.BOUND, target.version)
-                if target.state is State.BOUND
-                else _unconfirmed(target.item)
+                CycleResult(Done.BOUND, target.version) if target.state is State.BOUND else _unconfirmed(target.item)
             )
             outcome, result = results.BindOutcome.ALREADY_BOUND, self._attempts.record(target.attempt_id, result)
         return results.BindResult(outcome, target.candidate.ref, result.unwrap())
@@ -140,11 +139,11 @@ class Binder:
         """Wait for the item's claims, then bind it. Returns errors, because there may be no caller to await them."""
         if error := await self._pre_binder.run(reservation):
             self._reservations.drop(reservation, End.PRE_BIND_FAILED)
-            return CycleResult(CycleStatus.PRE_BIND_FAILED, error)
+            return CycleResult(Wait(WaitReason.PRE_BIND_FAILED), error)
         try:
             self._check(reservation)
         except Exception as lost:  # noqa: BLE001 -- `_check` has recorded it
-            return CycleResult(CycleStatus.CONFLICT, lost)
+            return CycleResult(CONFLICT, lost)
         self.send(reservation)
         return await asyncio.shield(self._writes[reservation.id])
 
@@ -154,11 +153,11 @@ class Binder:
             lost = self._recheck(reservation)
         except Exception as bug:
             message = "the check before the bind failed with an internal error"
-            self._abort(reservation, End.REJECTED, CycleResult(CycleStatus.ERROR, bug, message=message))
+            self._abort(reservation, End.REJECTED, CycleResult(Wait(WaitReason.ERROR, message), bug))
             raise
         if lost is not None:
             end, error = lost
-            self._abort(reservation, end, CycleResult(CycleStatus.CONFLICT, error))
+            self._abort(reservation, end, CycleResult(CONFLICT, error))
             raise error
 
     def send(self, reservation: Reservation) -> None:
@@ -218,7 +217,7 @@ class Binder:
                 return self._abort(reservation, End.REFUSED, _internal(item, bug))
         self._telemetry.metrics.cycle_duration["bind"].observe(clock.monotonic() - began)
         self.count_scheduled(reservation)
-        result = self._attempts.record(reservation.attempt_id, CycleResult(CycleStatus.BOUND, version))
+        result = self._attempts.record(reservation.attempt_id, CycleResult(Done.BOUND, version))
         self._reservations.succeeded(reservation, version)
         return result
 
@@ -256,7 +255,7 @@ class Binder:
         if error.status:
             # A webhook that fails closed gives a 500 each time. So from the second one on, back off as after a refusal.
             if self._breaker.has_failed(reservation.item.uid):
-                result = CycleResult(CycleStatus.REFUSED, result.answer, (error.status,), str(error))
+                result = CycleResult(refused(error.status), result.answer, error.status, str(error))
             self._count_failure(
                 reservation, BindFailure(error.status, "the admission webhooks and the API server"), error
             )
@@ -273,14 +272,14 @@ class Binder:
         item, answer = reservation.item, _refusal(reservation.item, error)
         if isinstance(error, ConflictError):
             self._telemetry.metrics.reservation_conflicts["bind"].inc()
-            return CycleResult(CycleStatus.CONFLICT, answer, stale_version=reservation.version)
+            return CycleResult(CONFLICT, answer, stale_version=reservation.version)
         if isinstance(error, RefusedError):
             remedy = f"the rights on {self._reader.kind(item).messages.rights} and the admission policies and webhooks"
             cause = BindFailure(f"{error.code} {error.reason}", remedy) if error.code else UNREACHABLE
             self._count_failure(reservation, cause, error)
-            return CycleResult(CycleStatus.REFUSED, answer, (cause.status,), str(error))
-        not_before = self._reader.clock.monotonic() + error.retry_after if isinstance(error, ThrottledError) else 0.0
-        return CycleResult(CycleStatus.ERROR, answer, (), str(error), not_before)
+            return CycleResult(refused(cause.status), answer, cause.status, str(error))
+        until = self._reader.clock.monotonic() + error.retry_after if isinstance(error, ThrottledError) else None
+        return CycleResult(Wait(WaitReason.ERROR, str(error), until), answer)
 
     def _count_failure(self, reservation: Reservation, cause: BindFailure, error: KubeError) -> None:
         """Count a driver's bind that is likely to fail again. Conflicts and throttling are not."""
@@ -292,15 +291,22 @@ class Binder:
             self._telemetry.log.warning("scheduling is paused", reason=self._breaker.reason_for(item), error=str(error))
 
 
+def refused(status: str, what: str = "the assignment") -> Wait:
+    """Return the wait after a refused bind. It omits the API server's text, which may name other tenants' objects."""
+    if status == UNREACHABLE.status:
+        return Wait(WaitReason.BIND_REFUSED, "the API server could not be reached")
+    return Wait(WaitReason.BIND_REFUSED, f"the API server refuses {what}: {status}")
+
+
 def _internal(item: Item, bug: Exception) -> CycleResult[int]:
     error = PlacementError(Reason.INTERNAL, f"{item.title} was not assigned because of an internal error: see the log.")
-    return CycleResult(CycleStatus.ERROR, error, message=repr(bug))
+    return CycleResult(Wait(WaitReason.ERROR, repr(bug)), error)
 
 
 def _unconfirmed(item: Item) -> CycleResult[int]:
     message = f"the outcome of binding {item.title} is unknown: call Bind again to get the result."
     error = PlacementError(Reason.BIND_IN_PROGRESS, message, metadata={"state": State.UNCONFIRMED.value})
-    return CycleResult(CycleStatus.RESERVED_BY_OTHER, error)
+    return CycleResult(RESERVED_FOR_OTHER, error)
 
 
 def _refusal(item: Item, error: KubeError) -> PlacementError:

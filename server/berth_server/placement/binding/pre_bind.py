@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import RefusedError
-from berth_server.framework.binding import Fail, PreBindStep, Reserve, Send, Wait
+from berth_server.framework.binding import Await, Fail, PreBindStep, Reserve, Send
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle_state import guarded
 from berth_server.objects.assumptions import Assumptions
@@ -24,11 +24,12 @@ from berth_server.objects.writes import ObjectWrite, PatchObject
 from berth_server.placement.binding.changes import Changes
 from berth_server.placement.binding.claim_writer import POLL_SECONDS, Batch, ClaimWriter, ItemStatusWrite, WriteRefusal
 from berth_server.placement.context.attempts import Attempts
-from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.cycle_result import CycleResult
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.refused_candidates import RefusedCandidates
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.status.reporter import Reporter
+from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
 T = TypeVar("T")
@@ -118,7 +119,7 @@ class PreBinder:
         )
         message = f"{item.title} was not assigned: {failure}."
         error = PlacementError(Reason.BIND_REFUSED, message, metadata={"reason": "PreBindFailed"})
-        self._attempts.record(reservation.attempt_id, CycleResult(CycleStatus.PRE_BIND_FAILED, error, message=failure))
+        self._attempts.record(reservation.attempt_id, CycleResult(Wait(WaitReason.PRE_BIND_FAILED, failure), error))
         return error
 
     def ended(self, reservation: Reservation, end: End) -> None:
@@ -156,7 +157,7 @@ class PreBinder:
                 return None
             if failed := next((step for step in steps if isinstance(step, Fail)), None):
                 return failed
-            waits = [step for step in steps if isinstance(step, Wait)]
+            waits = [step for step in steps if isinstance(step, Await)]
             writes = self._writes(reservation, [step for step in steps if isinstance(step, Send)])
             reservation.waiting_for = f"the write of {writes[0].title}" if writes else waits[0].message
             if clock.monotonic() >= reservation.held_until:
@@ -187,7 +188,7 @@ class PreBinder:
         item = self._item(reservation)
         view, wall = self._reader.state.view(item), self._reader.clock.wall()
         if write := self._writer.undoing(assumed):
-            yield Wait(f"{write.title} to be freed", [write.uid])
+            yield Await(f"{write.title} to be freed", [write.uid])
         for plugin, own in self._plugins(reservation, assumed):
             try:
                 yield guarded(plugin.NAME, plugin.pre_bind, item, reservation.candidate, own, view, wall)

@@ -14,16 +14,16 @@ from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.groups.algorithm.context import Pause
 from berth_server.objects.clock import Clock
 from berth_server.objects.steps import ShortSteps
-from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
-from berth_server.placement.context.notifier import Notifier
+from berth_server.placement.context.cycle_result import CycleResult, Done
 from berth_server.placement.context.timers import Deadlines, Timers
 from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import Wait, WaitReason
 
 T = TypeVar("T")
-_NO_RESULT = CycleResult(CycleStatus.NOTHING, None)
-_RESERVED = CycleResult(CycleStatus.RESERVED, None)
-_POSTPONED = CycleResult(CycleStatus.POSTPONED, None)
-_UNDECIDED = (CycleStatus.NOTHING, CycleStatus.POSTPONED)
+_NO_RESULT = CycleResult(Done.NOTHING, None)
+_RESERVED = CycleResult(Done.RESERVED, None)
+_POSTPONED = CycleResult(Wait(WaitReason.POSTPONED), None)
+_UNDECIDED = (Done.NOTHING, WaitReason.POSTPONED)
 
 
 @dataclass(slots=True)
@@ -54,12 +54,9 @@ class Attempt:
 class Attempts:
     """The attempts in flight, by id."""
 
-    def __init__(
-        self, queue: PendingQueue, notifier: Notifier, clock: Clock, timers: Timers, lose: Callable[[Attempt], None]
-    ) -> None:
+    def __init__(self, queue: PendingQueue, clock: Clock, timers: Timers, lose: Callable[[Attempt], None]) -> None:
         """`lose` is called with each attempt that ends because its lease has expired."""
         self._queue = queue
-        self._notifier = notifier
         self._clock = clock
         self._attempts: dict[str, Attempt] = {}
         self._parts: dict[str, Attempt] = {}
@@ -74,7 +71,7 @@ class Attempts:
         attempt = self.of(attempt_id, uid)
         if attempt is not None:
             attempt.trace, now = trace, self._clock.monotonic()
-            if attempt.result.status in _UNDECIDED and self._queue.is_outranked(attempt.number, now):
+            if attempt.result.code in _UNDECIDED and self._queue.is_outranked(attempt.number, now):
                 attempt.result = _POSTPONED
                 raise _postponed()
             self._queue.planned(attempt.number, now)
@@ -83,12 +80,11 @@ class Attempts:
     def record(self, attempt_id: str, result: CycleResult[T]) -> CycleResult[T]:
         """Store the result on the attempt if it is still in flight, and return the result."""
         attempt = self.find(attempt_id)
-        if attempt is not None and result.status is not CycleStatus.NOTHING:
+        if attempt is not None and result.code is not Done.NOTHING:
             attempt.result = result
-            if result.status is CycleStatus.RESERVED:
-                # Other keys with the same scheduling inputs may fit too, so tell the queue and wake the drivers.
+            if result.code is Done.RESERVED:
+                # Other keys with the same scheduling inputs may fit too.
                 self._queue.reserved(attempt.number, self._clock.monotonic())
-                self._notifier.notify()
         return result
 
     def start(self, number: int, uid: str, *, now: float, lease: float, is_group: bool = False) -> Attempt:

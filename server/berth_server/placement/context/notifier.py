@@ -19,9 +19,8 @@ class Notifier:
 
     def notify(self) -> None:
         """Wake every task that is waiting in `until`."""
-        waiting, self._waiting = self._waiting, set()
-        for waiter in waiting:
-            ring(waiter)
+        while self._waiting:
+            ring(self._waiting.pop())
 
     async def until(self, deadline: float) -> None:
         """Wait for `notify`, or until `deadline` in monotonic seconds.

@@ -4,18 +4,14 @@ It runs only for a key that a driver has popped. Dry runs, and Plan or ReserveGr
 """
 
 from collections.abc import Hashable
-from dataclasses import dataclass
-from typing import Protocol, TypeVar
-
-from msgspec.structs import replace
+from dataclasses import dataclass, replace
+from typing import Protocol
 
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.objects.item import Item
 from berth_server.placement.context.attempts import Attempt
-from berth_server.placement.context.cycle_result import CycleResult
-
-T = TypeVar("T")
+from berth_server.queue.wait import Wait, WaitReason
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,13 +34,15 @@ class PostFilterResult:
     """The text to append to the message."""
     shared: bool = True
     """Whether the result also applies to the keys that have the same signature and class key."""
-    is_preempting: bool = False
-    """Whether the key now waits for victims, and will be activated when they are gone."""
+    reason: WaitReason = WaitReason.UNSCHEDULABLE
+    until: float | None = None
+    """When to try again even without an event, in monotonic seconds."""
 
-    def applied_to(self, result: CycleResult[T]) -> CycleResult[T]:
-        """Return the result of the failed attempt, with what PostFilter adds to it."""
-        message = result.message + self.suffix
-        return replace(result, message=message, shared=self.shared, is_preempting=self.is_preempting)
+    def applied_to(self, wait: Wait) -> Wait:
+        """Return the wait after a rejection, with what PostFilter adds to it."""
+        return replace(
+            wait, reason=self.reason, message=wait.message + self.suffix, until=self.until, shared=self.shared
+        )
 
 
 class PostFilter(Protocol):

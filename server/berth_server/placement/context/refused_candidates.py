@@ -17,12 +17,11 @@ from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.context.workload import Tenant, tenant_of
-from berth_server.queue.backoff import ALONE_LIMIT
 from berth_server.state.refusals import REFUSAL, DeviceName, RefusedPlace, lineage
 
 K = TypeVar("K")
 IN_A_ROW: Final = 3
-MEMORY_SECONDS: Final = 2 * ALONE_LIMIT
+MEMORY_SECONDS: Final = 600.0
 """Longer than any backoff, so that an item's next attempt still knows of its last."""
 MOST_TENANTS: Final = 256
 MOST_OF_A_TENANT: Final = 256

@@ -13,7 +13,6 @@ from typing import Any, Final
 
 import numpy as np
 
-from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import refilter
 from berth_server.groups.model.outcome import Placed
@@ -21,9 +20,10 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import FREEING, ChangeKind
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.related import Related
-from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.cycle_result import CycleResult, put_back
 from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.placement.context.reader import Reader
+from berth_server.queue.wait import WaitReason
 from berth_server.state.cluster import ClusterState
 from berth_server.state.holds import above_holds
 from berth_server.state.trial import Trial
@@ -110,9 +110,7 @@ class Rivals:
         # All keys that wait for this capacity return at the same moment, so that the queue's order decides among them.
         freed_at = max(self._freed_at[member.candidate] for member in fresh)
         again = freed_at + (floor((now - freed_at) / LOOK_AGAIN_SECONDS) + 1) * LOOK_AGAIN_SECONDS
-        message = "another scheduler may be binding to the same capacity: call Done, and it returns to the queue."
-        error = PlacementError(Reason.RESERVATION_CONFLICT, message, metadata={"why": POSTPONED})
-        return CycleResult(CycleStatus.RETRY_DELAY, error, not_before=again)
+        return put_back(WaitReason.HEAD_START, "another scheduler may be binding to the same capacity", again)
 
     def _is_exposed(self, item: Item) -> bool:
         """The extender decides every race for a candidate. But devices are allocated before it sees the bind."""

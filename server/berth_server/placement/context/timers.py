@@ -1,8 +1,8 @@
 """Runs every timer of the scheduler.
 
 A component that waits for a moment gets `Deadlines`, which call it back. Two sorts of component are `Timed` instead,
-and are asked for their next deadline: the queue and the state, which know no clock, and the writers of status, whose
-next write depends on a shared budget.
+and are asked for their next deadline: the queue and the state, which know no clock, and the reconciler, whose
+next write depends on its rate.
 
 One task runs the timers when they are due. That task can be late, so the service also runs them before each call that
 can reserve or bind. Otherwise a decision could rely on a heartbeat that has already expired.
@@ -37,10 +37,8 @@ class Timed(Protocol):
 class Timers:
     """Runs the timers of its sources, in the order in which the sources were added. Not thread-safe."""
 
-    def __init__(self, clock: Clock, after: Callable[[], None] = lambda: None) -> None:
-        """`after` is called whenever timers have run."""
+    def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._after = after
         self._sources: list[Timed] = []
         self._due = inf
         """A lower bound on the next deadline. It can be too early if a timer was cancelled, but never too late."""
@@ -72,7 +70,6 @@ class Timers:
             self._due = inf
             for source in self._sources:
                 source.pass_time(now)
-            self._after()
             # One source may have set another's deadline through `schedule_wakeup`.
             self._due = min([self._due, *(source.next_due() for source in self._sources)])
 

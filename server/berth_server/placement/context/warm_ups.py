@@ -11,15 +11,14 @@ from functools import partial
 from itertools import islice
 from typing import Any, Final
 
-from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.objects.item import Item
 from berth_server.objects.steps import STEP_SECONDS
 from berth_server.objects.tasks import Tasks
 from berth_server.observability.logging import Log
-from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
-from berth_server.placement.context.notifier import Notifier
+from berth_server.placement.context.cycle_result import CycleResult, put_back
 from berth_server.placement.context.reader import Reader
 from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import WaitReason
 
 _BURST_SECONDS: Final = 0.2
 _SHARE: Final = 0.2
@@ -33,10 +32,9 @@ _RETRY_SECONDS: Final = 60.0
 class WarmUps:
     """Runs the warm-ups of queued keys, with one background task for each namespace that is over its share."""
 
-    def __init__(self, reader: Reader, queue: PendingQueue, notifier: Notifier, log: Log) -> None:
+    def __init__(self, reader: Reader, queue: PendingQueue, log: Log) -> None:
         self._reader = reader
         self._queue = queue
-        self._notifier = notifier
         self._log = log
         self._repaid_at: dict[str, float] = {}
         """For each namespace, the time at which its share will have covered what it has used."""
@@ -78,9 +76,8 @@ class WarmUps:
                 self._deferred[namespace] = {}
                 self._tasks.start(self._work_off(namespace), "warm-up")
             self._deferred[namespace][uid] = self._steps(items)
-        message = "its device selectors are being evaluated: call Done, and it returns to the queue."
-        error = PlacementError(Reason.RESERVATION_CONFLICT, message, metadata={"why": POSTPONED})
-        return CycleResult(CycleStatus.RETRY_DELAY, error, not_before=self._reader.clock.monotonic() + _RETRY_SECONDS)
+        until = self._reader.clock.monotonic() + _RETRY_SECONDS
+        return put_back(WaitReason.WARMING_UP, "its device selectors are being evaluated", until)
 
     def cancel(self) -> None:
         """Abandon the background work, because the process ends."""
@@ -100,7 +97,6 @@ class WarmUps:
                     del deferred[uid]
                     self._finished = {key for key in (*self._finished, uid) if key in self._queue}
                     self._queue.activate(uid, clock.monotonic())
-                    self._notifier.notify()
         del self._deferred[namespace]
 
     def _steps(self, items: Sequence[Item]) -> Iterator[None]:

@@ -3,7 +3,7 @@
 The cycle has no await, so the decision and its reservation are atomic. PostFilter runs after a cycle that has failed.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -26,7 +26,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempt, Attempts
-from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.cycle_result import RESERVED_FOR_OTHER, CycleResult, Done
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest
 from berth_server.placement.context.reader import Reader
@@ -39,20 +39,21 @@ from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
 from berth_server.placement.cycle.evaluation import Evaluation, unschedulable, verdict_of_settled
 from berth_server.placement.cycle.reserve import Reserver
+from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservations import Reservation, Reservations
 from berth_server.state.trial import Trial
 
 _Result = CycleResult[results.PlanResult]
-_OF_INELIGIBLE: Final = {
-    IneligibleReason.TERMINAL: CycleStatus.SETTLED,
-    IneligibleReason.TERMINATING: CycleStatus.SETTLED,
-    IneligibleReason.NO_RUNTIME: CycleStatus.SETTLED,
-    IneligibleReason.CANCELLED: CycleStatus.CANCELLED,
-    IneligibleReason.UNSUPPORTED_FIELD: CycleStatus.HELD,
-    IneligibleReason.RETRY_DELAY: CycleStatus.RETRY_DELAY,
-    IneligibleReason.OTHER_SCHEDULER: CycleStatus.SETTLED,
-    IneligibleReason.SCHEDULING_GATED: CycleStatus.SETTLED,
-    IneligibleReason.NOT_JUDGED: CycleStatus.NOT_JUDGED,
+_OF_INELIGIBLE: Final[Mapping[IneligibleReason, Done | WaitReason]] = {
+    IneligibleReason.TERMINAL: Done.SETTLED,
+    IneligibleReason.TERMINATING: Done.SETTLED,
+    IneligibleReason.NO_RUNTIME: Done.SETTLED,
+    IneligibleReason.CANCELLED: Done.CANCELLED,
+    IneligibleReason.UNSUPPORTED_FIELD: WaitReason.NOT_ELIGIBLE,
+    IneligibleReason.RETRY_DELAY: WaitReason.RETRY_DELAY,
+    IneligibleReason.OTHER_SCHEDULER: Done.SETTLED,
+    IneligibleReason.SCHEDULING_GATED: Done.SETTLED,
+    IneligibleReason.NOT_JUDGED: WaitReason.NOT_JUDGED,
 }
 
 
@@ -73,7 +74,7 @@ class Planner:
     _decisions: DecisionRing
     _telemetry: Telemetry
     _reserver: Reserver
-    _post_filter: PostFilter | None
+    _post_filter: PostFilter
     _warm_ups: WarmUps
     _rivals: Rivals
 
@@ -89,7 +90,7 @@ class Planner:
             attempt = self._attempts.planning(request.attempt_id, item.uid, trace)
             postponed = None if attempt is None else self._warm_ups.postponed(item.uid, item.namespace, [item])
             result: _Result = postponed or self._cycle(item, request)
-            if attempt is not None and result.status is CycleStatus.UNSCHEDULABLE:
+            if attempt is not None and result.code is WaitReason.UNSCHEDULABLE:
                 result = await self._post_filtered(item, request, attempt, result)
             return self._attempts.record(request.attempt_id, result).unwrap()
 
@@ -108,13 +109,13 @@ class Planner:
         return plan
 
     async def _post_filtered(self, item: Item, request: PlanRequest, attempt: Attempt, result: _Result) -> _Result:
-        if self._post_filter is None:
-            return result
+        wait = result.outcome
+        assert isinstance(wait, Wait)
         pause = self._attempts.steps(attempt.id)
         preempted = await self._post_filter.run(
-            PostFilterRequest(item, attempt, result.message, request.owner, request.read.profile, pause)
+            PostFilterRequest(item, attempt, wait.message, request.owner, request.read.profile, pause)
         )
-        return preempted.applied_to(result)
+        return CycleResult(preempted.applied_to(wait), result.answer, decision_id=result.decision_id)
 
     async def plan_batch(
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool
@@ -148,9 +149,9 @@ class Planner:
         try:
             row, diagnosis = self._filter_and_score(cycle, request.read.profile)
         except CustomPluginError as error:
-            return CycleResult(CycleStatus.SELECTION_ERROR, plugin_failed(error.plugin, str(error)), message=str(error))
+            return CycleResult(Wait(WaitReason.PLUGIN_FAILED, str(error)), plugin_failed(error.plugin, str(error)))
         except PluginError as error:
-            return CycleResult(CycleStatus.SELECTION_ERROR, error)
+            return CycleResult(Wait(WaitReason.PLUGIN_FAILED), error)
 
         # 4. Without a feasible candidate, the item waits.
         if row < 0:
@@ -172,24 +173,30 @@ class Planner:
         if isinstance(why, Member):
             error = not_eligible(cycle.item, why)
             # The driver plans a member alone only while its PodGroup does not exist.
-            return CycleResult(CycleStatus.HELD, error, ("MemberOfGroup",), group_not_found(self._reader, cycle.item))
+            message = group_not_found(self._reader, cycle.item)
+            return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, message, reasons=("MemberOfGroup",)), error)
         verdict = verdict_of_settled(self._reader.kind(cycle.item), cycle.item, why)
         answer = answered(self._reader, cycle, EMPTY_DIAGNOSIS, why, verdict)
         if isinstance(why, Ineligible):
-            return CycleResult(_OF_INELIGIBLE[why.why], answer, (why.why.value,), why.detail, why.retry_at)
+            code = _OF_INELIGIBLE[why.why]
+            if isinstance(code, Done):
+                return CycleResult(code, answer, why.why.value, why.detail)
+            if code is WaitReason.RETRY_DELAY:
+                return CycleResult(Wait(code, until=why.retry_at), answer)
+            return CycleResult(Wait(code, why.detail, reasons=(why.why.value,)), answer)
         if isinstance(why, Invalid):
-            return CycleResult(CycleStatus.INVALID, answer, (why.violations[0].reason,), why.violations[0].message)
-        return CycleResult(CycleStatus.SETTLED, answer)
+            return CycleResult(Done.INVALID, answer, why.violations[0].reason, why.violations[0].message)
+        return CycleResult(Done.SETTLED, answer)
 
     def _already_reserved(self, cycle: Cycle, held: Reservation, request: PlanRequest) -> _Result:
         try:
             check_owner(held, request.owner)
         except PlacementError as error:
-            return CycleResult(CycleStatus.RESERVED_BY_OTHER, error)
+            return CycleResult(RESERVED_FOR_OTHER, error)
         if request.attempt_id:
             self._reservations.adopt(held, request.attempt_id)
         outcome = results.AlreadyReserved(reservation_info(self._reader.clock, held))
-        return CycleResult(CycleStatus.RESERVED, answered(self._reader, cycle, EMPTY_DIAGNOSIS, outcome, PLACED))
+        return CycleResult(Done.RESERVED, answered(self._reader, cycle, EMPTY_DIAGNOSIS, outcome, PLACED))
 
     def _filter_and_score(self, cycle: Cycle, profile: str) -> tuple[int, results.Diagnosis]:
         """Return the chosen candidate's index (-1 if none is feasible) and a diagnosis that counts the rejections."""
@@ -209,13 +216,14 @@ class Planner:
         reasons = tuple(reason.reason for reason in diagnosis.reasons) or (self._reader.kind(item).messages.none,)
         verdict = unschedulable(self._reader.kind(item), diagnosis)
         answer = answered(self._reader, cycle, diagnosis, results.Unschedulable(), verdict)
-        return CycleResult(CycleStatus.UNSCHEDULABLE, answer, reasons, diagnosis.message, decision_id=decision_id)
+        wait = Wait(WaitReason.UNSCHEDULABLE, diagnosis.message, reasons=reasons)
+        return CycleResult(wait, answer, decision_id=decision_id)
 
     def _reserve(self, cycle: Cycle, row: int, diagnosis: results.Diagnosis, request: PlanRequest) -> _Result:
         with self._telemetry.tracer.span("reserve"):
             result = self._reserver.hold(cycle, row, request, diagnosis)
         if isinstance(held := result.answer, Exception):
-            return CycleResult(result.status, held)
+            return CycleResult(result.outcome, held)
         self._telemetry.tracer.annotate("decision_id", held.decision_id)
         outcome = results.Reserved(reservation_info(self._reader.clock, held))
-        return CycleResult(result.status, answered(self._reader, cycle, diagnosis, outcome, FITS))
+        return CycleResult(result.outcome, answered(self._reader, cycle, diagnosis, outcome, FITS))

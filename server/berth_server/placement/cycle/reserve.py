@@ -17,7 +17,7 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.item import Item
 from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempts
-from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.cycle_result import CONFLICT, CycleResult, Done
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
@@ -90,7 +90,7 @@ class Reserver:
         if code := cycle.filter_one(row):
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()
             error = conflict(item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
-            return CycleResult(CycleStatus.CONFLICT, error)
+            return CycleResult(CONFLICT, error)
         check_quota(self._reader, self._reservations, (item,), request.owner)
         assumed = cycle.reserve(row)
         recorded = decision_results.of_cycle(cycle, row, diagnosis or EMPTY_DIAGNOSIS)
@@ -107,7 +107,7 @@ class Reserver:
             assumed=assumed,
         )
         reservation.decision_id = decision_id
-        return CycleResult(CycleStatus.RESERVED, reservation)
+        return CycleResult(Done.RESERVED, reservation)
 
     def _renew(self, cycle: Cycle, held: Reservation, request: ReserveRequest) -> Reservation:
         item = cycle.item

@@ -27,7 +27,7 @@ from berth_server.objects.group import Group
 from berth_server.objects.steps import ShortSteps
 from berth_server.observability.tracing import Tracer
 from berth_server.placement.context.attempts import Attempt, Attempts
-from berth_server.placement.context.cycle_result import CycleResult, CycleStatus
+from berth_server.placement.context.cycle_result import CycleResult, Done
 from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.rivals import Rivals
@@ -39,9 +39,12 @@ from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.groups.verdict import if_any_unjudged, if_unjudged
+from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservations import Reservation, Reservations
 
 _Result = CycleResult[ReserveGroupResult]
+RESERVED_RETRY_SECONDS: Final = 1.0
+"""When another owner binds its reservations, no event wakes the remaining members of the tree."""
 TRIES: Final = 4
 """How many times a tree is evaluated before the call fails with RESERVATION_CONFLICT."""
 
@@ -62,7 +65,7 @@ class GroupPlacer:
     """Called with the outcome of each tree, to update its conditions."""
     _report: Callable[[str, str, str], None]
     """Called with a tree's UID and a reason and message if it could not be evaluated, else empty strings."""
-    _post_filter: PostFilter | None
+    _post_filter: PostFilter
     _warm_ups: WarmUps
     _rivals: Rivals
     _locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
@@ -76,14 +79,17 @@ class GroupPlacer:
         root = self._trees.root(top)
         async with self._locks.setdefault("" if root is None else root.uid, asyncio.Lock()):
             with self._tracer.span("group_cycle"):
+                size = 0
                 for _ in range(TRIES):
                     result = await self._cycle(top, request)
-                    if result.status is not CycleStatus.CONFLICT:
+                    wait = result.outcome
+                    if not isinstance(wait, Wait) or wait.reason is not WaitReason.CONFLICT:
                         break
+                    size = wait.size
                 else:
-                    result = _kept_changing(top, result.size)
+                    result = _kept_changing(top, size)
                 if request.attempt_id and isinstance(top, Group):
-                    self._report(top.uid, *_why_not_evaluated(result))
+                    self._report(top.uid, *_why_not_evaluated(result.outcome))
                 return self._attempts.record(request.attempt_id, result).unwrap()
 
     async def would_fit(self, root: Group) -> bool:
@@ -109,9 +115,10 @@ class GroupPlacer:
         ready = await self._trees.assembled_in_steps(top, pause)
         if not isinstance(ready, ReadyTree):
             plan = self._planner.not_evaluated(ready)
-            return CycleResult(CycleStatus.HELD, ReserveGroupResult(plan), (plan.reason,), plan.message)
+            wait = Wait(WaitReason.NOT_ELIGIBLE, plan.message, reasons=(plan.reason,))
+            return CycleResult(wait, ReserveGroupResult(plan))
         if error := self._foreign_member(ready):
-            return CycleResult(CycleStatus.HELD, error, (error.metadata["why"],), error.message)
+            return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, error.message, reasons=(error.metadata["why"],)), error)
 
         # 3. Filter and Score the members, on a trial.
         members = [item for leaf in leaves(ready.tree) for item in leaf.pending]
@@ -143,10 +150,10 @@ class GroupPlacer:
         # 6. Reserve all placed members, or none if the cluster changed meanwhile.
         held = await self._commit(decision, pause)
         if held is None:
-            return CycleResult(CycleStatus.CONFLICT, ReserveGroupResult(plan), size=_size(ready))
+            return CycleResult(Wait(WaitReason.CONFLICT, size=_size(ready)), ReserveGroupResult(plan))
         self._decided(ready, outcome)
         answer = self._held_by(plan, held, request)
-        return CycleResult(CycleStatus.RESERVED, answer, decision_id=held[0].decision_id, size=_size(ready))
+        return CycleResult(Done.RESERVED, answer, decision_id=held[0].decision_id)
 
     async def _commit(self, decision: GroupDecision, pause: Pause) -> list[Reservation] | None:
         """Commit the decision, and record on each reservation which rejections the check before its bind must ignore.
@@ -169,11 +176,10 @@ class GroupPlacer:
         try:
             held = self._holds.own(root, request.owner)
         except PlacementError as error:
-            # If this attempt is already binding its own hold, return NOTHING, which leaves its recorded result as it
-            # is.
-            return CycleResult(
-                CycleStatus.NOTHING if attempt and attempt.parts else CycleStatus.RESERVED_BY_OTHER, error
-            )
+            if attempt and attempt.parts:
+                return CycleResult(Done.NOTHING, error)  # the attempt is binding its own hold, and keeps its result
+            until = self._reader.clock.monotonic() + RESERVED_RETRY_SECONDS
+            return CycleResult(Wait(WaitReason.RESERVED_FOR_OTHER, until=until), error)
         if not held:
             return None
         await self._holds.confirm(root, held, "reserve")
@@ -181,7 +187,7 @@ class GroupPlacer:
             self._reservations.renew(reservation, self._reader.clock.monotonic() + request.hold)
         snapshot, message = self._reader.snapshot_of_all(), f"{root.title} is reserved"
         plan = PlanGroupResult(snapshot, GroupOutcome.FITS, message=message, verdict=PLACED)
-        return CycleResult(CycleStatus.NOTHING, replace(self._held_by(plan, held, request), renewed=True))
+        return CycleResult(Done.NOTHING, replace(self._held_by(plan, held, request), renewed=True))
 
     def _foreign_member(self, ready: ReadyTree) -> PlacementError | None:
         """Return NOT_ELIGIBLE if a waiting member belongs to another scheduler, because its bind would be refused."""
@@ -197,7 +203,7 @@ class GroupPlacer:
         self._decided(ready, Outcome(ready.tree, OutcomeCode.UNSCHEDULABLE, message=message))
         why = IneligibleReason.NOT_JUDGED.value
         error = PlacementError(Reason.NOT_ELIGIBLE, f"{message}. Its group is not placed.", metadata={"why": why})
-        return CycleResult(CycleStatus.NOT_JUDGED, error, (why, *rejected_for), message, size=_size(ready))
+        return CycleResult(Wait(WaitReason.NOT_JUDGED, message, reasons=(why, *rejected_for), size=_size(ready)), error)
 
     async def _failed(
         self, decision: GroupDecision, plan: PlanGroupResult, rejections: Rejections, attempt: Attempt | None
@@ -205,27 +211,16 @@ class GroupPlacer:
         ready, outcome, decision_id = decision.ready, decision.outcome, ""
         if plan.outcome is not GroupOutcome.SCHEDULED:
             decision_id = self._committer.record(decision)
-        status, reasons, message = CycleStatus.SELECTION_ERROR, tuple[str, ...](), outcome.message
-        if outcome.verdict is OutcomeCode.UNSCHEDULABLE:
-            status, reasons, message = (
-                CycleStatus.UNSCHEDULABLE,
-                rejections.reasons(ready, outcome),
-                rejections.with_first_rejection(message, ready),
-            )
-        elif outcome.verdict is OutcomeCode.UNRESOLVABLE:
-            # Only a change of the members can help, and every such change reactivates the tree in the queue.
-            status, reasons = CycleStatus.HELD, (GroupOutcome.UNRESOLVABLE.value,)
-        post_filter, request = PostFilterResult(), decision.request
-        if status is CycleStatus.UNSCHEDULABLE and attempt is not None and self._post_filter is not None:
-            pause = self._attempts.steps(attempt.id)
+        wait, post_filter = _wait_after(ready, outcome, rejections), PostFilterResult()
+        if wait.reason is WaitReason.UNSCHEDULABLE and attempt is not None:
+            request, pause = decision.request, self._attempts.steps(attempt.id)
             post_filter = await self._post_filter.run(
-                PostFilterRequest(ready, attempt, message, request.owner, request.read.profile, pause)
+                PostFilterRequest(ready, attempt, wait.message, request.owner, request.read.profile, pause)
             )
+            wait = post_filter.applied_to(wait)
         if plan.outcome is not GroupOutcome.SCHEDULED:
             self._decided(ready, replace(outcome, message=outcome.message + post_filter.suffix))
-        answer = ReserveGroupResult(plan)
-        result: _Result = CycleResult(status, answer, reasons, message, decision_id=decision_id, size=_size(ready))
-        return post_filter.applied_to(result)
+        return CycleResult(wait, ReserveGroupResult(plan), decision_id=decision_id)
 
     def _held_by(
         self, plan: PlanGroupResult, held: Sequence[Reservation], request: ReserveGroupRequest
@@ -236,11 +231,25 @@ class GroupPlacer:
         )
 
 
-def _why_not_evaluated(result: _Result) -> tuple[str, str]:
-    if result.status is CycleStatus.SELECTION_ERROR:
-        return GroupOutcome.SCHEDULER_ERROR.value, result.message
-    is_held = result.status in {CycleStatus.HELD, CycleStatus.NOT_JUDGED}
-    return (result.reasons[0], result.message) if is_held else ("", "")
+def _wait_after(ready: ReadyTree, outcome: Outcome, rejections: Rejections) -> Wait:
+    if outcome.verdict is OutcomeCode.UNSCHEDULABLE:
+        reasons = rejections.reasons(ready, outcome)
+        message = rejections.with_first_rejection(outcome.message, ready)
+        return Wait(WaitReason.UNSCHEDULABLE, message, reasons=reasons, size=_size(ready))
+    if outcome.verdict is OutcomeCode.UNRESOLVABLE:
+        # Only a change of the members can help, and every such change reactivates the tree in the queue.
+        return Wait(WaitReason.NOT_ELIGIBLE, outcome.message, reasons=(GroupOutcome.UNRESOLVABLE.value,))
+    return Wait(WaitReason.PLUGIN_FAILED, outcome.message, size=_size(ready))
+
+
+def _why_not_evaluated(outcome: Done | Wait) -> tuple[str, str]:
+    match outcome:
+        case Wait(reason=WaitReason.PLUGIN_FAILED):
+            return GroupOutcome.SCHEDULER_ERROR.value, outcome.message
+        case Wait(reason=WaitReason.NOT_ELIGIBLE | WaitReason.NOT_JUDGED):
+            return outcome.reasons[0], outcome.message
+        case _:
+            return "", ""
 
 
 def _size(ready: ReadyTree) -> int:
@@ -251,4 +260,4 @@ def _kept_changing(root: Group | IncompleteTree, size: int) -> _Result:
     title = root.title if isinstance(root, Group) else "the group"
     message = f"{title} was evaluated {TRIES} times, and each time the cluster changed before it could be reserved."
     error = PlacementError(Reason.RESERVATION_CONFLICT, f"{message} Try again.", retry_after=1.0)
-    return CycleResult(CycleStatus.ERROR, error, message=message, size=size)
+    return CycleResult(Wait(WaitReason.ERROR, message, size=size), error)

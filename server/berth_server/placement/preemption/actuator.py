@@ -39,9 +39,9 @@ from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.units import Unit
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
-from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import for_each
+from berth_server.queue.pending import PendingQueue
 from berth_server.state.holds import Hold, HoldCause
 from berth_server.state.reservations import End, Reservations
 
@@ -125,7 +125,7 @@ class Actuator:
     _departures: Departures
     _validator: Validator
     _limits: EvictionLimits
-    _wakeups: Wakeups
+    _queue: PendingQueue
     _tainter: Tainter | None
     timers: InitVar[Timers]
     ongoing: dict[str, Ongoing] = field(default_factory=dict)
@@ -143,7 +143,7 @@ class Actuator:
 
     def start(
         self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, message: str, cause: EvictionCause
-    ) -> None:
+    ) -> Ongoing:
         """Hold the capacity and condemn the victims at once, and start the writes. `message` is for the members."""
         state, pending = self._reader.state, pending_of(preemptor)
         names = {member.item.uid: state.candidates[member.candidate].name for member in plan.placed}
@@ -168,6 +168,7 @@ class Actuator:
         self._tasks.add(dry_run)
         self._tasks.start(self._write(ongoing, [dry_run, *self._dry_runs]), f"preempt for {ongoing.uid}")
         self._dry_runs.add(dry_run)
+        return ongoing
 
     def follow(self, preemptor: Item | ReadyTree, plan: Preemption, profile: str) -> Ongoing:
         """Wait for the victims and the awaited items of a plan whose members are nominated."""
@@ -304,7 +305,7 @@ class Actuator:
             self._telemetry.log.warning("called off a preemption", preemptor=title, reason=why)
             if not has_evicted:
                 self.end(ongoing, f"called off: {why}")
-                self._wakeups.now(ongoing.uid)
+                self._wake(ongoing.uid)
                 return
         if has_evicted:
             self._telemetry.metrics.preemption_budget_violations.inc(ongoing.plan.cost.violations)
@@ -325,7 +326,7 @@ class Actuator:
         for item in lower:
             if item.uid not in self._of_member and self._reader.kind(item).eligibility.is_ours(item):
                 self._reporter.withdraw(item.uid, "preemption: a higher priority took its nominated place")
-                self._wakeups.now(item.uid)
+                self._wake(item.uid)
         self._review_soon()
 
     def _nominees(self, placed: Sequence[Placed]) -> Iterable[Item]:
@@ -354,7 +355,7 @@ class Actuator:
                 await self.pause_lost_places(ongoing, pause)
             if why and self._is_current(ongoing) and not self._dry_runs:  # each asks for a review when it ends
                 self.end(ongoing, why)
-                self._wakeups.now(ongoing.uid, skip_backoff=bool(ongoing.awaited))
+                self._wake(ongoing.uid, skip_backoff=bool(ongoing.awaited))
         self._next_review = began + (clock.monotonic() - began) / _REVIEW_SHARE
 
     async def pause_lost_places(self, ongoing: Ongoing, pause: Pause) -> None:
@@ -392,7 +393,7 @@ class Actuator:
                 member.candidate in removed and member.item.uid in ongoing.waiting for member in ongoing.plan.placed
             ):
                 self.end(ongoing, "its nominated place is gone", "cancelled")
-                self._wakeups.now(ongoing.uid)
+                self._wake(ongoing.uid)
 
     def _note_intruder(self, item: Item) -> None:
         state = self._reader.state
@@ -418,7 +419,7 @@ class Actuator:
             elif item is None or not item.assigned:
                 # The member's replacement would have no nomination. The next plan awaits the same victims.
                 self.end(ongoing, "a member no longer waits", "cancelled")
-                self._wakeups.now(ongoing.uid)
+                self._wake(ongoing.uid)
 
     def left(self, uid: str) -> None:
         """Stop waiting for an item that is gone, stuck or spared."""
@@ -432,9 +433,10 @@ class Actuator:
         if not ongoing.awaited and not ongoing.is_writing:
             self._set_timer(ongoing, HOLD_SECONDS)
             if ongoing.had_to_wait:
-                self._wakeups.now(ongoing.uid, skip_backoff=True)
-            else:  # the pause keeps the key from spinning if the next attempt fails again
-                self._wakeups.at(ongoing.uid, self._reader.clock.monotonic() + RETRY_SECONDS[1])
+                self._wake(ongoing.uid, skip_backoff=True)
+
+    def _wake(self, uid: str, *, skip_backoff: bool = False) -> None:
+        self._queue.activate(uid, self._reader.clock.monotonic(), reset=skip_backoff)
 
     def _set_timer(self, ongoing: Ongoing, seconds: float) -> None:
         self._timers.set(ongoing.uid, self._reader.clock.monotonic() + seconds)
@@ -446,4 +448,4 @@ class Actuator:
         else:
             self._limits.waited_in_vain.add(uid)
             self.end(ongoing, "it did not use the freed capacity in time")
-            self._wakeups.now(uid)
+            self._wake(uid)

@@ -15,9 +15,9 @@ from berth_server.objects.writes import Binding
 from berth_server.placement.binding.retries import Retries
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import try_bind
+from berth_server.queue.pending import PendingQueue
 
 HOLD_SECONDS: Final = 2.0
 """How long a preemption may hold capacity without an answer. Then it is called off, and the dry run goes on alone."""
@@ -30,7 +30,7 @@ class BindCheck:
     _reader: Reader
     _dispatcher: Dispatcher
     _retries: Retries
-    _wakeups: Wakeups
+    _queue: PendingQueue
     _failed: dict[str, str] = field(default_factory=dict)
     """Why the last dry run of a waiting item failed, by its UID."""
     _admitted: dict[str, int] = field(default_factory=dict)
@@ -105,7 +105,7 @@ class BindCheck:
             return
         self._admitted[item.uid] = self._retries.failures(item.uid).count
         if was_put_off:
-            self._wakeups.now(preemptor, skip_backoff=True)
+            self._queue.activate(preemptor, clock.monotonic(), reset=True)
 
     async def _send(self, item: Item, target: str) -> str:
         try:

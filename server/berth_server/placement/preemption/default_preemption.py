@@ -28,7 +28,7 @@ from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
-from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator, subject_of
+from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator, Ongoing, subject_of
 from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.evictor import EvictionCause, Evictor
@@ -40,9 +40,10 @@ from berth_server.placement.preemption.search.result import NoPreemption, Obstac
 from berth_server.placement.preemption.search.units import InFlight
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
-from berth_server.placement.preemption.wakeups import Wakeups
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
+from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import WaitReason
 from berth_server.state.reservations import Reservations
 
 MAX_VIEW_AGE_SECONDS: Final = 60.0
@@ -57,9 +58,12 @@ _NEVER: Final = "not eligible due to preemptionPolicy=Never."
 
 @dataclass(frozen=True, slots=True)
 class _Ending:
-    """The end of a message, and whether it applies to this preemptor alone."""
+    """What preemption adds to a wait. With `own`, it applies to this preemptor alone."""
 
     text: str
+    reason: WaitReason = WaitReason.UNSCHEDULABLE
+    seconds: float | None = None
+    """When to plan again even without an event."""
     own: bool = False
 
 
@@ -74,7 +78,7 @@ class DefaultPreemption(PostFilter):
         dispatcher: Dispatcher,
         telemetry: Telemetry,
         decisions: DecisionRing,
-        wakeups: Wakeups,
+        queue: PendingQueue,
         timers: Timers,
         reservations: Reservations,
         retries: Retries,
@@ -87,13 +91,12 @@ class DefaultPreemption(PostFilter):
         self._ingest = ingest
         self._telemetry = telemetry
         self._decisions = decisions
-        self._wakeups = wakeups
         self._reservations = reservations
         self._tainter = tainter
         self._lock = asyncio.Lock()
         """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
         self._dispatcher, tasks = dispatcher, dispatcher.tasks
-        self._bind_check = BindCheck(reader, dispatcher, retries, wakeups)
+        self._bind_check = BindCheck(reader, dispatcher, retries, queue)
         self._limits = limits = EvictionLimits(config)
         self._departures = departures = Departures(reader, config.termination_timeout, timers, self._victim_left)
         self._validator = validator = Validator(reader, departures, reservations, config.hard_budgets)
@@ -111,7 +114,7 @@ class DefaultPreemption(PostFilter):
             departures,
             validator,
             limits,
-            wakeups,
+            queue,
             taints,
             timers,
         )
@@ -168,8 +171,8 @@ class DefaultPreemption(PostFilter):
             verdict = await self._waits(request) or await self._plan_again(request)
         if verdict is None:
             return PostFilterResult()
-        ongoing = self.actuator.ongoing.get(subject_of(request.preemptor).uid)
-        return PostFilterResult(_suffix(request, verdict), not verdict.own, bool(ongoing and ongoing.awaited))
+        until = None if verdict.seconds is None else self._reader.clock.monotonic() + verdict.seconds
+        return PostFilterResult(_suffix(request, verdict.text), not verdict.own, verdict.reason, until)
 
     # --- eligibility ----------------------------------------------------------------------------------------------
 
@@ -191,8 +194,8 @@ class DefaultPreemption(PostFilter):
         if not (is_draining or await self._validator.lingers(preemptor, ongoing.plan, request.profile, request.pause)):
             return None
         if isinstance(preemptor, Item):
-            return _Ending("not eligible due to a terminating pod on the nominated node.", own=True)
-        return _Ending("ongoing preemption on nominated nodes", own=True)
+            return _while(ongoing, "not eligible due to a terminating pod on the nominated node.")
+        return _while(ongoing, "ongoing preemption on nominated nodes")
 
     async def _plan_again(self, request: PostFilterRequest) -> _Ending | None:
         """Plan, and only then end an earlier preemption, so that its hold has no gap.
@@ -261,9 +264,9 @@ class DefaultPreemption(PostFilter):
             return None
         preemptor, planner, profile, pause = request.preemptor, self._planner, request.profile, request.pause
         if self._reader.view_age() > MAX_VIEW_AGE_SECONDS:
-            return self._again(request, RECHECK_SECONDS, "the view of the cluster is too old")
+            return _Ending("the view of the cluster is too old", WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS)
         if not all(map(planner.knows_budgets, {item.kind for item in pending_of(preemptor)})):
-            return self._again(request, RECHECK_SECONDS, "Berth cannot list poddisruptionbudgets")
+            return _Ending("Berth cannot list poddisruptionbudgets", WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS)
         if isinstance(preemptor, Item):
             plan = await planner.for_item(preemptor, profile=profile, pause=pause)
         else:
@@ -275,11 +278,11 @@ class DefaultPreemption(PostFilter):
         if evicts and (limited := self._limited(request)):
             return limited
         if refusal := self._bind_check.objection(subject_of(preemptor).uid, plan):
-            return self._again(request, RECHECK_SECONDS, refusal, own=True)
+            return _Ending(refusal, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)
         generation = self._reader.state.generation
         why = await self._validator.objection(preemptor, plan, profile, pause)
         if why or not self._reader.replica.leader or not self._is_available(plan):
-            return self._again(request, SOON_SECONDS, why or "the cluster has changed", own=True)
+            return _Ending(why or "the cluster has changed", WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, own=True)
         return self._start(request, plan, is_exact=generation == self._reader.state.generation)
 
     def _is_available(self, plan: Preemption) -> bool:
@@ -298,10 +301,10 @@ class DefaultPreemption(PostFilter):
         if plan.reason is Obstacle.NAMESPACE_TERMINATING:
             return _Ending(f"not eligible, because {plan.message}.", own=True)
         if plan.reason is Obstacle.CLUSTER_CHANGED:
-            return self._again(request, SOON_SECONDS, plan.message, own=True)
+            return _Ending(plan.message, WaitReason.PREEMPTION_BLOCKED, SOON_SECONDS, own=True)
         if plan.is_paused:
             self._telemetry.metrics.preemptions_limited["lost_place"].inc()
-            return self._again(request, RECHECK_SECONDS, plan.message)
+            return _Ending(plan.message, WaitReason.PREEMPTION_CONTESTED, RECHECK_SECONDS)
         state, priority = self._reader.state, subject_of(request.preemptor).priority
         may_change = self._config.hard_budgets or self._config.min_run_time or plan.reason is Obstacle.CONTESTED
         lacks_a_list = any(view.overdue for view in self._ingest.views.values())
@@ -309,45 +312,41 @@ class DefaultPreemption(PostFilter):
         if any(state.groups.priority_of(state.items[uid]) < priority for uid in state.reserved if uid in state.items):
             seconds = SOON_SECONDS  # an item that is being bound is no candidate yet, and its bind wakes nobody
         what = "pod" if isinstance(request.preemptor, Item) else "preemptor"
-        return self._again(request, seconds, f"No preemption victims found for incoming {what}: {plan.message}")
+        reason = WaitReason.PREEMPTION_CONTESTED if plan.reason is Obstacle.CONTESTED else WaitReason.UNSCHEDULABLE
+        return _Ending(f"No preemption victims found for incoming {what}: {plan.message}", reason, seconds)
 
     def _limited(self, request: PostFilterRequest) -> _Ending | None:
         uid, now = subject_of(request.preemptor).uid, self._reader.clock.monotonic()
         if (at := self._limits.repeat_allowed_at(uid)) > now:
             self._telemetry.metrics.preemptions_limited["repeats"].inc()
             text = f"paused, because it has preempted {self._limits.repeats(uid)} times and was not scheduled"
-            return self._again(request, at - now, text, own=True)
+            return _Ending(text, WaitReason.PREEMPTION_LIMITED, at - now, own=True)
         if (at := self._limits.rate_allows_at()) > now:
             self._telemetry.metrics.preemptions_limited["rate"].inc()
             text = f"delayed by the limit of {self._config.evictions_per_minute} evictions a minute"
-            return self._again(request, at - now, text)
+            return _Ending(text, WaitReason.PREEMPTION_LIMITED, at - now)
         return None
-
-    def _again(self, request: PostFilterRequest, seconds: float, text: str, *, own: bool = False) -> _Ending:
-        self._wakeups.at(subject_of(request.preemptor).uid, self._reader.clock.monotonic() + seconds)
-        return _Ending(text, own)
 
     def _start(self, request: PostFilterRequest, plan: Preemption, *, is_exact: bool) -> _Ending:
         subject, state = subject_of(request.preemptor), self._reader.state
         what, victims = subject.kind.lower(), f"preempting {len(plan.items)} victims"
         if isinstance(subject, Item):
             place, related = state.candidates[plan.placed[0].candidate].name, None
-            verdict = _Ending(f"found a potential placement for {what} on node {place}, {victims}", own=True)
+            text = f"found a potential placement for {what} on node {place}, {victims}"
         else:
             place, related = "cluster", ObjectRef(subject.kind, subject.namespace, subject.name, subject.uid)
-            verdict = _Ending(f"found a placement for podgroup, {victims}", own=True)
-        message = request.message + _suffix(request, verdict)
+            text = f"found a placement for podgroup, {victims}"
+        message = request.message + _suffix(request, text)
         result = Result((), Diagnosis(0, 0, (), message), self._described(request, plan))
         basis = Basis.SNAPSHOT if is_exact else Basis.INTERLEAVED
         decision_id = self._decisions.record(subject, result, request.owner, request.profile, basis)
         cause = EvictionCause(f"Preempted by {what} {subject.uid} on node {place}", related, decision_id)
-        self.actuator.start(request.preemptor, plan, request.profile, message, cause)
-        self._wakeups.next_of_class(request.attempt)
+        ongoing = self.actuator.start(request.preemptor, plan, request.profile, message, cause)
         if plan.victims:
             self._telemetry.log.info(
                 "preempting", preemptor=subject.title, victims=len(plan.items), decision_id=decision_id
             )
-        return verdict
+        return _while(ongoing, text)
 
     def _described(self, request: PostFilterRequest, plan: Preemption) -> Preempted:
         candidates = self._reader.state.candidates
@@ -364,5 +363,13 @@ class DefaultPreemption(PostFilter):
         return Preempted(nominations, victims, tuple(sorted(others)))
 
 
-def _suffix(request: PostFilterRequest, verdict: _Ending) -> str:
-    return (". preemption: " if isinstance(request.preemptor, Item) else ", pod group preemption: ") + verdict.text
+def _while(ongoing: Ongoing, text: str) -> _Ending:
+    """Return the wait of a preemptor that has a place. The actuator ends it when the last victim has gone."""
+    if ongoing.awaited:
+        return _Ending(text, WaitReason.PREEMPTING, LATER_SECONDS, own=True)
+    # Without victims nothing wakes the key. A pause keeps it from spinning if its next attempt fails again.
+    return _Ending(text, WaitReason.NOMINATED, SOON_SECONDS if ongoing.is_writing else RECHECK_SECONDS, own=True)
+
+
+def _suffix(request: PostFilterRequest, text: str) -> str:
+    return (". preemption: " if isinstance(request.preemptor, Item) else ", pod group preemption: ") + text

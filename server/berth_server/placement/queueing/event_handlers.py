@@ -13,16 +13,15 @@ from berth_server.objects.item import Item
 from berth_server.observability.metrics import Metrics
 from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.breaker import CircuitBreaker
-from berth_server.placement.context.cycle_result import FAILED_BINDS, CycleResult, CycleStatus
+from berth_server.placement.context.cycle_result import CONFLICT, FAILED_BINDS, CycleResult, Done
 from berth_server.placement.context.ingest import Update
-from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.group_keys import GroupKeys
-from berth_server.placement.queueing.stale_view import StaleViewTracker
 from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.events import ClusterEvent
 from berth_server.queue.key import QueueKey
 from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import WaitReason
 from berth_server.state.events import StateEvent
 from berth_server.state.reservations import End, Reservation, Reservations
 
@@ -45,15 +44,13 @@ class EventHandlers:
     _breaker: CircuitBreaker
     _metrics: Metrics
     _reporter: Reporter
-    _notifier: Notifier
-    _stale: StaleViewTracker
     _groups: GroupKeys
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Activate the key of an item whose reservation ended without an assignment."""
         attempt = self._attempts.find(reservation.attempt_id)
-        if attempt is not None and attempt.result.status is CycleStatus.RESERVED and end not in _GIVEN_BACK:
-            self._attempts.record(attempt.id, CycleResult(CycleStatus.CONFLICT, None))
+        if attempt is not None and attempt.result.code is Done.RESERVED and end not in _GIVEN_BACK:
+            self._attempts.record(attempt.id, CycleResult(CONFLICT, None))
         item = self._reader.state.items.get(reservation.item.uid)
         if end is End.HANDED_OVER or item is None or not self._is_ours(item):
             return
@@ -64,7 +61,7 @@ class EventHandlers:
 
     def _is_requeued_by(self, attempt: Attempt, item: Item) -> bool:
         """Whether Done will requeue the item. That needs a failed attempt whose key is still the item's key."""
-        has_failed = attempt.result.status in FAILED_BINDS
+        has_failed = attempt.result.code in FAILED_BINDS
         return has_failed and self._queue.key_of(attempt.number) == self._groups.key_of(item)
 
     def updated(self, change: Update) -> None:
@@ -90,7 +87,6 @@ class EventHandlers:
 
     def rewound(self) -> None:
         """Forget all observed versions, because the store was restored from a backup."""
-        self._stale.clear()
         self._reservations.rewound()
 
     def _item_changed(self, before: Item | None, after: Item) -> None:
@@ -98,7 +94,7 @@ class EventHandlers:
             self._forget(after.uid)
             self._reporter.not_queued(after)
             return
-        if self._stale.caught_up(after):
+        if before is not None and self._queue.waits_for(self._groups.key_of(after), WaitReason.STALE_VIEW):
             self._wake(after)
         reset = before is not None and before.spec != after.spec
         concerns = self._reader.kind(after).eligibility.concerns
@@ -111,7 +107,6 @@ class EventHandlers:
             self._reservations.candidate_gone(event.subject)
         woken = self._queue.happened(ClusterEvent(event.change, event.pool), self._reader.clock.monotonic())
         if woken:
-            self._notifier.notify()
             words = self._reader.kinds[event.pool.kind].messages
             if event.change in words.wakeups:
                 self._metrics.pending_run_wakeups[words.wakeups[event.change]].inc(woken)
@@ -132,10 +127,8 @@ class EventHandlers:
             return
         key = QueueKey(item.uid, item.pool, item.priority, item.arrival, sort_key=self._reader.sort_key(item))
         self._queue.add(key, self._reader.clock.monotonic(), reset=reset)
-        self._notifier.notify()
 
     def _forget(self, uid: str) -> None:
-        self._stale.forget(uid)
         self._queue.remove(uid, self._reader.clock.monotonic())
         self._reporter.forget(uid)
         self._breaker.forget(uid)

@@ -29,7 +29,6 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.placement.context.ingest import Update
-from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Deadlines, Timers
 from berth_server.queue.key import KeyState, QueueKey
@@ -55,12 +54,10 @@ class GroupKeys:
         reader: Reader,
         queue: PendingQueue,
         timers: Timers,
-        notifier: Notifier,
         report: Callable[[str, str, str], None],
     ) -> None:
         self._reader = reader
         self._queue = queue
-        self._notifier = notifier
         self._waiting: dict[_Named, set[str]] = {}
         """The UIDs of each PodGroup's unassigned members, including reserved ones. The PodGroup need not exist."""
         self._seen: dict[str, Group] = {}
@@ -251,7 +248,6 @@ class GroupKeys:
         for uid in filter(None, tops):
             self.news.add(uid)
             self._update_key(uid, now)
-        self._notifier.notify()
 
     def waiting(self, uid: str) -> list[Item]:
         """Return the pending, unreserved members under the key with this UID, in no particular order."""
@@ -296,7 +292,6 @@ class GroupKeys:
     def retry_now(self, uid: str) -> None:
         """Activate the key of a tree, and end its backoff."""
         self._queue.activate(uid, self._reader.clock.monotonic(), reset=True)
-        self._notifier.notify()
 
     def _time_delay(self, item: Item, *, waits: bool) -> None:
         """Update the timer for the end of a member's retry delay."""

@@ -21,6 +21,7 @@ from berth_server.placement.queueing.requeuer import Requeuer
 from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.key import Popped, QueueKey
 from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservations import Reservations
 
 
@@ -56,22 +57,22 @@ class WorkQueue:
     def take(self, max_items: int, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
         """Pop up to `max_items` keys without waiting."""
         now = self._reader.clock.monotonic()
-        parks = None if self._breaker.is_idle else self._parks
-        keys = self._queue.pop(now, max_items, parks, ShortSteps(self._reader.clock).is_used_up)
+        brake = None if self._breaker.is_idle else self._brake
+        keys = self._queue.pop(now, max_items, brake, ShortSteps(self._reader.clock).is_used_up)
         begun = [self._begin(popped, now, lease) for popped in keys]
         self._reporter.schedule_messages()
         self.popped += len(begun)
         return begun
 
-    def _parks(self, key: QueueKey) -> str:
-        """Return why a key must not be tried now, or ""."""
+    def _brake(self, key: QueueKey) -> Wait | None:
+        """Return why a key must not be tried now, if it must not."""
         members = self.groups.waiting(key.uid) if key.is_group else [self._reader.state.items[key.uid]]
         if not members or not self._breaker.parks(key.uid, members[0]):
-            return ""
+            return None
         message = f"scheduling is paused: {self._breaker.reason_for(members[0])}"
         if self._breaker.is_braked(members[0]):
             self._reporter.paused(members, message)
-        return message
+        return Wait(WaitReason.BRAKE, message, self._reader.clock.monotonic() + 60)
 
     def _begin(self, popped: Popped, now: float, lease: float) -> results.PoppedItem:
         uid = popped.key.uid
@@ -98,10 +99,7 @@ class WorkQueue:
         """End an attempt, and requeue its key according to the results of Plan and Bind."""
         if self._attempts.defer_end(attempt_id):
             return
-        try:
-            await self._requeuer.end(self._attempts.end(attempt_id))
-        finally:
-            self.notifier.notify()
+        await self._requeuer.end(self._attempts.end(attempt_id))
         self.ended += 1
 
     def abandon(self, attempt_ids: Sequence[str]) -> None:
@@ -109,7 +107,6 @@ class WorkQueue:
         for attempt in filter(None, map(self._attempts.find, attempt_ids)):
             if not self._attempts.defer_end(attempt.id):
                 self._requeuer.lose(self._attempts.end(attempt.id))
-        self.notifier.notify()
 
     def is_idle(self) -> bool:
         """Whether no key is active, and every attempt in flight waits for another component to prepare its claims."""

@@ -27,7 +27,6 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.retries import Retries
 from berth_server.placement.context.ingest import Ingest
-from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.groups.trees import Trees
@@ -115,13 +114,12 @@ class StandingKeeper:
         reader: Reader,
         queue: PendingQueue,
         ingest: Ingest,
-        notifier: Notifier,
         telemetry: Telemetry,
         retries: Retries,
     ) -> None:
         self._retries = retries
         self._reader, self._state, self._trees = reader, reader.state, Trees(reader)
-        self._queue, self._ingest, self._notifier, self._telemetry = queue, ingest, notifier, telemetry
+        self._queue, self._ingest, self._telemetry = queue, ingest, telemetry
         self._progress: dict[str, _Progress] = {}
         self._hopeless: dict[str, float] = {}
         """The keys that are passed over, with the time until which they are."""
@@ -263,7 +261,6 @@ class StandingKeeper:
         self._publish(standing, wait, missing)
         # The owner must leave its class of equal keys, which may not use the reservation.
         self._queue.activate(standing.uid, now)
-        self._notifier.notify()
 
     async def _owner(self, key: QueueKey, pause: Pause) -> _Owner | None:
         """Return what a key has to place, or None if it cannot be placed for a reason other than the filters."""
@@ -361,7 +358,6 @@ class StandingKeeper:
             self._state.put_related(standing.related)
         if not missing and self._queue.is_backing_off(standing.uid):
             self._queue.activate(standing.uid, now, reset=True)
-            self._notifier.notify()
 
     def _end(self, standing: Standing, outcome: str) -> None:
         self._state.remove_related(standing.related.key)

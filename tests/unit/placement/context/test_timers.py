@@ -11,10 +11,10 @@ from berth_server.api.paging import ListQuery
 from berth_server.api.requests import BindRequest, FilterRequest, PlanRequest, ReserveRequest, ScoreRequest
 from berth_server.api.results import AlreadyReserved, Reserved, Unschedulable
 from berth_server.placement.context.timers import Timers
-from berth_server.queue.outcomes import Error
 from testkit.builders import ago, pod, run
 from testkit.fakes.clock import FakeClock, rest
 from testkit.harness import Harness
+from testkit.waits import failed
 
 ONE = {"runs": 1}
 Look = Callable[[Harness], Awaitable[bool]]
@@ -123,7 +123,7 @@ async def _heartbeat(harness: Harness) -> float:
 async def _backoff(harness: Harness) -> float:
     (taken,) = harness.service.work.take(1)
     attempt = harness.service.attempts.end(taken.attempt_id)
-    harness.service.queue.done(attempt.number, Error("down"), harness.clock.monotonic())
+    harness.service.queue.done(attempt.number, failed("down"), harness.clock.monotonic())
     return 1.0
 
 

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import msgspec
 
-from berth_server.framework.binding import Fail, PreBindStep, Send, Wait
+from berth_server.framework.binding import Await, Fail, PreBindStep, Send
 from berth_server.kinds.pod.devices.allocation import as_status, chosen_options
 from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
@@ -122,7 +122,7 @@ def _step(item: Item, row: int, own: PodClaim | None, assumption: Assumption, vi
         if wall - (micros(claim.allocation.allocation_timestamp) or wall) > BINDING_TIMEOUT_SECONDS * SECOND:
             message = f"device binding timeout: waited {BINDING_TIMEOUT_SECONDS} s for {awaited}"
             return Fail(message, is_refusal=True, devices=unready_devices(claim))
-        return Wait(awaited, [claim.uid], unready_devices(claim))
+        return Await(awaited, [claim.uid], unready_devices(claim))
     return None
 
 

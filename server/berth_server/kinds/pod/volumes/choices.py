@@ -7,7 +7,7 @@ scheduler takes, is never overwritten, and a write that another component undoes
 from dataclasses import dataclass
 from typing import Any, Final
 
-from berth_server.framework.binding import Fail, PreBindStep, Send, Wait
+from berth_server.framework.binding import Await, Fail, PreBindStep, Send
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.facts import CLAIM, SELECTED_NODE, VOLUME, ClaimFacts, VolumeFacts, volume_of
 from berth_server.objects.assumptions import Assumptions
@@ -40,10 +40,10 @@ def next_step(assumed: Assumptions, view: View) -> PreBindStep:
     if writes := [step for step in steps if isinstance(step, PatchObject)]:
         writes.sort(key=lambda write: write.kind == CLAIM)
         return Send(writes)
-    return next((step for step in steps if isinstance(step, Wait)), None)
+    return next((step for step in steps if isinstance(step, Await)), None)
 
 
-def _step(use: ClaimUse, choice: Any, view: View) -> PatchObject | Wait | Fail | None:
+def _step(use: ClaimUse, choice: Any, view: View) -> PatchObject | Await | Fail | None:
     stored, title = view.related_object(CLAIM, use.namespace, use.name), f"{CLAIM} {use.namespace}/{use.name}"
     if stored is None or stored.uid != choice.claim_uid or stored.value.is_deleting:
         return Fail(f"{title} was deleted")
@@ -54,17 +54,17 @@ def _step(use: ClaimUse, choice: Any, view: View) -> PatchObject | Wait | Fail |
             return None
         if choice.volume == claim.volume and volume_of(view, claim) is None:
             return Fail(f"{VOLUME} {choice.volume} was deleted")
-        return Wait(f"{title} to be bound to {VOLUME} {claim.volume}", [stored.uid])
+        return Await(f"{title} to be bound to {VOLUME} {claim.volume}", [stored.uid])
     return _bind(use, stored, choice, view) if choice.volume else _provision(stored, title, choice)
 
 
-def _bind(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> PatchObject | Wait | Fail:
+def _bind(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> PatchObject | Await | Fail:
     stored, title = view.related_object(VOLUME, "", choice.volume), f"{VOLUME} {choice.volume}"
     if stored is None:
         return Fail(f"{title} was deleted")
     volume: VolumeFacts = stored.value
     if volume.claim == use and volume.claim_uid == claim.uid:
-        return Wait(f"{CLAIM} {use.namespace}/{use.name} to be bound to {title}", [claim.uid, stored.uid])
+        return Await(f"{CLAIM} {use.namespace}/{use.name} to be bound to {title}", [claim.uid, stored.uid])
     if stored.version != choice.version:
         what = "was changed" if volume.claim in (None, use) else "was given to another claim"
         return Fail(f"{title} {what} after it was chosen for {CLAIM} {use.namespace}/{use.name}")
@@ -76,10 +76,10 @@ def _bind(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> Pa
     return PatchObject(VOLUME, "", stored.name, stored.uid, stored.version, body)
 
 
-def _provision(stored: Related, title: str, choice: VolumeChoice) -> PatchObject | Wait | Fail:
+def _provision(stored: Related, title: str, choice: VolumeChoice) -> PatchObject | Await | Fail:
     selected = stored.value.selected_node
     if selected == choice.node:
-        return Wait(f"{title} to be provisioned", [stored.uid])
+        return Await(f"{title} to be provisioned", [stored.uid])
     if selected is not None:
         return Fail(f"{title} is being provisioned for another Node")
     if stored.version != choice.version:
