@@ -150,7 +150,7 @@ def check_nothing_left(harness: Harness) -> None:
     left = {
         "reservations": list(service.reservations),
         "holds": service.state.reserved,
-        "retries": [*service.retries._failures, *service.state.holds.records()],
+        "retries": [*service.health._failures, *service.state.holds.records()],
         "use": list(service.state.occupancy.ledger.candidates()),
         "targets": service.state.occupancy.targets,
         "attempts": list(service.attempts),

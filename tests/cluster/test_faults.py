@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from berth_server.placement.context import breaker
+from berth_server.placement.binding import health
 from testkit.cluster.api import Api
 from testkit.cluster.berth import Berth, serving, until
 from testkit.cluster.faults import WRITE_FAULTS, Shuffled, answering, listing_as_of
@@ -121,7 +121,7 @@ async def test_a_right_is_taken_away(shared_cluster: Cluster, kind: str, lost: s
         async with tenant.loaded({kind: 15, other: 5}, backlog=9):
             await tenant.next_bind(kind)
             await tenant.api.send("PUT", f"{RBAC}/clusterroles/{name}", role(name, kept))
-            await until(lambda: bool(berth.service.breaker.reason()), "the brake engages")
+            await until(lambda: bool(berth.service.health.reason()), "the brake engages")
             brake = (await berth.inspector.server_info()).brake
             assert f"refusing to bind {kind}s of namespace {name}" in brake
             assert f"check the rights on {lost}" in brake
@@ -133,7 +133,7 @@ async def test_a_right_is_taken_away(shared_cluster: Cluster, kind: str, lost: s
             given_back, refused = berth.service.clock.monotonic(), refusals(berth)
             print(f"first {kind} bound {await tenant.next_bind(kind) - given_back:.1f} s after the right came back")
             # Count probes, not seconds, to tolerate a busy machine. One probe may race with the authorizer's cache.
-            assert (refusals(berth) - refused + 1) * breaker.PROBE_SECONDS <= 10
+            assert (refusals(berth) - refused + 1) * health.PROBE_SECONDS <= 10
         await check_drained(tenant, berth)
         assert not (await berth.inspector.server_info()).brake
         assert [said["reason"] for line, said in berth.log.lines if line == "scheduling is paused"] == [brake]

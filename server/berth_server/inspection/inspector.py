@@ -65,7 +65,7 @@ class Inspector(Inspection):
         self._dump_records = dump_records
         self._cluster = cluster
         self._simulator = Simulator(service.reader)
-        self._explainer = Explainer(service.reader, service.reservations, service.queue, service.breaker, as_of)
+        self._explainer = Explainer(service.reader, service.reservations, service.queue, service.health, as_of)
         self._pending = PendingExplainer(service, self._explainer)
 
     @override
@@ -193,7 +193,7 @@ class Inspector(Inspection):
         self._service.reader.require_leader()
         counts = {state.name.lower(): count for state, count in self._service.queue.counts().items()}
         return results.QueueStats(
-            counts, self._service.work.popped, self._service.work.ended, self._service.breaker.reason()
+            counts, self._service.work.popped, self._service.work.ended, self._service.health.reason()
         )
 
     @override
@@ -222,7 +222,7 @@ class Inspector(Inspection):
             views=views,
             profiles=[_profile(name, engines.values()) for name, engines in service.reader.engines.items()],
             counts=counts,
-            brake=service.breaker.reason(),
+            brake=service.health.reason(),
             as_of=self._as_of,
             cluster=replace(self._cluster(), uid=scope.cluster_uid(service)),
         )

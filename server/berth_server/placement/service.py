@@ -1,8 +1,7 @@
 """Builds the parts of the scheduler, and implements `ports.Service` with them."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import partial
 
 from typing_extensions import override
 
@@ -36,17 +35,16 @@ from berth_server.placement.binding.binder import Binder
 from berth_server.placement.binding.changes import Changes
 from berth_server.placement.binding.claim_writer import ClaimWriter
 from berth_server.placement.binding.group_binder import GroupBinder
+from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.binding.pre_bind import PreBinder
 from berth_server.placement.binding.releaser import ClaimReleaser
-from berth_server.placement.binding.retries import Retries
+from berth_server.placement.binding.retries import keep_place
 from berth_server.placement.binding.settle import Settler
 from berth_server.placement.context.attempts import Attempt, Attempts
-from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader, Replica
-from berth_server.placement.context.refused_candidates import RefusedCandidates
 from berth_server.placement.context.rivals import Rivals
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
@@ -84,7 +82,6 @@ from berth_server.queue.backoff import Jitter
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
-from berth_server.queue.wait import WaitReason
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
@@ -133,22 +130,20 @@ class PlacementService(Service):
         # Timers run in the order in which they are added: the state first, so that the others see it up to date.
         timers.add(ingest, held)
         self.attempts = attempts = Attempts(queue, clock, timers, self._lease_expired)
-        self.breaker = breaker = CircuitBreaker(clock, wakeup, partial(_resume, queue, clock))
-        self.refused_on = refused_on = RefusedCandidates(reader, ingest, timers)
-        self.retries = Retries(reader, ingest, breaker, timers)
+        self.health = health = BindHealth(reader, ingest, queue, timers)
         self.decisions = decisions = DecisionRing(given.replica.instance, state, clock, given.tracer)
 
         self.warm_ups = warm_ups = WarmUps(reader, queue, given.log)
         keys = GroupKeys(reader, queue, timers, self._group_waits)
         self.reporter = reporter = Reporter(reader, ingest, held, queue, reconciler, telemetry, members=keys.waiting)
         ingest.subscribe(keys.cluster_changed)
-        self._requeuer = requeuer = Requeuer(reader, held, queue, api, breaker, telemetry, reporter, self.retries, keys)
-        self.work = WorkQueue(reader, held, attempts, queue, breaker, reporter, requeuer, keys, notifier)
-        self.handlers = EventHandlers(reader, held, attempts, queue, breaker, metrics, reporter, keys)
+        self._requeuer = requeuer = Requeuer(reader, held, queue, api, health, telemetry, reporter, keys)
+        self.work = WorkQueue(reader, held, attempts, queue, health, reporter, requeuer, keys, notifier)
+        self.handlers = EventHandlers(reader, held, attempts, queue, health, metrics, reporter, keys)
         ingest.subscribe(self.handlers.updated)
         ingest.subscribe_rewound(self.handlers.rewound)
         self.group_reporter = GroupReporter(reader, reconciler, telemetry, ingest)
-        timers.add(queue, breaker, reconciler)
+        timers.add(queue, reconciler)
 
         self.rivals = rivals = Rivals(reader, ingest)
         self.preemption_planner, self.preemption = self._preemption(given.preemption)
@@ -163,11 +158,9 @@ class PlacementService(Service):
             reader, held, attempts, decisions, telemetry, self._reserver, post_filter, warm_ups, rivals
         )
         self._pre_binder = pre = PreBinder(
-            reader, held, attempts, writer, changes, reporter, telemetry, refused_on, self.work.done
+            reader, held, attempts, writer, changes, reporter, telemetry, health.places, self.work.done
         )
-        self.binder = Binder(
-            reader, held, attempts, api, breaker, refused_on, telemetry, self._reserver, pre, self.settler.take
-        )
+        self.binder = Binder(reader, held, attempts, api, health, telemetry, self._reserver, pre, self.settler.take)
 
         trees = Trees(reader)
         self._group_planner = planner = GroupPlanner(reader, trees)
@@ -179,7 +172,7 @@ class PlacementService(Service):
 
         self.sweeper = Sweeper(reader, queue, telemetry, warm_ups)
         self.group_sweeper = GroupSweeper(reader, queue, telemetry, keys, self._group_placer.would_fit)
-        self.standing = StandingKeeper(reader, queue, ingest, telemetry, self.retries)
+        self.standing = StandingKeeper(reader, queue, ingest, telemetry, self.health)
         self.conflicts = ConflictReporter(reader, telemetry)
         self.volcano_phases = VolcanoPhases(reader, ingest, reconciler)
         self.rescuer = Rescuer(reader, reconciler, telemetry)
@@ -193,7 +186,7 @@ class PlacementService(Service):
             return planner, None
         parts = self.ingest, self.dispatcher, self.telemetry, self.decisions, self.queue, self.timers
         return planner, DefaultPreemption(
-            config, planner, *parts, self.reservations, self.retries, self.tainter, self.reporter
+            config, planner, *parts, self.reservations, self.health, self.tainter, self.reporter
         )
 
     # These parts call parts that are built after them, so they call them through the service.
@@ -336,17 +329,10 @@ class PlacementService(Service):
     def _reservation_ended(self, reservation: Reservation, end: End) -> None:
         if end is End.HANDED_OVER and reservation.state is State.UNCONFIRMED:
             self.binder.count_scheduled(reservation)
-        self.breaker.stalls.discard(reservation.item.uid)
+        self.health.answered(reservation.item)
         self._pre_binder.ended(reservation, end)
-        self.retries.reservation_ended(reservation, end)
+        keep_place(self.reader, self.ingest, self.health, reservation, end)
         self.handlers.reservation_ended(reservation, end)
-
-
-def _resume(queue: PendingQueue, clock: Clock, uids: Iterable[str]) -> None:
-    """Return parked keys to the queue, and wake the drivers."""
-    for uid in uids:
-        if queue.waits_for(uid, WaitReason.BRAKE):
-            queue.activate(uid, clock.monotonic())
 
 
 def _hints(kinds: Kinds, engines: Engines) -> QueueingHints:

@@ -8,6 +8,8 @@ Jitter = Callable[[], float]
 """Returns a number in [0, 1)."""
 BASE: Final = 1.0
 LIMIT: Final = 10.0
+PREEMPTOR_BACKOFF: Final = 5.0
+"""The backoff of a key while it waits for its victims."""
 _JITTER_SHARE: Final = 0.1
 _DOUBLINGS: Final = 9
 """Caps the exponent, because 2.0**1024 overflows. Nine doublings exceed the limit of any single item."""

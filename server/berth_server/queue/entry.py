@@ -6,7 +6,7 @@ Keys with the same signature (all the fields that filters read) form a class, an
 from dataclasses import dataclass
 from math import inf
 
-from berth_server.queue.backoff import LIMIT, Jitter, backoff, limit_of
+from berth_server.queue.backoff import PREEMPTOR_BACKOFF, Jitter, backoff, limit_of
 from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.unschedulable import ClassId, Signature
 from berth_server.queue.wait import FAILED, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
@@ -65,14 +65,14 @@ class Entry:
             return KeyState.BACKOFF
         if wait.reason in REJECTED:
             self.attempts += 1
-            seconds = LIMIT if self.is_preempting else backoff(self.attempts, jitter, limit_of(wait.size))
+            seconds = PREEMPTOR_BACKOFF if self.is_preempting else backoff(self.attempts, jitter, limit_of(wait.size))
             self.backoff_until = now + seconds
             return KeyState.UNSCHEDULABLE
         return KeyState.UNSCHEDULABLE if wait.until is None else KeyState.RETRY_DELAY
 
     @property
     def is_preempting(self) -> bool:
-        """Every victim that goes is an event, so a preemptor gets the longest backoff. Its last victim ends that."""
+        """Every victim that goes is an event, so a preemptor gets a long backoff. Its last victim ends that."""
         return self.wait.reason is WaitReason.PREEMPTING
 
     @property

@@ -1,7 +1,7 @@
 """Places that have refused an item, and that similar items get only if no other is feasible.
 
 A refused place stays empty and ties go by name, so every retry would choose it again. Refusals are related objects, so
-dry runs, simulations and replays rank as the scheduler does. `placement/context/refused_candidates.py` writes them.
+dry runs, simulations and replays rank as the scheduler does. `placement/binding/refused_candidates.py` writes them.
 """
 
 from collections.abc import Iterable, Mapping
@@ -13,6 +13,7 @@ from typing import ClassVar, Final
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.sensitive import PSEUDONYM
+from berth_server.objects.workload import revision_name
 
 REFUSAL: Final = "RefusedPlace"
 """The `kind` of the related object. Its version orders the refusals in time."""
@@ -36,11 +37,6 @@ class RefusedPlace:
     def concerns(self, item: Item, subjects: AbstractSet[str]) -> bool:
         """Whether an item with these subjects avoids the place."""
         return not subjects.isdisjoint(self.subjects) or (not item.owners and item.labels in self.labels)
-
-
-def lineage(item: Item) -> str:
-    """Return the subject that an item shares with its replacement: its controller, or else its own name."""
-    return item.owners[-1] if item.owners else f"{item.kind}/{item.name}"
 
 
 class Refusals:
@@ -69,6 +65,6 @@ class Refusals:
         refusals = self._by_tenant.get((item.kind, item.namespace))
         if refusals is None:
             return []
-        subjects = {lineage(item), *claims}
+        subjects = {revision_name(item), *claims}
         own = (refusal for refusal in refusals.values() if refusal.value.concerns(item, subjects))
         return [refusal.value for refusal in sorted(own, key=attrgetter("version"))]

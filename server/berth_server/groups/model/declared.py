@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from berth.manifests.gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KEY
-from berth_server.groups.model.succeeded import controller_of
+from berth_server.groups.model.succeeded import job_of
 from berth_server.objects.declarations import FOREIGN_GROUPS, USE_THE_LABEL, Declaration
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
@@ -39,7 +39,7 @@ def membership_of(item: Item | None) -> Membership | None:
         return None
     is_live = item.stage is not Stage.TERMINAL and not item.terminating
     waits = is_live and not item.assigned
-    return Membership(item.declaration, item.priority, item.arrival, is_live, waits, controller_of(item))
+    return Membership(item.declaration, item.priority, item.arrival, is_live, waits, job_of(item))
 
 
 def uid_of(namespace: str, name: str) -> str:

@@ -15,6 +15,7 @@ from typing import Final
 from berth_server.objects.conditions import TRUE, OwnCondition, read_conditions
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.workload import revision_name
 
 MEMBERS_SUCCEEDED: Final = "berth.dev/MembersSucceeded"
 MAX_NAMES_LENGTH: Final = 32_000
@@ -38,14 +39,14 @@ def has_succeeded(item: Item) -> bool:
     return item.succeeded and not item.terminating
 
 
-def controller_of(item: Item) -> str:
+def job_of(item: Item) -> str:
     """Return the `Kind/name` of the item's direct controller, or "" if it has none."""
-    return item.owners[-1] if item.owners else ""
+    return revision_name(item) if item.owners else ""
 
 
 def is_of_this_run(group: Group | None, item: Item) -> bool:
     """Whether a member that has succeeded counts for its group."""
-    return group is None or controller_of(item) not in group.past_runs
+    return group is None or job_of(item) not in group.past_runs
 
 
 def record_of(group: Group) -> SucceededMembers:

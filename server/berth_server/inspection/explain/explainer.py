@@ -29,7 +29,7 @@ from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import format_time, instant, micros
-from berth_server.placement.context.breaker import CircuitBreaker
+from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
@@ -49,14 +49,14 @@ class Explainer:
         reader: Reader,
         reservations: Reservations,
         queue: PendingQueue,
-        breaker: CircuitBreaker,
+        health: BindHealth,
         as_of: datetime | None,
     ) -> None:
         """`as_of` is the frozen time of a cluster that was loaded from files."""
         self._reader = reader
         self._reservations = reservations
         self._queue = queue
-        self._breaker = breaker
+        self._health = health
         self._as_of = None if as_of is None else micros(format_time(as_of))
 
     async def explain(self, request: ExplainRequest) -> tuple[Item, ExplainResult]:
@@ -73,7 +73,7 @@ class Explainer:
         evaluation = Evaluation(self._reader, cycle)
         plan = dry_run(self._reader, self._reservations, evaluation, now=now)
         ineligibility, brake = (
-            (self._reader.ineligibility(item), self._breaker.reason_for(item)) if is_known else (None, None)
+            (self._reader.ineligibility(item), self._health.reason_for(item)) if is_known else (None, None)
         )
         blocked = evaluation.if_unjudged() is not None
         reason, message = reason_of(kind, item, plan, ineligibility, place, brake, blocked=blocked)

@@ -28,6 +28,7 @@ from berth_server.objects.advice import Cause
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.objects.steps import ShortSteps
+from berth_server.objects.workload import controller_name
 from berth_server.placement.service import PlacementService
 
 MAX_CAUSES: Final = 50
@@ -174,7 +175,7 @@ class PendingExplainer:
                 continue
             items = [item for item, _ in with_causes[start:]]
             is_unanimous = all(other.detail == cause.detail for _, other in with_causes)
-            workloads = Counter(map(_workload, items)).most_common(request.max_names)
+            workloads = Counter(map(_controller_ref, items)).most_common(request.max_names)
             return PendingCause(
                 kind=first.kind,
                 reasons=cause.reasons,
@@ -220,6 +221,6 @@ def _ref(item: Item) -> ExistingItem:
     return ExistingItem(item.kind, item.namespace, item.name, item.uid)
 
 
-def _workload(item: Item) -> tuple[str, str, str]:
-    kind, _, name = item.owners[0].partition("/") if item.owners else (item.kind, "", item.name)
+def _controller_ref(item: Item) -> tuple[str, str, str]:
+    kind, _, name = controller_name(item).partition("/")
     return item.namespace, kind, name

@@ -27,6 +27,7 @@ from berth_server.inspection.remedies.simulated import additions, apply
 from berth_server.inspection.simulate.simulator import Simulator
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.steps import ShortSteps
+from berth_server.objects.workload import revision_name
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.groups.verdict import if_unjudged
@@ -74,7 +75,7 @@ class RemedyFinder:
         trial = await self._scanned()
         if not self._terminating:
             return search.Remedies()
-        key = item.namespace, item.group or self._controller(item) or item.template
+        key = item.namespace, item.group or self._fits_with(item) or item.template
         if key not in self._waits:
             self._waits[key] = await self._searched(item, ref, self._effort_for_waiting, partial(self._awaiting, trial))
         return self._waits[key]
@@ -109,14 +110,14 @@ class RemedyFinder:
             self._terminating = search.terminating_items(items)
             for item in items:
                 if item.stage is Stage.PENDING and item.owners and not item.group:
-                    self._replicas[item.namespace, item.owners].append(item)
+                    self._replicas[item.namespace, revision_name(item)].append(item)
             self._without_terminating = Trial(self._reader.state, [item.uid for item in self._terminating])
         return self._without_terminating
 
-    def _controller(self, item: Item) -> tuple[str, ...]:
-        """Return the owners whose items are to fit together. Those of a DaemonSet are each about their own Node."""
+    def _fits_with(self, item: Item) -> str:
+        """Return the revision whose items are to fit together. Those of a DaemonSet are each about their own Node."""
         is_alone = item.admitted is not None or self._reader.kind(item).simulation.is_daemon(item)
-        return () if is_alone else item.owners
+        return "" if is_alone or not item.owners else revision_name(item)
 
     async def _request(self, item: Item, ref: ItemRef) -> _Request | None:
         reader = self._reader
@@ -127,7 +128,7 @@ class RemedyFinder:
             request = _Request(item, ref, ready.tree) if isinstance(ready, ReadyTree) else None
             return request if request and request.members else None
         eligibility, items = reader.kind(item).eligibility, [item]
-        for other in self._replicas.get((item.namespace, self._controller(item)), ()):
+        for other in self._replicas.get((item.namespace, self._fits_with(item)), ()):
             is_held_back = (
                 eligibility.settled(other) or eligibility.is_gated(other) or other.uid in reader.state.reserved
             )

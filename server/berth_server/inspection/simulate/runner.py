@@ -18,6 +18,7 @@ from berth_server.inspection.simulate.tree_placer import TreePlacer
 from berth_server.inspection.simulate.updater import Updater
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.workload import controller_name
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.state.fork import Fork
@@ -115,7 +116,7 @@ class Runner:
             items, key=lambda evicted: (-evicted.priority, evicted.arrival, evicted.namespace, evicted.name)
         ):
             step = Step("", ExistingItem(item.kind, item.namespace, item.name))
-            kind, _, name = item.owners[0].partition("/") if item.owners else (item.kind, "", item.name)
+            kind, _, name = controller_name(item).partition("/")
             owner = StepName(kind, item.namespace, name)
             await self._budget.pause()
             result = replace(await self._items.run(step, item, owner), caveats=_caveats_of_eviction(item))

@@ -30,16 +30,15 @@ from berth_server.api.ports import (
 from berth_server.api.requests import BindRequest, ExistingItem, ReadOptions, ReserveRequest
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
-from berth_server.objects.item import Item, Stage
+from berth_server.objects.item import Item
 from berth_server.placement.binding.assign import assign
+from berth_server.placement.binding.failures import UNREACHABLE, BindFailure, refused
+from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.binding.pre_bind import PreBinder, waiting_for_claims
 from berth_server.placement.context.attempts import Attempts
-from berth_server.placement.context.breaker import UNREACHABLE, BindFailure, CircuitBreaker
 from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER, CycleResult, Done
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.refused_candidates import RefusedCandidates
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.context.workload import workload_of
 from berth_server.placement.cycle.descriptions import check_owner, check_single, stale_item
 from berth_server.placement.cycle.reserve import Reserver, invalidity
 from berth_server.placement.writes.dispatcher import Dispatcher
@@ -58,8 +57,7 @@ class Binder:
     _reservations: Reservations
     _attempts: Attempts
     _dispatcher: Dispatcher
-    _breaker: CircuitBreaker
-    _refused_on: RefusedCandidates
+    _health: BindHealth
     _telemetry: Telemetry
     _reserver: Reserver
     _pre_binder: PreBinder
@@ -223,20 +221,19 @@ class Binder:
 
     def _stalled(self, reservation: Reservation) -> None:
         item, is_open = reservation.item, self._reservations.get(reservation.id) is not None
-        if is_open and self._breaker.stalls.add(item.uid, workload_of(item)):
-            self._telemetry.log.warning("binds have stalled", reason=self._breaker.reason_for(item))
+        if is_open and self._health.stalled(item):
+            self._telemetry.log.warning("binds have stalled", reason=self._health.reason_for(item))
         if reservation.group:
             # If the lease ended now, the members that wait for their turn would be released, and the gang split.
             answered_by = self._reader.clock.monotonic() + LONGEST_WRITE_SECONDS + 1
             self._attempts.extend(reservation.attempt_id, answered_by)
 
     def count_scheduled(self, reservation: Reservation) -> None:
-        """Update the breaker and metrics, and emit the Scheduled Event. Call once, when the bind is confirmed."""
-        self._breaker.stalls.discard(reservation.item.uid)
+        """Update the health and the metrics, and emit the Scheduled Event. Call once, when the bind is confirmed."""
+        self._health.answered(reservation.item)
         if reservation.owner == EXTENDER:
             return  # the item's own scheduler reports it
-        self._breaker.bound(reservation.item)
-        self._refused_on.bound(reservation.item, reservation.candidate.uid)
+        self._health.bound(reservation)
         self._telemetry.metrics.sync["scheduled"].inc()
         waited = (self._reader.clock.wall() - reservation.item.arrival) / SECOND
         self._telemetry.metrics.run_queue_duration.observe(max(waited, 0.0))
@@ -254,7 +251,7 @@ class Binder:
         result = _unconfirmed(reservation.item)
         if error.status:
             # A webhook that fails closed gives a 500 each time. So from the second one on, back off as after a refusal.
-            if self._breaker.has_failed(reservation.item.uid):
+            if self._health.failures(reservation.item.uid).refused_as:
                 result = CycleResult(refused(error.status), result.answer, error.status, str(error))
             self._count_failure(
                 reservation, BindFailure(error.status, "the admission webhooks and the API server"), error
@@ -284,18 +281,10 @@ class Binder:
     def _count_failure(self, reservation: Reservation, cause: BindFailure, error: KubeError) -> None:
         """Count a driver's bind that is likely to fail again. Conflicts and throttling are not."""
         item = self._reader.state.items.get(reservation.item.uid)
-        if not reservation.attempt_id or item is None or item.stage is not Stage.PENDING:
+        if not reservation.attempt_id or item is None or not self._reader.kind(item).eligibility.is_queued(item):
             return
-        self._refused_on.refused(item, reservation.candidate.uid)
-        if self._breaker.refused(item, cause):
-            self._telemetry.log.warning("scheduling is paused", reason=self._breaker.reason_for(item), error=str(error))
-
-
-def refused(status: str, what: str = "the assignment") -> Wait:
-    """Return the wait after a refused bind. It omits the API server's text, which may name other tenants' objects."""
-    if status == UNREACHABLE.status:
-        return Wait(WaitReason.BIND_REFUSED, "the API server could not be reached")
-    return Wait(WaitReason.BIND_REFUSED, f"the API server refuses {what}: {status}")
+        if self._health.refused(reservation, cause):
+            self._telemetry.log.warning("scheduling is paused", reason=self._health.reason_for(item), error=str(error))
 
 
 def _internal(item: Item, bug: Exception) -> CycleResult[int]:

@@ -23,10 +23,10 @@ from berth_server.objects.tasks import Tasks
 from berth_server.objects.writes import ObjectWrite, PatchObject
 from berth_server.placement.binding.changes import Changes
 from berth_server.placement.binding.claim_writer import POLL_SECONDS, Batch, ClaimWriter, ItemStatusWrite, WriteRefusal
+from berth_server.placement.binding.refused_candidates import RefusedCandidates
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CycleResult
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.refused_candidates import RefusedCandidates
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.wait import Wait, WaitReason

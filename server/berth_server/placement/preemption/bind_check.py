@@ -12,7 +12,7 @@ from berth_server.api.ports import KubeError, OutcomeUnknownError, RefusedError
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.writes import Binding
-from berth_server.placement.binding.retries import Retries
+from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
@@ -29,7 +29,7 @@ class BindCheck:
 
     _reader: Reader
     _dispatcher: Dispatcher
-    _retries: Retries
+    _health: BindHealth
     _queue: PendingQueue
     _failed: dict[str, str] = field(default_factory=dict)
     """Why the last dry run of a waiting item failed, by its UID."""
@@ -47,7 +47,7 @@ class BindCheck:
         preemption to find that out would hold the capacity again and again.
         """
         member = self._most_doubtful(plan)
-        failures = self._retries.failures(member.item.uid)
+        failures = self._health.failures(member.item.uid)
         # A dry run tells nothing about claims, and other assignments have none. So their history must decide.
         if failures.is_persistent and (failures.in_pre_bind or not self._target(member)):
             return f"the last {failures.count} binds of {member.item.title} have failed"
@@ -73,7 +73,7 @@ class BindCheck:
 
     def _is_admitted(self, member: Placed) -> bool:
         uid = member.item.uid
-        return not self._target(member) or self._admitted.get(uid) == self._retries.failures(uid).count
+        return not self._target(member) or self._admitted.get(uid) == self._health.failures(uid).count
 
     def _start(self, preemptor: str, member: Placed) -> asyncio.Event:
         item = member.item
@@ -103,7 +103,7 @@ class BindCheck:
         if why:
             self._failed[item.uid] = why
             return
-        self._admitted[item.uid] = self._retries.failures(item.uid).count
+        self._admitted[item.uid] = self._health.failures(item.uid).count
         if was_put_off:
             self._queue.activate(preemptor, clock.monotonic(), reset=True)
 
@@ -117,7 +117,7 @@ class BindCheck:
 
     def _most_doubtful(self, plan: Preemption) -> Placed:
         def doubt(member: Placed) -> tuple[bool, int]:
-            return member.item.uid in self._failed, self._retries.failures(member.item.uid).count
+            return member.item.uid in self._failed, self._health.failures(member.item.uid).count
 
         return max(plan.placed, key=doubt)
 

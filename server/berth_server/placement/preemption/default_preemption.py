@@ -22,7 +22,7 @@ from berth_server.groups.model.declared import is_unavailable
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, is_waiting
-from berth_server.placement.binding.retries import Retries
+from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.decision_ring import DecisionRing
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
@@ -81,7 +81,7 @@ class DefaultPreemption(PostFilter):
         queue: PendingQueue,
         timers: Timers,
         reservations: Reservations,
-        retries: Retries,
+        health: BindHealth,
         tainter: Tainter,
         reporter: Reporter,
     ) -> None:
@@ -96,7 +96,7 @@ class DefaultPreemption(PostFilter):
         self._lock = asyncio.Lock()
         """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
         self._dispatcher, tasks = dispatcher, dispatcher.tasks
-        self._bind_check = BindCheck(reader, dispatcher, retries, queue)
+        self._bind_check = BindCheck(reader, dispatcher, health, queue)
         self._limits = limits = EvictionLimits(config)
         self._departures = departures = Departures(reader, config.termination_timeout, timers, self._victim_left)
         self._validator = validator = Validator(reader, departures, reservations, config.hard_budgets)

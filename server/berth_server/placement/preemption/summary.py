@@ -7,6 +7,7 @@ from typing import Final
 from berth_server.api.preemption import BrokenBudget, Evictions, PreviewOutcome, PreviewResult, Victim
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
+from berth_server.objects.workload import controller_name
 from berth_server.placement.preemption.search.result import BudgetUse, NoPreemption, Preemption
 from berth_server.state.cluster import ClusterState
 
@@ -75,7 +76,7 @@ class EvictionSummary:
 
 
 def _victim(state: ClusterState, item: Item, unit: str) -> Victim:
-    priority, owner = state.groups.priority_of(item), item.owners[0] if item.owners else ""
+    priority, owner = state.groups.priority_of(item), controller_name(item) if item.owners else ""
     return Victim(item.namespace, item.name, item.kind, item.uid, item.assigned_name, priority, unit, owner)
 
 

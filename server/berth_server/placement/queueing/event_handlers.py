@@ -11,8 +11,8 @@ from typing import Final
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.observability.metrics import Metrics
+from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.attempts import Attempt, Attempts
-from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.cycle_result import CONFLICT, FAILED_BINDS, CycleResult, Done
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
@@ -41,7 +41,7 @@ class EventHandlers:
     _reservations: Reservations
     _attempts: Attempts
     _queue: PendingQueue
-    _breaker: CircuitBreaker
+    _health: BindHealth
     _metrics: Metrics
     _reporter: Reporter
     _groups: GroupKeys
@@ -131,7 +131,7 @@ class EventHandlers:
     def _forget(self, uid: str) -> None:
         self._queue.remove(uid, self._reader.clock.monotonic())
         self._reporter.forget(uid)
-        self._breaker.forget(uid)
+        self._health.forget(uid)
 
     def _is_ours(self, item: Item) -> bool:
         """Whether the item belongs in this scheduler's queue."""

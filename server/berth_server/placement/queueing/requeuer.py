@@ -11,10 +11,9 @@ from typing import Final
 from berth_server.api.ports import KubeError
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Stage
-from berth_server.placement.binding.binder import refused
-from berth_server.placement.binding.retries import Retries
+from berth_server.placement.binding.failures import refused
+from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.attempts import Attempt
-from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.cycle_result import CONFLICT, FAILED_BINDS, Done
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
@@ -43,10 +42,9 @@ class Requeuer:
     _reservations: Reservations
     _queue: PendingQueue
     _dispatcher: Dispatcher
-    _breaker: CircuitBreaker
+    _health: BindHealth
     _telemetry: Telemetry
     _reporter: Reporter
-    _retries: Retries
     _groups: GroupKeys
 
     async def end(self, attempt: Attempt) -> None:
@@ -63,7 +61,6 @@ class Requeuer:
             if wait is not None:
                 self._report(attempt, wait)
             self._queue.done(attempt.number, wait, self._reader.clock.monotonic())
-            self._breaker.ended(attempt.uid)
             self._reporter.schedule_messages()
 
     def lose(self, attempt: Attempt) -> None:
@@ -134,7 +131,7 @@ class Requeuer:
     def _conflict(self, attempts: Sequence[Attempt]) -> Wait:
         """Retry at once, unless our cached copy of an item is known to be stale and would conflict again."""
         failures = [
-            self._retries.failures(attempt.uid).count
+            self._health.failures(attempt.uid).count
             for attempt in attempts
             if (item := self._reader.state.items.get(attempt.uid)) and item.version <= attempt.result.stale_version
         ]

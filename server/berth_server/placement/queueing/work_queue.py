@@ -12,8 +12,8 @@ from berth_server.api import results
 from berth_server.api.ports import LEASE_SECONDS
 from berth_server.api.requests import ExistingItem
 from berth_server.objects.steps import ShortSteps
+from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.attempts import Attempts
-from berth_server.placement.context.breaker import CircuitBreaker
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.group_keys import GroupKeys
@@ -21,7 +21,7 @@ from berth_server.placement.queueing.requeuer import Requeuer
 from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.key import Popped, QueueKey
 from berth_server.queue.pending import PendingQueue
-from berth_server.queue.wait import Wait, WaitReason
+from berth_server.queue.wait import Wait
 from berth_server.state.reservations import Reservations
 
 
@@ -33,7 +33,7 @@ class WorkQueue:
     _reservations: Reservations
     _attempts: Attempts
     _queue: PendingQueue
-    _breaker: CircuitBreaker
+    _health: BindHealth
     _reporter: Reporter
     _requeuer: Requeuer
     groups: GroupKeys
@@ -57,7 +57,7 @@ class WorkQueue:
     def take(self, max_items: int, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
         """Pop up to `max_items` keys without waiting."""
         now = self._reader.clock.monotonic()
-        brake = None if self._breaker.is_idle else self._brake
+        brake = None if self._health.is_well else self._brake
         keys = self._queue.pop(now, max_items, brake, ShortSteps(self._reader.clock).is_used_up)
         begun = [self._begin(popped, now, lease) for popped in keys]
         self._reporter.schedule_messages()
@@ -67,12 +67,10 @@ class WorkQueue:
     def _brake(self, key: QueueKey) -> Wait | None:
         """Return why a key must not be tried now, if it must not."""
         members = self.groups.waiting(key.uid) if key.is_group else [self._reader.state.items[key.uid]]
-        if not members or not self._breaker.parks(key.uid, members[0]):
-            return None
-        message = f"scheduling is paused: {self._breaker.reason_for(members[0])}"
-        if self._breaker.is_braked(members[0]):
-            self._reporter.paused(members, message)
-        return Wait(WaitReason.BRAKE, message, self._reader.clock.monotonic() + 60)
+        wait = self._health.brake(key.uid, members[0]) if members else None
+        if wait is not None and self._health.refusal_for(members[0]):  # a pause because of slow binds is brief
+            self._reporter.paused(members, wait.message)
+        return wait
 
     def _begin(self, popped: Popped, now: float, lease: float) -> results.PoppedItem:
         uid = popped.key.uid

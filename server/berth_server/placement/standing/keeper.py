@@ -25,7 +25,7 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
-from berth_server.placement.binding.retries import Retries
+from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
@@ -115,9 +115,9 @@ class StandingKeeper:
         queue: PendingQueue,
         ingest: Ingest,
         telemetry: Telemetry,
-        retries: Retries,
+        health: BindHealth,
     ) -> None:
-        self._retries = retries
+        self._health = health
         self._reader, self._state, self._trees = reader, reader.state, Trees(reader)
         self._queue, self._ingest, self._telemetry = queue, ingest, telemetry
         self._progress: dict[str, _Progress] = {}
@@ -277,7 +277,7 @@ class StandingKeeper:
         else:
             return None
         members = [item for leaf in leaves(tree) for item in leaf.pending]
-        if any(self._retries.failures(item.uid).is_persistent for item in members):
+        if any(self._health.failures(item.uid).is_persistent for item in members):
             return None
         for item in {(item.pool, item.requests): item for item in members}.values():
             await pause()

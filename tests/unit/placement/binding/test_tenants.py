@@ -7,8 +7,7 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.ports import STALL_SECONDS, OutcomeUnknownError, RefusedError
-from berth_server.placement.context import stalls
-from berth_server.placement.context.breaker import PROBE_GAP_SECONDS, PROBE_SECONDS
+from berth_server.placement.binding.health import PROBE_SECONDS
 from berth_server.placement.queueing.group_keys import RELEASE_SECONDS
 from testkit.builders import pod, run
 from testkit.group_objects import member_pod, pod_group, stage
@@ -113,7 +112,7 @@ async def test_only_what_fails_is_braked(failing, error):
     async with serving(FAILING[failing]) as harness:
         admission = Admission(harness, error)
         await run_for(harness, 4)
-        assert harness.service.breaker.reason()
+        assert harness.service.health.reason()
         harness.put(pod_json("healthy"))
         await run_for(harness, STALL_SECONDS)
         assert node_of(harness, "healthy")
@@ -121,11 +120,11 @@ async def test_only_what_fails_is_braked(failing, error):
         admission.tries.clear()
         await run_for(harness, 10)
         namespaces = len({thing["metadata"]["namespace"] for thing in FAILING[failing]})
-        probes = min(namespaces * 10 / PROBE_SECONDS, 10 / PROBE_GAP_SECONDS)
+        probes = min(namespaces * 10 / PROBE_SECONDS, 10 / STALL_SECONDS)
         assert 0 < len(admission.tries) <= probes * (len(BAD) if failing == "a gang" else 1)
         admission.lift()
         await run_for(harness, 20 if failing == "a gang" else 11)
-        assert (pending(harness), harness.service.breaker.reason()) == ([], "")
+        assert (pending(harness), harness.service.health.reason()) == ([], "")
 
 
 async def test_a_healthy_pod_that_looks_like_the_refused_ones_is_the_next_probe():
@@ -163,9 +162,9 @@ async def test_a_brake_ends_with_its_items():
         for name in BAD:
             await harness.delete("Pod", name)
         await run_for(harness, 1)
-        breaker = harness.service.breaker
+        health = harness.service.health
         assert node_of(harness, "healthy")
-        assert (breaker.is_idle, breaker._refused, breaker._parked_in) == (True, {}, {})
+        assert (health.is_well, health._failures, health._lines) == (True, {}, {})
 
 
 @pytest.mark.parametrize("pods", [1, 30])
@@ -205,14 +204,14 @@ async def test_explain_gives_the_cause_of_a_backoff():
 
 async def test_writes_that_cannot_be_settled_hold_little_capacity(monkeypatch):
     """The webhook also fails the invalidating writes, so each bind keeps its reservation."""
-    monkeypatch.setattr(stalls, "OF_A_WORKLOAD", 4)
+    monkeypatch.setattr("berth_server.placement.binding.health.MOST_STALLED", (4, 128, 256))
     async with serving([]) as harness:
         admission = Admission(harness, FAILS_CLOSED, on_status=True)
         for name in [*BAD[:8], "healthy"]:
             harness.put(pod_json(name, labels={"app": name[:3]}))
             await run_for(harness, 1)
         assert (len(harness.reservations), bool(node_of(harness, "healthy"))) == (4, True)
-        assert "4 writes of namespace ns are slow or have an unknown outcome" in harness.service.breaker.reason()
+        assert "4 writes of namespace ns are slow or have an unknown outcome" in harness.service.health.reason()
         admission.lift()
         await run_for(harness, 15)
         assert pending(harness) == []

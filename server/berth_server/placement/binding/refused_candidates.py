@@ -13,11 +13,11 @@ from typing import Final, TypeVar
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
+from berth_server.objects.workload import Tenant, revision_name, tenant_of
 from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Timers
-from berth_server.placement.context.workload import Tenant, tenant_of
-from berth_server.state.refusals import REFUSAL, DeviceName, RefusedPlace, lineage
+from berth_server.state.refusals import REFUSAL, DeviceName, RefusedPlace
 
 K = TypeVar("K")
 IN_A_ROW: Final = 3
@@ -30,7 +30,7 @@ MOST_OF_A_TENANT: Final = 256
 
 @dataclass(slots=True)
 class _Record:
-    """The refusals of one tenant's binds on one candidate, or else those of one lineage there."""
+    """The refusals of one tenant's binds on one candidate, or else those of one revision there."""
 
     place: RefusedPlace
     binds: int = 0
@@ -53,7 +53,7 @@ class RefusedCandidates:
         record = self._renewed(tenant_of(item), candidate_uid, candidate_uid)
         record.binds += 1
         if item.owners:
-            record.place = replace(record.place, subjects=_latest(record.place.subjects, [lineage(item)]))
+            record.place = replace(record.place, subjects=_latest(record.place.subjects, [revision_name(item)]))
         else:
             record.place = replace(record.place, labels=_latest(record.place.labels, [item.labels]))
         if record.binds >= IN_A_ROW:
@@ -68,16 +68,16 @@ class RefusedCandidates:
         for name, record in list(records.items()):
             if name == candidate_uid:
                 self._forget((tenant, name))
-            elif record.binds and not record.is_retested and record.place.concerns(item, {lineage(item)}):
+            elif record.binds and not record.is_retested and record.place.concerns(item, {revision_name(item)}):
                 # The cause may have been one that has ended on all candidates. One more refusal shows that it was not.
                 record.binds, record.is_retested = min(record.binds, IN_A_ROW - 1), True
                 self._withdraw(tenant, name)
 
     def unusable(self, item: Item, candidate_uid: str, devices: Sequence[DeviceName] = ()) -> None:
         """Record that an item's claims did not become ready on a candidate, or that the candidate did not start it."""
-        name, claims = f"{candidate_uid} {lineage(item)}", self._reader.kind(item).eligibility.claim_names(item)
+        name, claims = f"{candidate_uid} {revision_name(item)}", self._reader.kind(item).eligibility.claim_names(item)
         record = self._renewed(tenant_of(item), name, candidate_uid)
-        subjects = _latest(record.place.subjects, [*claims, lineage(item)])
+        subjects = _latest(record.place.subjects, [*claims, revision_name(item)])
         record.place = replace(record.place, subjects=subjects, devices=_latest(record.place.devices, devices))
         self._publish(tenant_of(item), name, record)
 

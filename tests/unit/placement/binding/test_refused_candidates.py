@@ -5,7 +5,7 @@ import pytest
 from berth_server.api.ports import RefusedError
 from berth_server.api.requests import PlanRequest
 from berth_server.kube.memory.mergepatch import merge_patch
-from berth_server.placement.context.refused_candidates import MEMORY_SECONDS
+from berth_server.placement.binding.refused_candidates import MEMORY_SECONDS
 from testkit import devices
 from testkit.devices import DRIVER, device_claim, device_class, device_slice, results_of, uses
 from testkit.group_objects import RACK, member_pod, pod_group

@@ -1,4 +1,4 @@
-"""The circuit breaker: when it pauses the driver, what it reports, and how it resets."""
+"""The brake: when it pauses the driver, what it reports, and how it resets."""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -10,7 +10,7 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.ports import ConflictError, KubeError, ObjectRef, OutcomeUnknownError, RefusedError
 from berth_server.api.results import PoppedItem, Reserved
 from berth_server.objects.resources import Resource
-from berth_server.placement.context import breaker, stalls
+from berth_server.placement.binding import health
 from testkit.builders import pod, run
 from testkit.harness import Harness
 from testkit.pods import node_json, node_of, pod_json, stage
@@ -69,14 +69,14 @@ async def attempts(harness: Harness, count: int) -> Sequence[PoppedItem]:
         pytest.param([FORBIDDEN] * 20, 5, True, id="of-five-items"),
         pytest.param([FORBIDDEN] * 40, 4, False, id="of-four-items"),
         pytest.param([FORBIDDEN] * 40, 1, False, id="of-one-item"),
-        pytest.param([*[FORBIDDEN] * 19, INVALID], 25, False, id="another-kind-begins-anew"),
+        pytest.param([*[FORBIDDEN] * 19, INVALID], 25, True, id="of-two-kinds"),
         pytest.param([ConflictError("newer")] * 20, 25, False, id="conflicts-are-no-fault"),
     ],
 )
 async def test_refusals_of_different_items_stop_the_taking(
     failures: list[KubeError], runs: int, *, want_braked: bool
 ) -> None:
-    """Twenty consecutive refusals of one type, across five items, open the breaker. The reason is logged once."""
+    """Twenty consecutive refusals, across five items, engage the brake. The reason is logged once."""
     harness = await refused_by_turns(*failures, runs=runs)
     info = await harness.inspector.server_info()
     assert bool(info.brake) is want_braked
@@ -95,7 +95,7 @@ async def test_an_outside_callers_refusals_do_not_count() -> None:
         reserved = await harness.reserve(f"r{number:02}", owner="client")
         with pytest.raises(PlacementError, match="refused"):
             await harness.bind(reserved.id, owner="client")
-    assert not harness.service.breaker.reason()
+    assert not harness.service.health.reason()
 
 
 async def drive_for(harness: Harness, seconds: int) -> None:
@@ -110,11 +110,10 @@ async def test_one_item_that_is_refused_for_ever_holds_up_nobody() -> None:
     policy = Policy(harness, "bad")
     await drive_for(harness, 1)
     assert harness.placements() == {"ns/b": "ns/p1", "ns/c": "ns/p1"}
-    await drive_for(harness, 2000)
+    await drive_for(harness, 300)
     pauses = [later - sooner for sooner, later in pairwise(policy.asked)]
-    assert pauses[-1] == pytest.approx(300.0, abs=1.0)
-    assert len(policy.asked) < 20
-    assert not harness.service.breaker.reason()
+    assert pauses[-1] == pytest.approx(10.0, abs=1.0), "as in kube-scheduler"
+    assert not harness.service.health.reason()
     assert harness.status("bad")["message"] == "the API server refuses the assignment: 422 Invalid"
     harness.put(run("late"))
     harness.pump()
@@ -133,17 +132,20 @@ async def test_items_that_are_refused_alike_back_off_no_longer_than_others() -> 
 
 
 async def test_probes_go_to_other_items() -> None:
-    """Five permanently refused items at the head of the queue do not keep the breaker open for the others."""
+    """Five permanently refused items at the head of the queue do not keep the brake on for the others."""
     bad = [f"bad{number}" for number in range(5)]
     harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in bad)).start()
     Policy(harness, *bad)
     await drive_for(harness, 30)
-    assert harness.service.breaker.reason()
+    assert harness.service.health.reason()
     harness.put(run("good"))
     harness.pump()
     await drive_for(harness, 70)
     assert "ns/good" in harness.placements()
-    assert not harness.service.breaker.reason()
+    for name in ("next", "last"):
+        harness.put(run(name))
+        await harness.drive()
+        assert f"ns/{name}" in harness.placements()
 
 
 async def test_rights_that_are_given_back_are_used_within_a_probe() -> None:
@@ -152,7 +154,7 @@ async def test_rights_that_are_given_back_are_used_within_a_probe() -> None:
     harness = await Harness(pod(capacity={"runs": 100}), *(run(name) for name in names)).start()
     policy = Policy(harness, *names)
     await drive_for(harness, 100)
-    assert harness.service.breaker.reason()
+    assert harness.service.health.reason()
     policy.denied = frozenset()
     await drive_for(harness, 11)
     assert len(harness.placements()) == 12
@@ -168,9 +170,9 @@ async def test_each_kind_has_its_own_brake(priority: int) -> None:
         harness.put(pod_json(f"web{number}", priority=priority))
         await drive_for(harness, 1)
         assert node_of(harness, f"web{number}")
-    assert "runs/status" in harness.service.breaker.reason()
-    assert not harness.service.breaker.reason("Pod")
-    assert len(policy.asked) <= 2 * len(names) + 80 / breaker.PROBE_SECONDS
+    assert "runs/status" in harness.service.health.reason()
+    assert "Pods" not in harness.service.health.reason()
+    assert len(policy.asked) <= 2 * len(names) + 80 / health.PROBE_SECONDS
     policy.denied = frozenset()
     await drive_for(harness, 10)
     assert len(harness.placements()) == len(names)
@@ -181,15 +183,15 @@ async def test_a_probe_that_finds_no_room_does_not_count() -> None:
     harness = await refused_by_turns(*[FORBIDDEN] * 20)
     for number in range(30):
         harness.put(run(f"lost{number}", namespace=f"empty{number}"))
-    await drive_for(harness, round(breaker.PROBE_SECONDS) + 1)
+    await drive_for(harness, round(health.PROBE_SECONDS) + 1)
     assert len(harness.placements()) == 25
 
 
 async def test_no_connection_is_no_matter_of_rights() -> None:
     """The suggested fix points to the network, not to permissions."""
     harness = await refused_by_turns(*[RefusedError("connection refused", code=0, reason="Unreachable")] * 20)
-    assert "check the connection to the API server" in harness.service.breaker.reason()
-    assert "refus" not in harness.service.breaker.reason()
+    assert "check the connection to the API server" in harness.service.health.reason()
+    assert "refus" not in harness.service.health.reason()
 
 
 async def test_an_unreachable_api_server_has_not_refused() -> None:
@@ -204,11 +206,12 @@ async def test_an_unreachable_api_server_has_not_refused() -> None:
 async def test_a_probe_that_is_bound_releases_the_brake() -> None:
     """After the probe period a single key is popped. Once it is bound, the others follow."""
     harness = await refused_by_turns(*[FORBIDDEN] * 20)
-    await harness.advance(breaker.PROBE_SECONDS + 1)
+    assert await harness.driver.step(wait=0) == 0
+    await harness.advance(health.PROBE_SECONDS + 1)
     assert await harness.driver.step(wait=0) == 1
     await harness.driver.settle()
     harness.pump()
-    assert not harness.service.breaker.reason()
+    assert not harness.service.health.reason()
     await harness.drive()
     assert len(harness.placements()) == 25
 
@@ -216,24 +219,25 @@ async def test_a_probe_that_is_bound_releases_the_brake() -> None:
 async def test_a_probe_that_is_refused_leaves_the_brake_on() -> None:
     """The next key is not taken before the next probe is due."""
     harness = await refused_by_turns(*[FORBIDDEN] * 20)
-    await harness.advance(breaker.PROBE_SECONDS + 1)
+    assert await harness.driver.step(wait=0) == 0
+    await harness.advance(health.PROBE_SECONDS + 1)
     Policy(harness, failures=[FORBIDDEN])
     assert await harness.driver.step(wait=0) == 1
     await harness.driver.settle()
     assert await harness.driver.step(wait=0) == 0
-    assert harness.service.breaker.reason()
+    assert harness.service.health.reason()
 
 
 async def test_writes_that_cannot_be_settled_stop_the_taking(monkeypatch: pytest.MonkeyPatch) -> None:
     """At the limit of unknown outcomes, no key of their tenant is popped until some of them are settled."""
-    monkeypatch.setattr(stalls, "IN_ALL", 2)
+    monkeypatch.setattr(health, "MOST_STALLED", (32, 128, 2))
     harness = await Harness(pod(capacity={"runs": 9}), *(run(f"r{number}") for number in range(4))).start()
     harness.store.failures = [OutcomeUnknownError("reset"), OutcomeUnknownError("reset")]
     for name in ("r0", "r1"):
         reserved = await harness.reserve(name)
         with pytest.raises(Exception, match="unknown"):
             await harness.bind(reserved.id)
-    assert "2 writes of namespace ns are slow or have an unknown outcome" in harness.service.breaker.reason()
+    assert "2 writes of namespace ns are slow or have an unknown outcome" in harness.service.health.reason()
     assert harness.service.work.take(8) == []
     await harness.delete("Run", "r0")
     harness.pump()

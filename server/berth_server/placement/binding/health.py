@@ -1,0 +1,314 @@
+"""One record of how the binds of each workload go, and the brake that follows from it.
+
+Further attempts of a workload whose binds fail would only add load. But the API server does not say what else it would
+refuse, so only what has failed is held back. A tenant has the same record, for its many Jobs of one Pod, and so does a
+kind, for a lost right. Together they give a key's *window*, which is how many keys like it may be tried:
+
+    none    while too many binds have stalled: each holds capacity, and maybe a connection
+    one     every few seconds, as a probe, while binds keep being refused
+    all     otherwise. A narrower window would let lower priorities take the capacity
+"""
+
+from dataclasses import dataclass, field
+from itertools import chain, islice
+from math import inf
+from typing import Final
+
+from berth_server.api.ports import STALL_SECONDS
+from berth_server.objects.item import Item
+from berth_server.objects.workload import Tenant, Workload, workload_of
+from berth_server.placement.binding.failures import BindFailure, of_tenants, of_workload, refusing, stalling
+from berth_server.placement.binding.refused_candidates import MEMORY_SECONDS, RefusedCandidates
+from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.context.timers import Deadlines, Timers
+from berth_server.placement.writes.reconciler import RETRY_LIMIT
+from berth_server.queue.key import KeyState
+from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import Wait, WaitReason
+from berth_server.state.reservations import Reservation
+
+HELD_RETRIES: Final = 6
+"""With the usual backoff, these take 35 s. An item that still fails then must let others have its place."""
+REFUSALS_IN_A_ROW: Final = 20
+DIFFERENT_ITEMS: Final = 5
+PROBE_SECONDS: Final = 5.0
+"""The time between the probes of one tenant. A whole kind gets one in each round."""
+MOST_STALLED: Final = (32, 128, 256)
+"""Of a workload, a tenant and a kind. The last limit holds back only the tenants that have a stalled bind."""
+_KEYS_A_ROUND: Final = 512
+"""More than an API server binds in a round. If binds are still slow, a whole backlog would only be put back again."""
+_Scope = Workload | Tenant | str
+
+
+@dataclass(slots=True)
+class _Record:
+    """The binds of a workload, a tenant or a kind. The sets hold the UIDs of items."""
+
+    stalled: set[str] = field(default_factory=set)
+    """The binds that take long, or whose outcome is unknown."""
+    refused: set[str] = field(default_factory=set)
+    """Since the last success. A workload has only first refusals: an item that fails beside others says nothing."""
+    cause: BindFailure | None = None
+    """Set once the refusals are too many."""
+    probe_at: float = -inf
+
+
+@dataclass(slots=True)
+class Failures:
+    """The failed binds of one pending item."""
+
+    count: int = 0
+    in_pre_bind: bool = False
+    """Whether the last one failed before the assignment was sent."""
+    at: float = -inf
+    reservation_id: str = ""
+    refused_as: Workload | None = None
+
+    @property
+    def is_persistent(self) -> bool:
+        """Whether the item has used up its held retries."""
+        return self.count > HELD_RETRIES
+
+
+@dataclass(slots=True)
+class _Line:
+    """The UIDs of the keys of one workload that the brake holds back, oldest first."""
+
+    untried: dict[str, None] = field(default_factory=dict)
+    refused: dict[str, None] = field(default_factory=dict)
+
+
+class BindHealth:
+    """Only the failures of drivers count, because outside callers retry by themselves. Not thread-safe."""
+
+    def __init__(self, reader: Reader, ingest: Ingest, queue: PendingQueue, timers: Timers) -> None:
+        self._clock = reader.clock
+        self._queue = queue
+        self.places = RefusedCandidates(reader, ingest, timers)
+        self._records: dict[_Scope, _Record] = {}
+        self._failures: dict[str, Failures] = {}
+        self._lines: dict[Workload, _Line] = {}
+        """In the order in which they get probes."""
+        self._probes: dict[Workload, str] = {}
+        """The key that may pass, until its attempt has ended."""
+        self._rounds: Deadlines[str] = timers.deadlines(lambda _: self._round())
+
+    # --- outcomes -------------------------------------------------------------------------------------------------
+
+    def bound(self, reservation: Reservation) -> None:
+        """Record a successful bind."""
+        item = reservation.item
+        self.places.bound(item, reservation.candidate.uid)
+        if not self._records:
+            return
+        workload = workload_of(item)
+        # A workload that was never refused says nothing about the others of its tenant.
+        was_failing = self._record(workload).refused or self._was_refused(item.uid)
+        for scope in _scopes(workload) if was_failing else [item.kind]:
+            self._record(scope).refused.clear()
+            self._tidy(scope)
+
+    def failed(self, reservation: Reservation, *, in_pre_bind: bool = False) -> Failures:
+        """Count a failed bind of a pending item, once for each reservation."""
+        uid = reservation.item.uid
+        failures = self._failures.setdefault(uid, Failures())
+        if failures.reservation_id != reservation.id:
+            failures.count, failures.in_pre_bind = self.failures(uid).count + 1, in_pre_bind
+            failures.at, failures.reservation_id = self._clock.monotonic(), reservation.id
+        return failures
+
+    def refused(self, reservation: Reservation, cause: BindFailure) -> bool:
+        """Record a failure that is likely to be repeated. Return whether it engages the brake of the tenant."""
+        item, failures = reservation.item, self.failed(reservation)
+        self.places.refused(item, reservation.candidate.uid)
+        workload = workload_of(item)
+        was_braked = self._cause(workload) is not None
+        is_first = failures.refused_as != workload
+        if is_first:
+            self._forget_refusal(item.uid)  # its labels may have changed
+        failures.refused_as = workload
+        self._probes.pop(workload, None)
+        for scope in _scopes(workload):
+            if is_first or scope != workload or item.uid in self._record(scope).refused:
+                self._add_refusal(scope, item.uid, cause)
+        return not was_braked and self._cause(workload) is not None
+
+    def _add_refusal(self, scope: _Scope, uid: str, cause: BindFailure) -> None:
+        record = self._records.setdefault(scope, _Record())
+        record.refused.add(uid)
+        refusals = sum(self._failures[other].count for other in islice(record.refused, REFUSALS_IN_A_ROW))
+        if record.cause is None:
+            record.probe_at = self._next_probe(scope)
+        if record.cause or (refusals >= REFUSALS_IN_A_ROW and len(record.refused) >= DIFFERENT_ITEMS):
+            record.cause = cause
+
+    def stalled(self, item: Item) -> bool:
+        """Count a bind as stalled until it is `answered`. Return whether this closes the window of its workload."""
+        workload = workload_of(item)
+        was_closed = self._is_closed(workload)
+        for scope in _scopes(workload):
+            self._records.setdefault(scope, _Record()).stalled.add(item.uid)
+        return not was_closed and self._is_closed(workload)
+
+    def answered(self, item: Item) -> None:
+        """Stop counting a bind as stalled, because its outcome is known."""
+        if not self._records or item.uid not in self._record(item.kind).stalled:
+            return
+        workload = workload_of(item)
+        was_closed = self._is_closed(workload)
+        for scope in _scopes(workload):
+            self._record(scope).stalled.discard(item.uid)
+            self._tidy(scope)
+        if was_closed and not self._is_closed(workload):
+            self._round_in(0.0)
+
+    def forget(self, uid: str) -> None:
+        """Forget an item that is no longer pending."""
+        if uid in self._failures:
+            self._forget_refusal(uid)
+            del self._failures[uid]
+
+    def _forget_refusal(self, uid: str) -> None:
+        workload = self._failures[uid].refused_as
+        for scope in () if workload is None else _scopes(workload):
+            self._record(scope).refused.discard(uid)
+            self._tidy(scope)
+
+    def _tidy(self, scope: _Scope) -> None:
+        record = self._record(scope)
+        if record.cause and not record.refused:
+            record.cause = None
+            self._round_in(0.0)
+        if not (record.refused or record.stalled):
+            self._records.pop(scope, None)
+
+    # --- questions ------------------------------------------------------------------------------------------------
+
+    @property
+    def is_well(self) -> bool:
+        """Whether no bind has been refused or has stalled, so that `brake` need not be asked."""
+        return not self._records
+
+    def failures(self, uid: str) -> Failures:
+        """Return the recent failures of an item."""
+        failures = self._failures.get(uid)
+        return failures if failures and self._clock.monotonic() < failures.at + MEMORY_SECONDS else Failures()
+
+    def refusal_for(self, item: Item) -> BindFailure | None:
+        """Return the refusal because of which the item is tried only as a probe, if it is."""
+        workload = workload_of(item)
+        is_suspect = self._record(workload).refused or self._was_refused(item.uid)
+        return self._cause(workload) if is_suspect else None
+
+    def reason_for(self, item: Item) -> str:
+        """Return why the item is held back, with the remedy, or "" if it is not."""
+        workload = workload_of(item)
+        if cause := self.refusal_for(item):
+            return refusing(item.kind, of_workload(workload), cause)
+        stalled = len(self._record(workload.tenant).stalled)
+        return stalling(stalled, of_workload(workload)) if self._is_closed(workload) else ""
+
+    def reason(self) -> str:
+        """Return which workloads are held back, with the remedy, or "" if none is."""
+        workloads = [scope for scope in self._records if isinstance(scope, Workload)]
+        failing = {failures.refused_as for failures in self._failures.values() if failures.refused_as}
+        refused = {workload.tenant: cause for workload in failing if (cause := self._cause(workload))}
+        closed = {workload.tenant for workload in workloads if self._is_closed(workload)}
+        return of_tenants(refused, {tenant: len(self._record(tenant).stalled) for tenant in closed})
+
+    def _record(self, scope: _Scope) -> _Record:
+        return self._records.get(scope) or _Record()
+
+    def _was_refused(self, uid: str) -> bool:
+        return uid in self._failures and self._failures[uid].refused_as is not None
+
+    def _braking(self, workload: Workload) -> dict[_Scope, _Record]:
+        return {scope: record for scope in _scopes(workload) if (record := self._records.get(scope)) and record.cause}
+
+    def _cause(self, workload: Workload) -> BindFailure | None:
+        return next((record.cause for record in self._braking(workload).values()), None)
+
+    def _is_closed(self, workload: Workload) -> bool:
+        if not self._record(workload.tenant).stalled:
+            return False
+        limits = zip(_scopes(workload), MOST_STALLED, strict=True)
+        return any(len(self._record(scope).stalled) >= most for scope, most in limits)
+
+    # --- the brake ------------------------------------------------------------------------------------------------
+
+    def brake(self, uid: str, item: Item) -> Wait | None:
+        """Return the wait of a key whose window is full. `item` is the key's item, or a member of its tree."""
+        workload = workload_of(item)
+        is_probe = self._probes.get(workload) == uid
+        if not self._is_closed(workload) and (is_probe or self.refusal_for(item) is None):
+            return None
+        line = self._lines.setdefault(workload, _Line())
+        (line.refused if self._was_refused(item.uid) else line.untried)[uid] = None
+        self._round_in(STALL_SECONDS)
+        # A round activates the key. The time only renews its message.
+        until = self._clock.monotonic() + RETRY_LIMIT
+        return Wait(WaitReason.BRAKE, f"scheduling is paused: {self.reason_for(item)}", until)
+
+    def _round_in(self, seconds: float) -> None:
+        if self._lines or self._probes:
+            self._rounds.set_earliest("", self._clock.monotonic() + seconds)
+
+    def _round(self) -> None:
+        """Activate as many of the keys that are held back as their windows allow."""
+        self._end_unused_probes()
+        left = _KEYS_A_ROUND
+        for workload, line in list(self._lines.items()):
+            activated = 0 if self._is_closed(workload) else self._open(workload, line, left)
+            left -= activated
+            is_empty = not (line.untried or line.refused)
+            if activated or is_empty:
+                del self._lines[workload]
+            if activated and not is_empty:
+                self._lines[workload] = line  # its next turn comes after the others
+        self._round_in(STALL_SECONDS)
+
+    def _end_unused_probes(self) -> None:
+        """A probe that found no capacity has cost the API server nothing, so the next one need not wait."""
+        for workload, uid in list(self._probes.items()):
+            if self._queue.state_of(uid) not in (KeyState.ACTIVE, KeyState.IN_FLIGHT):
+                del self._probes[workload]
+                for record in self._braking(workload).values():
+                    record.probe_at = -inf
+
+    def _open(self, workload: Workload, line: _Line, most: int) -> int:
+        """Activate up to `most` keys of a workload, or one as a probe. Return how many have left its line."""
+        braking, now = self._braking(workload), self._clock.monotonic()
+        if not braking:
+            keys = list(islice(chain(line.refused, line.untried), max(most, 0)))
+        elif line.untried and not self._record(workload).refused:
+            keys = list(islice(line.untried, max(most, 0)))
+        elif all(record.probe_at <= now for record in braking.values()):
+            keys = self._up_to_probe(line)
+            self._probes[workload] = keys[-1]
+            for scope, record in braking.items():
+                record.probe_at = self._next_probe(scope)
+        else:
+            return 0
+        for uid in keys:
+            line.untried.pop(uid, None)
+            line.refused.pop(uid, None)
+            if self._queue.waits_for(uid, WaitReason.BRAKE):
+                self._queue.activate(uid, now)
+        return len(keys)
+
+    def _up_to_probe(self, line: _Line) -> list[str]:
+        """Return the keys that no longer wait, and then the one most likely to be bound: the newest untried one."""
+        keys = []
+        for uid in chain(reversed(line.untried), line.refused):
+            keys.append(uid)
+            if self._queue.waits_for(uid, WaitReason.BRAKE):
+                break
+        return keys
+
+    def _next_probe(self, scope: _Scope) -> float:
+        return self._clock.monotonic() + (STALL_SECONDS if isinstance(scope, str) else PROBE_SECONDS)
+
+
+def _scopes(workload: Workload) -> tuple[_Scope, ...]:
+    return workload, workload.tenant, workload.tenant.kind
