@@ -46,11 +46,11 @@ async def _measure(gangs: list[Json]) -> float:
             await harness.driver.settle()
         harness.put(_running(NODES + number))
         if number % (PERIOD_SECONDS * PACE) == 0:
-            await harness.service.group_sweeper.sweep()
+            await harness.service.recovery.group_sweeper.sweep()
     took = time.process_time() - began
     gc.unfreeze()
     assert len(harness.service.queue) == (GANGS if gangs else 0)
-    assert not gangs or harness.service.work.ended > GANGS, "no gang was woken"
+    assert not gangs or harness.service.queueing.work.ended > GANGS, "no gang was woken"
     return took / (PODS / PACE)
 
 

@@ -66,7 +66,7 @@ def check_one(harness: Harness) -> None:
     assert len(holds) == len(service.reservations), "ONE: an item is reserved twice"
     assert service.state.reserved == holds
     binding = [each for each in service.reservations if each.state is State.BINDING]
-    assert len(binding) <= len(harness.service.binder._writes), "LEAK: a reservation is BINDING without a write"
+    assert len(binding) <= len(harness.service.binding.binder._writes), "LEAK: a reservation is BINDING without a write"
 
 
 def check_judged(harness: Harness) -> None:
@@ -150,19 +150,19 @@ def check_nothing_left(harness: Harness) -> None:
     left = {
         "reservations": list(service.reservations),
         "holds": service.state.reserved,
-        "retries": [*service.health._failures, *service.state.holds.records()],
+        "retries": [*service.binding.health._failures, *service.state.holds.records()],
         "use": list(service.state.occupancy.ledger.candidates()),
         "targets": service.state.occupancy.targets,
         "attempts": list(service.attempts),
         "keys": list(service.queue.rows()),
         "events for attempts in flight": service.queue.inflight_events,
-        "writes": list(service.binder._writes),
+        "writes": list(service.binding.binder._writes),
         "slots of the writer": harness.writer._slots,
         "messages": [
-            *service.reconciler._work,
-            *service.reporter._wanted,
-            *service.reporter._noted_at,
-            *service.dispatcher.tasks,
+            *service.writes.reconciler._work,
+            *service.status.reporter._wanted,
+            *service.status.reporter._noted_at,
+            *service.writes.dispatcher.tasks,
         ],
     }
     assert not any(left.values()), f"LEAK: {[(name, value) for name, value in left.items() if value]}"

@@ -72,7 +72,7 @@ class Preempting(Harness):
         if after is not None:
             after.service.reader.replica.leader = False
             after._time.cancel()
-            after.service.dispatcher.tasks.cancel()
+            after.service.writes.dispatcher.tasks.cancel()
         super().__init__(
             *things,
             kinds=kinds,

@@ -46,7 +46,7 @@ class Berth:
         """Wait until no item is active or in flight, and no reservation is left."""
 
         def rests() -> bool:
-            counts = self.service.work.counts()
+            counts = self.service.queueing.work.counts()
             return not counts["active"] and not counts["in_flight"] and not len(self.service.reservations)
 
         await until(rests, "Berth rests")

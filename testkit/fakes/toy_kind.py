@@ -11,7 +11,6 @@ from berth_server.framework.kind import (
     Kind,
     KindDecoding,
     KindEligibility,
-    KindPreemption,
     KindWrites,
     Messages,
     Seen,
@@ -87,12 +86,6 @@ class _Eligibility(KindEligibility):
     def is_queued(self, item: Item) -> bool:
         return not item.assigned
 
-    def concerns(self, item: Item) -> object:
-        return None
-
-    def fault(self, item: Item) -> None:
-        return None
-
     def is_independent(self, item: Item) -> bool:
         return True
 
@@ -101,10 +94,6 @@ class _Eligibility(KindEligibility):
 
     def is_unclaimed(self, item: Item) -> bool:
         return False
-
-
-class _Preemption(KindPreemption):
-    """No Actor is a victim."""
 
 
 class _Writes(KindWrites):
@@ -144,4 +133,4 @@ _MESSAGES = Messages(
     rights="actors/status",
     causes=dict.fromkeys(ChangeKind, "run_changed"),
 )
-TOY_KIND = Kind(ACTOR, (Seats,), _Decoding(), _Eligibility(), _Preemption(), _Writes(), _MESSAGES, _Simulation())
+TOY_KIND = Kind(ACTOR, (Seats,), _Decoding(), _Eligibility(), _Writes(), _MESSAGES, _Simulation())

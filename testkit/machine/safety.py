@@ -85,7 +85,7 @@ class Safety:
     def _check_sleepers(self) -> None:
         """WAKE: no unschedulable item fits. Checked now, because a later event could hide the lost wake-up."""
         service = self._replica.service
-        moment = service.state.generation, self._replica.service.work.ended
+        moment = service.state.generation, self._replica.service.queueing.work.ended
         if moment == self._swept_at:
             return
         self._swept_at = moment
@@ -217,7 +217,7 @@ class Safety:
         sleeps = (
             queue.waits_for_event(uid)
             and uid not in replica.service.state.reserved
-            and not replica.service.handlers._stale
+            and not replica.service.queueing.handlers._stale
         )
         self._apply(event)
         assert not sleeps or queue.waits_for_event(uid), f"IDLE: its own message woke {uid}"

@@ -98,6 +98,6 @@ async def test_a_decision_counts_only_the_nodes_that_have_changed(attached, want
     for module in (limits, taken_slots):
         monkeypatch.setattr(module, "attached_slots", lambda *given: counted.append(1) or attached_slots(*given))
     await harness.drive()
-    await harness.service.sweeper.sweep()
+    await harness.service.recovery.sweeper.sweep()
     assert sum(item.assigned for item in harness.service.state.items.values()) == 30 + want_bound
     assert 30 <= len(counted) <= 30 + 2 * want_bound

@@ -182,7 +182,7 @@ def test_any_value_anywhere_in_a_pod(path: Path, state: ClusterState) -> None:
         item = _seen("Pod", raw)
         if not isinstance(item, Item):
             continue
-        fault = KIND.eligibility.fault(item)
+        fault = item.fault
         assert fault is None or (fault.reason and fault.message), f"{path} = {odd!r}"
         KIND.eligibility.ineligibility(item, wall=0, monotonic=0.0)
         KIND.eligibility.caveats(item, state.view(item), POD_PROFILE)

@@ -155,7 +155,7 @@ async def test_a_trial_and_a_fork_free_the_same(seed, batch):
         list(fork.copy_from(reader.state, {""}))
         for uid in gone:
             fork.delete(uid)
-        for item in (item for item in items if not item.assigned and reader.kind(item).eligibility.fault(item) is None):
+        for item in (item for item in items if not item.assigned and item.fault is None):
             in_trial, in_fork = reader.new_cycle(item, trial=trial), reader.on(fork).new_cycle(item)
             assert in_trial.filter().tolist() == in_fork.filter().tolist(), item.title
 

@@ -95,8 +95,8 @@ class Candidacy:
         open_writes = sum(
             reservation.state in {State.BINDING, State.UNCONFIRMED} for reservation in service.reservations
         )
-        open_writes += len(service.claim_writer.unsettled)
-        open_writes += 0 if service.preemption is None else service.preemption.open_writes
+        open_writes += len(service.binding.claim_writer.unsettled)
+        open_writes += 0 if service.preemption.post_filter is None else service.preemption.post_filter.open_writes
         if open_writes:
             self._log.warning("not releasing the lease: writes are still in flight", writes=open_writes)
             return

@@ -172,9 +172,9 @@ async def _run_until(
     closing = asyncio.create_task(_close(server))
     if driver is not None:
         await driver.settle()
-    service.reconciler.stop()
+    service.writes.reconciler.stop()
     await service.drain()
-    await service.tainter.remove_all()
+    await service.preemption.tainter.remove_all()
     await closing
     if extension is not None:
         await extension.server.stop(EXTENDER_GRACE_SECONDS)

@@ -21,17 +21,15 @@ async def upkeep(
     count = 0
     while True:
         service.run_due_timers()
-        service.partial_groups.check()
-        service.volcano_phases.check()
-        service.tainter.resume()
-        if service.preemption is not None:
-            service.preemption.resume()
+        service.recovery.partial_groups.check()
+        service.status.volcano_phases.check()
+        service.preemption.resume()
         await service.standing.check(queue)
         gauges.refresh(service)
         if rescues:
-            service.rescuer.check()
+            service.recovery.rescuer.check()
         count += 1
         if count % rounds == 0:
-            await service.sweeper.sweep()
-            await service.group_sweeper.sweep()
+            await service.recovery.sweeper.sweep()
+            await service.recovery.group_sweeper.sweep()
         await sleep(gauges.PERIOD_SECONDS)

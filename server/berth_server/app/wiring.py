@@ -57,8 +57,9 @@ from berth_server.objects.timestamps import format_time, micros
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, OtelTracer, Tracer, TracingError, otlp_tracer
+from berth_server.placement.context.parts import Dependencies
 from berth_server.placement.context.reader import Replica
-from berth_server.placement.service import Dependencies, PlacementService
+from berth_server.placement.service import PlacementService
 
 if TYPE_CHECKING:
     from berth_server.kube.client.connection import Connection
@@ -230,7 +231,7 @@ def build_parts(
     background = {
         "ingest": service.follow,
         "time": service.timers.keep,
-        "settler": service.settler.run,
+        "settler": service.binding.settler.run,
         "upkeep": lambda: upkeep(service, config.queue, rescues=settings.rescue_scheduled),
         **cluster.background,
     }

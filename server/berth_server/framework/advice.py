@@ -10,7 +10,6 @@ from berth_server.objects.advice import Cause, Remedy
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
-from berth_server.state.view import View
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,26 +54,6 @@ class KindAdvice(Protocol):
 
     def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
         """Return why an item fits on no row of a pool that has some, and the row that shows it best."""
-        ...
-
-    def stalled(self, item: Item, view: View) -> Cause | None:
-        """Return what an item waits for although it is assigned, or fits."""
-        ...
-
-    def unserved(self, item: Item) -> Cause | None:
-        """Return a cause if nothing shows that the scheduler of a pending item exists."""
-        ...
-
-    def without_candidates(self, item: Item, view: View) -> Cause:
-        """Return what can be known about a pending item if the candidates are not. See `related.CANDIDATES`."""
-        ...
-
-    def is_stalled(self, item: Item) -> bool:
-        """Whether an item of any kind is one of this kind that has started and waits, such as for a resize."""
-        ...
-
-    def uncreated(self, controllers: Sequence[Related], related: Mapping[RelatedKey, Related]) -> list[Cause]:
-        """Return why each controller has missing replicas."""
         ...
 
     def ladders(self, shortage: Shortage) -> Iterable[Ladder]:

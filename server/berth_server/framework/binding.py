@@ -87,6 +87,10 @@ class Reserve(Filter, Protocol):
 class Releaser(Reserve, Protocol):
     """A Reserve plugin that can undo earlier writes which now keep an item from fitting."""
 
+    def may_release(self, item: Item) -> bool:
+        """Whether `release` may have something to do for the item. This saves a cycle for the others."""
+        ...
+
     def release(self, prepared: Prepared, view: View, reached: Callable[[], Rows]) -> Sequence[ObjectWrite]:
         """Return writes to one claim, to try once, after an attempt found no place for the item or its group.
 

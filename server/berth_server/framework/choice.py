@@ -3,27 +3,26 @@
 import numpy as np
 
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.kind import Kind
 from berth_server.objects.item import Item
 from berth_server.state.refusals import Refusals
 from berth_server.state.view import Rows
 
 
-def avoided(kind: Kind, item: Item, refusals: Refusals) -> list[str]:
+def avoided(item: Item, refusals: Refusals) -> list[str]:
     """Return the UIDs of the candidates that have refused an item or its like, the latest last."""
     if not refusals:
         return []
-    latest_first = [place.candidate for place in reversed(refusals.of(item, kind.eligibility.claim_names(item)))]
+    latest_first = [place.candidate for place in reversed(refusals.of(item, item.claim_names))]
     return list(dict.fromkeys(latest_first))[::-1]
 
 
-def chosen(kind: Kind, cycle: Cycle, best: int, feasible: Rows | None = None) -> int:
+def chosen(cycle: Cycle, best: int, feasible: Rows | None = None) -> int:
     """Return the row that the item goes to, given the top-scoring row `best`, or -1 if that is -1.
 
     Pass the `feasible` rows if only a part of the pool is allowed.
     """
-    columns, name = cycle.view.columns, kind.eligibility.nominated(cycle.item)
-    uids = avoided(kind, cycle.item, cycle.view.index(Refusals))
+    columns, name = cycle.view.columns, cycle.item.nominated
+    uids = avoided(cycle.item, cycle.view.index(Refusals))
     if best < 0 or not (name or uids):
         return best
     refused = [columns.row_of_uid[uid] for uid in uids if uid in columns.row_of_uid]

@@ -5,14 +5,14 @@ value per row. Plugins do no I/O and do not modify their arguments.
 
 1. PreEnqueue: `KindEligibility.is_queued`, in the adapter for Pods or Runs, decides whether the item enters the queue.
 2. PreFilter: `Plugin.prepare` computes the plugin's `Prepared` value for one cycle. None skips the plugin.
-3. Filter: `Filter.filter` rejects candidates. If none is left, `placement.context.post_filter` may preempt.
+3. Filter: `Filter.filter` rejects candidates. If none is left, `placement.cycle.post_filter` may preempt.
 4. Score: `Score.score` and `Score.normalize` rank the feasible candidates.
 5. Reserve and Unreserve: `state.reservations` holds the capacity, and the assumptions of `binding.Reserve` plugins.
 6. PreBind: `binding.Reserve.pre_bind` has the item's claims written, and waits for them.
 7. Bind: `KindWrites.assignment` builds the API request that assigns the item to the chosen candidate.
 """
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, ClassVar, Protocol, runtime_checkable
@@ -239,3 +239,17 @@ class CustomPluginError(PluginError):
     def on(self, candidate: str) -> "CustomPluginError":
         """Return the error with the name of the candidate on which the plugin failed."""
         return CustomPluginError(self.plugin, f"{self.problem} (on {candidate})")
+
+
+@runtime_checkable
+class WarmsUp(Protocol):
+    """A filter whose caches take long to fill. The caller may await between two steps, so each gets a new view."""
+
+    def build_indexes(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
+        """Fill the caches that items share. Their cost is not this item's doing."""
+        ...
+
+    def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
+        """Fill the caches that only this item needs."""
+        del item, current_view
+        return ()

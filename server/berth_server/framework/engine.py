@@ -5,7 +5,7 @@ cached path re-evaluates only the rows that changed since the last item of the s
 scheduling inputs. A property test checks that both paths give the same result.
 """
 
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 
 import numpy as np
 from msgspec import Struct
@@ -75,15 +75,14 @@ class Engine:
 class RoutingEngine(Engine):
     """Hands each item to the engine of its scheduler name, and all other items to the default engine."""
 
-    def __init__(self, engines: Sequence[Engine], scheduler_of: Callable[[Item], str]) -> None:
+    def __init__(self, engines: Sequence[Engine]) -> None:
         """The first of `engines` is the default."""
         super().__init__(engines[0].profile)
         self._engines = engines
-        self._scheduler_of = scheduler_of
         self._by_scheduler = {name: engine for engine in engines for name in engine.profile.scheduler_names}
 
     def _engine_of(self, item: Item) -> Engine:
-        return self._by_scheduler.get(self._scheduler_of(item), self._engines[0])
+        return self._by_scheduler.get(item.scheduler, self._engines[0])
 
     @override
     def profile_of(self, item: Item) -> Profile:
@@ -91,7 +90,7 @@ class RoutingEngine(Engine):
 
     @override
     def fresh(self) -> Engine:
-        return RoutingEngine([engine.fresh() for engine in self._engines], self._scheduler_of)
+        return RoutingEngine([engine.fresh() for engine in self._engines])
 
     @override
     def cycle(self, item: Item, view: View) -> Cycle:
@@ -107,10 +106,10 @@ class RoutingEngine(Engine):
         return self._engine_of(cycle.item).decide(cycle)
 
 
-def routed(engines: Sequence[Engine], scheduler_of: Callable[[Item], str]) -> Engine:
+def routed(engines: Sequence[Engine]) -> Engine:
     """Return the engine for calls that name no profile. `engines` has those of one kind, the default first."""
     is_needed = any(engine.profile.scheduler_names for engine in engines[1:])
-    return RoutingEngine(engines, scheduler_of) if is_needed else engines[0]
+    return RoutingEngine(engines) if is_needed else engines[0]
 
 
 Engines = Mapping[str, Mapping[str, Engine]]

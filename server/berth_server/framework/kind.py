@@ -2,9 +2,12 @@
 
 Reservations, the queue, the cycle, simulation and the API are written once against its parts. An implementation of a
 part derives from its protocol to get the defaults. A kind does no I/O, reads no clock and keeps no state.
+
+A method belongs here only if kinds answer it differently. A fact about an item is a property of `Item`, a step of a
+plugin is an extension point, and code that serves only Pods imports `kinds.pod`.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -16,15 +19,12 @@ from berth_server.framework.profile import Factory, Profile
 from berth_server.framework.simulation import KindSimulation
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.changes import ChangeKind
-from berth_server.objects.faults import Fault
 from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
-from berth_server.objects.writes import EvictionWrites, PatchObject, StatusPatch, Write
-from berth_server.state.cluster import ClusterState
+from berth_server.objects.writes import EvictionWrites, StatusPatch, Write
 from berth_server.state.view import Rows, View
-from berth_server.state.view_sources import Departed
 
 Seen = Item | Candidate | Related | None
 """The translation of a Kubernetes object, or None if the kind ignores the object."""
@@ -96,22 +96,13 @@ class KindDecoding(Protocol):
         """Translate a watched object. `before` is the previous version of the item with the same UID, if any."""
         ...
 
-    def lapse(self, related: Related) -> tuple[int, Related] | None:
-        """If a related object changes by itself, return the wall time of that change and the new object."""
-        del related
-        return None
-
-    def remember(self, state: ClusterState, before: Related | None, after: Related | None) -> None:
-        """Store what a related object said before it changed, if that still matters. The state shows the change."""
-        del state, before, after
-
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
         """Whether an object that was read from the API server shows its item assigned to this candidate."""
         ...
 
 
 class KindEligibility(Protocol):
-    """Which items are scheduled, and when. The defaults describe a kind without gates, delays or caveats."""
+    """Which items are scheduled, and when. The defaults describe a kind without delays or caveats."""
 
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
         """Return why the item cannot be scheduled now, or None if it can. Reservations are not considered."""
@@ -133,65 +124,14 @@ class KindEligibility(Protocol):
         """Whether this server is the item's scheduler, whether or not the item is assigned."""
         return True
 
-    def scheduler(self, item: Item) -> str:
-        """Return the name of the scheduler that the item asks for, or "" if its kind has no such field."""
-        return ""
-
-    def is_rival(self, item: Item) -> bool:
-        """Whether the item is pending, and another scheduler would place it as soon as it fits."""
-        return False
-
-    def declined(self, item: Item) -> tuple[str, str] | None:
-        """Return a reason and a message if the pending item names this scheduler, which will not schedule it."""
-        return None
-
-    def is_gated(self, item: Item) -> bool:
-        """Whether the item has scheduling gates."""
-        return False
-
-    def gates(self, item: Item) -> Sequence[str]:
-        """Return the names of the item's scheduling gates."""
-        return ()
-
-    def concerns(self, item: Item) -> object:
-        """Return the fields outside the spec whose change makes the queue retry the item.
-
-        Never include Berth's own status message, or writing that message would trigger a retry.
-        """
-        ...
-
-    def fault(self, item: Item) -> Fault | None:
-        """Return the first error in the item's spec, or None if the spec is usable."""
-        ...
-
     def unevaluable(self, item: Item) -> tuple[str, str] | None:
         """Return the reason and detail why the filters cannot run on the item, or None if they can."""
-        fault = self.fault(item)
+        fault = item.fault
         return None if fault is None else (fault.reason, fault.message)
-
-    def nominated(self, item: Item) -> str:
-        """Return the name of the item's nominated candidate, or "". A feasible nominee wins regardless of scores."""
-        return item.nominated
-
-    def claim_names(self, item: Item) -> Iterable[str]:
-        """Return the `Kind/name` of each of the item's claims."""
-        return ()
-
-    def is_rejected(self, before: Item, after: Item) -> bool:
-        """Whether an update shows that the assigned candidate has refused to start the item."""
-        return False
 
     def is_independent(self, item: Item) -> bool:
         """Whether the item's placement stays valid no matter where later items are placed."""
         ...
-
-    def restriction(self, candidate: Candidate) -> str:
-        """Return a state in which the candidate takes only items that tolerate it, such as Cordoned, or ""."""
-        return ""
-
-    def taints(self, candidate: Candidate) -> Sequence[str]:
-        """Return the candidate's taints, as kubectl writes them."""
-        return ()
 
     def shares(self, item: Item) -> Sequence[Share]:
         """Return the item's usage of each resource that counts in a topology domain's score. All weigh the same."""
@@ -201,85 +141,17 @@ class KindEligibility(Protocol):
         """Describe each constraint that Berth cannot evaluate, with a phrase from a fixed list."""
         return self.blockers(item, view, profile)
 
-    def failure_caveats(self, item: Item, view: View, reasons: Sequence[str]) -> Sequence[str]:
-        """Return the additional caveats of an item for which every candidate was rejected, with these reasons."""
-        return ()
-
     def blockers(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
         """Return the caveats that keep Berth from placing the item."""
         return ()
-
-    def build_indexes(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
-        """Like `warm_up`, and before it, for the caches that items share. Their cost is not this item's doing."""
-        return ()
-
-    def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
-        """Fill the caches that the item's cycle would take long to fill. The caller may await between two steps."""
-        return ()
-
-    def may_release(self, item: Item) -> bool:
-        """Whether a Releaser plugin may have something to do for the item."""
-        return False
-
-    def conflicts(self, state: ClusterState) -> Sequence[str]:
-        """Describe each exclusive device that is allocated to more than one claim."""
-        return ()
-
-    def uncompiled(self, item: Item) -> int:
-        """Count the item's affinity terms that cannot be parsed and therefore fail to constrain other items."""
-        return 0
 
     def is_unclaimed(self, item: Item) -> bool:
         """Whether the item is assigned and has not started."""
         ...
 
-
-class KindPreemption(Protocol):
-    """Which items preempt, and which can be victims."""
-
-    def preempts(self, item: Item) -> bool:
-        """Whether the item's own policy lets it evict others."""
-        return True
-
-    def is_doomed(self, item: Item, state: ClusterState) -> bool:
-        """Whether a pending item is about to be deleted with its namespace, so that nothing may be evicted for it."""
-        return False
-
     def can_evict(self, item: Item) -> bool:
         """Whether an assigned item can be a victim."""
         return False
-
-    def allows_resize(self, candidate: Candidate) -> bool:
-        """Whether items may be evicted from a candidate so that another one can grow there."""
-        return False
-
-    def is_tied(self, item: Item) -> bool:
-        """Whether an assigned item exists only for its candidate, so that no new candidate would take it."""
-        return False
-
-    def is_replaced_at_once(self, item: Item) -> bool:
-        """Whether the replacement of an evicted item can be placed while the item still terminates."""
-        return False
-
-    def departed(self, pending: Item, state: ClusterState) -> Departed:
-        """Return what a plan for the item may assume to be released soon, or None if it needs nothing of that sort."""
-        return None
-
-    def tainting(self, candidate: Candidate, *, present: bool) -> PatchObject | None:
-        """Return the write that adds or removes the taint of a preemption, or None if none is needed."""
-        return None
-
-    def tolerates_taint(self, item: Item) -> bool:
-        """Whether that taint does not keep an item away."""
-        return True
-
-    def may_block(self, placed: Item, pending: Item) -> bool:
-        """Whether a placed item may keep a pending one away by anything but its requests."""
-        return False
-
-    def blocking_keys(self, placed: Item, pending: Item) -> Sequence[str]:
-        """Return the topology keys across whose domains a placed item may keep a pending one away."""
-        return ()
 
 
 class KindWrites(Protocol):
@@ -301,10 +173,6 @@ class KindWrites(Protocol):
             nominated: The name of a candidate to nominate the item to, "" to clear its nomination, or None to keep it.
         """
         ...
-
-    def shows_reason(self, item: Item, reason: str) -> bool:
-        """Whether the item's status has this `reason` of `waiting`, for the current generation of its spec."""
-        return True
 
     def end(self, reason: str, message: str) -> StatusPatch:
         """Return the write that ends an item which will never be placed."""
@@ -343,9 +211,10 @@ class Kind:
     """The plugins, in the order in which filters run."""
     decoding: KindDecoding
     eligibility: KindEligibility
-    preemption: KindPreemption
     writes: KindWrites
     messages: Messages
     simulation: KindSimulation
     advice: KindAdvice | None = None
     """Without it, explanations have only the rejections of the filters and `Messages.remedies`."""
+    schedulers: frozenset[str] = frozenset()
+    """The values of `Item.scheduler` that mean this server."""

@@ -4,13 +4,13 @@ Each kind (the adapter for Pods or Runs) lists its plugins in an explicit regist
 A configuration mistake is a startup error that names its path in the config file.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Final
 
 from berth_server.config.file import PluginConfig
-from berth_server.framework.binding import Reserve
+from berth_server.framework.binding import Releaser, Reserve
 from berth_server.framework.contracts import (
     AN_OBJECT,
     ArgumentError,
@@ -24,6 +24,7 @@ from berth_server.framework.contracts import (
     QueueOrder,
     ResolvableFilter,
     Score,
+    WarmsUp,
 )
 from berth_server.framework.fast_paths import (
     ArgmaxScore,
@@ -37,6 +38,7 @@ from berth_server.framework.fast_paths import (
 )
 from berth_server.objects.item import Item, Requests
 from berth_server.queue.events import QueueingHint, QueueingHints
+from berth_server.state.cluster import ClusterState
 from berth_server.state.view import View
 
 _MAX_REASONS: Final = 254
@@ -112,6 +114,28 @@ class Profile:
     @cached_property
     def _configurable(self) -> list[Configurable]:
         return [plugin for plugin in self.filters if isinstance(plugin, Configurable)]
+
+    @cached_property
+    def warming(self) -> list[WarmsUp]:
+        """The filters that warm up."""
+        return [plugin for plugin in self.filters if isinstance(plugin, WarmsUp)]
+
+    def warm_up(self, item: Item, state: ClusterState, *, indexes_only: bool) -> Iterator[None]:
+        """Yield after each step of the filters' warm-ups."""
+        current_view = partial(state.view, item)
+        for plugin in self.warming:
+            yield from plugin.build_indexes(item, current_view)
+            if not indexes_only:
+                yield from plugin.warm_up(item, current_view)
+
+    @cached_property
+    def releasers(self) -> list[Releaser]:
+        """The Reserve plugins that can undo their writes."""
+        return [plugin for plugin in self.reservers if isinstance(plugin, Releaser)]
+
+    def may_release(self, item: Item) -> bool:
+        """Whether one of them may have something to do for the item."""
+        return any(plugin.may_release(item) for plugin in self.releasers)
 
     def sort_key(self, item: Item) -> int:
         """Return the item's place in the queue among those of its priority. Smaller goes first."""

@@ -1,6 +1,6 @@
 """The part of a `Kind` that only simulations and answers about manifests use."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Protocol
 
@@ -9,7 +9,6 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.indexes import Indexes
-from berth_server.state.view import View
 
 
 class KindSimulation(Protocol):
@@ -24,14 +23,6 @@ class KindSimulation(Protocol):
         """
         return Admitted(manifest)
 
-    def pinned(self, manifest: bytes) -> bytes:
-        """Return the manifest of an item that names its candidate as that of a pending item which can only go there."""
-        return manifest
-
-    def applied(self, new: Related, before: Related) -> Related:
-        """Return a related object as it would be after a new manifest is applied over it."""
-        return new
-
     def recreated(self, item: Item) -> Item:
         """Return a new, pending item without a UID that has the same spec and labels."""
         return replace(
@@ -44,18 +35,6 @@ class KindSimulation(Protocol):
             nominated="",
             terminating=False,
         )
-
-    def up_to_date(self, items: Sequence[Item], template: bytes, related: Mapping[RelatedKey, Related]) -> set[str]:
-        """Return the UIDs of the items that are known to come from this template of a controller."""
-        return set()
-
-    def is_daemon(self, item: Item) -> bool:
-        """Whether a placed item belongs to its candidate: a drain leaves it there, and a replica gets one too."""
-        return False
-
-    def daemon_candidates(self, item: Item, view: View) -> Sequence[int]:
-        """Return the rows of the candidates on which a DaemonSet would create the item."""
-        return range(len(view.columns))
 
     def replica_rank(self, candidate: Candidate) -> int:
         """Rank a candidate as the model for new ones. Only those with the lowest rank are copied by default."""

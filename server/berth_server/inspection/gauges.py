@@ -14,23 +14,23 @@ PERIOD_SECONDS: Final = 5.0
 
 def refresh(service: PlacementService) -> None:
     """Update all gauges from the state. The cost grows with the number of items, so call this infrequently."""
-    metrics, counts = service.metrics, service.work.counts()
+    metrics, counts = service.metrics, service.queueing.work.counts()
     metrics.pending["active"].set(counts["active"])
     metrics.pending["backoff"].set(counts["backoff"] + counts["retry_delay"])
     metrics.pending["unschedulable"].set(counts["unschedulable"])
     metrics.pending["gated"].set(
         sum(
-            service.kinds.of(item).eligibility.is_ours(item) and service.kinds.of(item).eligibility.is_gated(item)
+            service.kinds.of(item).eligibility.is_ours(item)
             for item in service.state.items.values()
-            if not item.assigned
+            if not item.assigned and item.gates
         )
     )
     waiting = service.queue.waiting()
     for reason, gauge in metrics.waiting.items():
         gauge.set(waiting[WaitReason(reason)])
     metrics.standing.set(len(service.state.holds.standings))
-    metrics.partly_bound_groups.set(len(service.partial_groups))
-    metrics.partly_bound_oldest_age.set(service.partial_groups.oldest_age)
+    metrics.partly_bound_groups.set(len(service.recovery.partial_groups))
+    metrics.partly_bound_oldest_age.set(service.recovery.partial_groups.oldest_age)
     metrics.inflight_events.set(counts["inflight_events"])
     metrics.history["decisions"].set(len(service.decisions))
     metrics.history["journal"].set(len(service.state.journal))
@@ -42,8 +42,10 @@ def refresh(service: PlacementService) -> None:
     metrics.leader.set(1 if service.reader.replica.leader else 0)
     metrics.overcommitted_candidates.set(len(service.state.overcommits))
     metrics.overcommits.inc(service.state.overcommits.take_count())
-    service.conflicts.check()
+    service.recovery.conflicts.check()
     metrics.scheduled_on_missing_pod.set(sum(1 for _ in rescue.lost(service.reader)))
     for kind, view in service.ingest.views.items():
         metrics.undecodable_objects[kind].set(view.undecodable)
-    metrics.preemptions_ongoing.set(0 if service.preemption is None else len(service.preemption.actuator.ongoing))
+    metrics.preemptions_ongoing.set(
+        0 if service.preemption.post_filter is None else len(service.preemption.post_filter.actuator.ongoing)
+    )

@@ -29,13 +29,15 @@ from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.registry import Registry
 from berth_server.inspection.simulate.simulator import Simulator
 from berth_server.inspection.standing import standing_rows
+from berth_server.kinds.pod.devices.conflicts import conflicts
+from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import format_time, instant, micros
-from berth_server.placement.context.rivals import Sharing
 from berth_server.placement.cycle.descriptions import reservation_info
+from berth_server.placement.cycle.rivals import Sharing
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.previewer import Previewer
@@ -65,7 +67,7 @@ class Inspector(Inspection):
         self._dump_records = dump_records
         self._cluster = cluster
         self._simulator = Simulator(service.reader)
-        self._explainer = Explainer(service.reader, service.reservations, service.queue, service.health, as_of)
+        self._explainer = Explainer(service.reader, service.reservations, service.queue, service.binding.health, as_of)
         self._pending = PendingExplainer(service, self._explainer)
 
     @override
@@ -87,12 +89,12 @@ class Inspector(Inspection):
 
     @override
     async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:
-        is_off = self._as_of is None and self._service.preemption is None
+        is_off = self._as_of is None and self._service.preemption.post_filter is None
         return await Previewer(self._preemption_planner(), request.read, is_off=is_off).preview(request.what)
 
     def _preemption_planner(self) -> PreemptionPlanner:
         """Return the scheduler's planner, with the cluster's time, which stands still if it was loaded from files."""
-        return replace(self._service.preemption_planner, now=self._explainer.now())
+        return replace(self._service.preemption.planner, now=self._explainer.now())
 
     @override
     async def list_items(self, query: ListQuery) -> results.Page[results.ItemSummary]:
@@ -193,7 +195,10 @@ class Inspector(Inspection):
         self._service.reader.require_leader()
         counts = {state.name.lower(): count for state, count in self._service.queue.counts().items()}
         return results.QueueStats(
-            counts, self._service.work.popped, self._service.work.ended, self._service.health.reason()
+            counts,
+            self._service.queueing.work.popped,
+            self._service.queueing.work.ended,
+            self._service.binding.health.reason(),
         )
 
     @override
@@ -222,7 +227,7 @@ class Inspector(Inspection):
             views=views,
             profiles=[_profile(name, engines.values()) for name, engines in service.reader.engines.items()],
             counts=counts,
-            brake=service.health.reason(),
+            brake=service.binding.health.reason(),
             as_of=self._as_of,
             cluster=replace(self._cluster(), uid=scope.cluster_uid(service)),
         )
@@ -250,8 +255,8 @@ class Inspector(Inspection):
             by_kind[item.kind] += 1
             sharing.add(item)
             if state.occupancy.where(item.uid):
-                uncompiled += service.reader.kind(item).eligibility.uncompiled(item)
-        partly_bound, preemption = 0, service.preemption_planner.config
+                uncompiled += item.uncompiled_terms
+        partly_bound, preemption = 0, service.preemption.planner.config
         async for group in self._scan(state.groups):
             partly_bound += rank_of(state, service.kinds, group) is not Rank.FRESH
         by_state = dict.fromkeys((f"reservations_{phase.value.lower()}" for phase in State), 0)
@@ -263,14 +268,14 @@ class Inspector(Inspection):
             "overcommitted_candidates": len(state.overcommits),
             "unguarded_candidates": 0 if preemption.enabled and preemption.taint_nodes else sharing.unguarded(),
             "partly_bound_groups": partly_bound,
-            "device_conflicts": sum(len(kind.eligibility.conflicts(state)) for kind in service.kinds),
+            "device_conflicts": len(conflicts(state)),
             "uncompiled_terms": uncompiled,
             **by_state,
-            **{f"pending_{name}": count for name, count in self._service.work.counts().items()},
+            **{f"pending_{name}": count for name, count in self._service.queueing.work.counts().items()},
         }
 
     def _item(self, item: Item) -> results.ItemSummary:
-        fault = self._service.reader.kind(item).eligibility.fault(item)
+        fault = item.fault
         assigned = CandidateRef(item.assigned_name, item.assigned_uid) if item.holds_capacity else None
         return results.ItemSummary(
             kind=item.kind,
@@ -297,8 +302,8 @@ class Inspector(Inspection):
             candidate=candidate.ref,
             pool=candidate.pool,
             reason=kind.messages.unavailable[state.availability(candidate)],
-            restriction=kind.eligibility.restriction(candidate),
-            taints=kind.eligibility.taints(candidate),
+            restriction=facts_of(candidate).restriction if candidate.pool == NODES else "",
+            taints=list(map(str, facts_of(candidate).taints)) if candidate.pool == NODES else (),
             resources={name: (amount, min(use.get(name, 0), MAX_UNITS)) for name, amount in sorted(capacity.items())},
             node=candidate.node,
             labels=candidate.labels if query.include_labels else None,

@@ -4,7 +4,7 @@ Data specific to Pods or Runs is in `spec` and `status`, which only the adapter 
 eligible for scheduling is not decided here, because that depends on the clock and on reservations.
 """
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import field
 from enum import Enum
 from typing import Any, Final
@@ -12,6 +12,7 @@ from typing import Any, Final
 from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import Declaration
+from berth_server.objects.faults import Fault
 from berth_server.objects.group import Group
 from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
@@ -130,6 +131,48 @@ class Item:
     def holds_capacity(self) -> bool:
         """Whether the item's requests count against the candidate that it is assigned to."""
         return self.stage in _HOLDING and self.assigned
+
+    @property
+    def is_daemon(self) -> bool:
+        """Whether the item belongs to its candidate, as the Pod of a DaemonSet and a static Pod do."""
+        return any(owner.startswith(("DaemonSet/", "Node/")) for owner in self.owners)
+
+    @property
+    def retried_by(self) -> object:
+        """The fields outside the spec whose change makes the queue retry the item. Berth's own message is not one."""
+        return self.labels, self.group, self.attempt, self.status, self.nominated, self.generation
+
+    # Decoding puts the facts below into the spec, which replicas share. A kind leaves out those that it lacks.
+
+    @property
+    def fault(self) -> Fault | None:
+        """The first error in the spec, or None if it is usable."""
+        return getattr(self.spec, "fault", None)
+
+    @property
+    def scheduler(self) -> str:
+        """The name of the scheduler that the item asks for."""
+        return getattr(self.spec, "scheduler_name", "")
+
+    @property
+    def gates(self) -> Sequence[str]:
+        """The names of the scheduling gates of a pending item."""
+        return getattr(self.spec, "gates", ()) if self.stage is Stage.PENDING else ()
+
+    @property
+    def preempts(self) -> bool:
+        """Whether the item's own policy lets it evict others."""
+        return getattr(self.spec, "preempts", True)
+
+    @property
+    def claim_names(self) -> Sequence[str]:
+        """The `Kind/name` of each claim that the item names."""
+        return getattr(self.spec, "claim_names", ())
+
+    @property
+    def uncompiled_terms(self) -> int:
+        """How many affinity terms cannot be parsed, and therefore fail to constrain other items."""
+        return getattr(self.spec, "uncompiled_anti", 0)
 
 
 def is_waiting(item: Item | None) -> bool:

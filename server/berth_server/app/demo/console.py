@@ -62,7 +62,9 @@ async def until_quiet(service: PlacementService) -> None:
     """Wait until the queue is idle, for at most QUIET_LIMIT seconds."""
 
     def is_busy() -> bool:
-        return not service.work.is_idle() or any(held.state is not State.PRE_BINDING for held in service.reservations)
+        return not service.queueing.work.is_idle() or any(
+            held.state is not State.PRE_BINDING for held in service.reservations
+        )
 
     with suppress(TimeoutError):
         async with asyncio.timeout(QUIET_LIMIT):

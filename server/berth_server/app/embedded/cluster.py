@@ -66,7 +66,7 @@ class EmbeddedCluster:
         """Wait until no entry of the scheduling queue is active or in flight, except those that wait for claims."""
         while True:
             await asyncio.sleep(_POLL_SECONDS)
-            if self._service.work.is_idle() and not self._service.warm_ups.is_busy:
+            if self._service.queueing.work.is_idle() and not self._service.cycle.warm_ups.is_busy:
                 return
 
     async def _reacted(self, kind: str, version: int) -> None:

@@ -36,8 +36,9 @@ from berth_server.objects.clock import StoppedClock
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
 from berth_server.observability.logging import Log
+from berth_server.placement.context.parts import Dependencies
 from berth_server.placement.context.reader import Replica
-from berth_server.placement.service import Dependencies, PlacementService
+from berth_server.placement.service import PlacementService
 
 _REDACTED: Final = "Redaction (the dump hides labels, templates, quotas, LimitRanges, PriorityClasses, RuntimeClasses)"
 

@@ -12,7 +12,6 @@ from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.model.controllers import JOBS
 from berth_server.kinds.pod.model.objects import POD, CSINode, PersistentVolume, PersistentVolumeClaim
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.simulation.changes import PodSimulation
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.run.objects import RUN, PersistentWorkspace
 from berth_server.objects.item import Item, Stage
@@ -28,7 +27,6 @@ _VOLUMES: Final = (
 _DEVICES: Final = tuple(followed.kind for followed in device_resources(allocates=False))
 _RUNS: Final = (PersistentWorkspace.kind, RUN)
 _DEFERRED: Final = (*_VOLUMES, *_DEVICES, *_RUNS, JOBS.kind)
-_SIMULATION: Final = PodSimulation()
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,5 +75,5 @@ def _evaluated(asked: Sequence[Item], state: ClusterState) -> Iterator[Item]:
     evicts_below = max(pod.priority for pod in asked)
     for pod in state.items.values():
         may_be_victim = pod.priority < evicts_below or pod.group
-        if pod.stage is Stage.PENDING or may_be_victim or (pod.owners and _SIMULATION.is_daemon(pod)):
+        if pod.stage is Stage.PENDING or may_be_victim or pod.is_daemon:
             yield pod

@@ -8,7 +8,6 @@ be kept across a pause, and the cached rows are dropped if the state changed dur
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 import numpy as np
@@ -80,12 +79,9 @@ class PlacementContext:
             self._rows.clear()
 
     async def warm_up(self, members: Sequence[Item], *, indexes_only: bool = False) -> None:
-        """Run the kind's `build_indexes` and `warm_up` for the members, with pauses."""
+        """Run the warm-ups of the plugins for the members, with pauses."""
         for number, item in enumerate(members, 1):
-            eligibility, current_view = self.kinds.of(item).eligibility, partial(self._state.view, item)
-            for _ in eligibility.build_indexes(item, current_view):
-                await self.pause()
-            for _ in () if indexes_only else eligibility.warm_up(item, current_view):
+            for _ in self._engines[item.kind].profile_of(item).warm_up(item, self._state, indexes_only=indexes_only):
                 await self.pause()
             if not number % CHUNK:
                 await self.pause()
@@ -107,16 +103,13 @@ class PlacementContext:
 
         A hold counts against the other members only until this one is placed.
         """
-        kind = self.kinds.of(item)
-        has_hold = kind.eligibility.nominated(item) or self._state.holds.is_nominee(item.uid)
-        return bool(has_hold or avoided(kind, item, self._refusals))
+        has_hold = item.nominated or self._state.holds.is_nominee(item.uid)
+        return bool(has_hold or avoided(item, self._refusals))
 
     def count_refused(self, placed: Iterable[Placed]) -> int:
         """Count the members that are placed on a candidate which they avoid."""
         members = placed if self._refusals else ()
-        return sum(
-            member.candidate in avoided(self.kinds.of(member.item), member.item, self._refusals) for member in members
-        )
+        return sum(member.candidate in avoided(member.item, self._refusals) for member in members)
 
     def rows(self, view: View, region: Region) -> Rows:
         """Return the rows of a pool that are in the region, ascending."""
@@ -162,7 +155,7 @@ class PlacementContext:
     def nominated(self, leaf: Leaf, places: Sequence[Region]) -> Region | None:
         """Return the entry of `places` that contains the members' nominated candidates, or None unless it is unique."""
         regions: set[Region] = set()
-        for pool, name in {(item.pool, self.kinds.of(item).eligibility.nominated(item)) for item in leaf.pending}:
+        for pool, name in {(item.pool, item.nominated) for item in leaf.pending}:
             candidate = self._state.candidate_named(pool, name)
             value = None if candidate is None else topology_value(candidate, leaf.key, self._state.related)
             if value is not None:

@@ -61,7 +61,7 @@ async def fill(
         if start and item is leaf.pending[0]:
             rows = rows[rows == cycle.view.columns.row_of_uid.get(start, -1)]
         codes = cycle.filter(rows)
-        row = _choose(context, cycle, rows, codes)
+        row = _choose(cycle, rows, codes)
         if row >= 0:
             candidate, assumed = cycle.view.columns.uids[row], cycle.reserve(row)
             context.trial.place(item, candidate, assumed)
@@ -75,8 +75,8 @@ async def fill(
     return filled
 
 
-def _choose(context: PlacementContext, cycle: Cycle, rows: Rows, codes: Codes) -> int:
+def _choose(cycle: Cycle, rows: Rows, codes: Codes) -> int:
     """Return the row among `rows` that the item goes to, or -1 if none is feasible."""
     feasible = rows[codes == 0]
     best = cycle.choose(codes) if len(rows) == len(cycle.view.columns) else cycle.score(feasible).best()
-    return chosen(context.kinds.of(cycle.item), cycle, best, feasible)
+    return chosen(cycle, best, feasible)

@@ -23,6 +23,8 @@ from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.inspection.explain.reason import FitReason
 from berth_server.inspection.hints import held_for_nominees
 from berth_server.inspection.remedies.search import nearest_domain
+from berth_server.kinds.pod.advice import stalls
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item
@@ -120,7 +122,7 @@ class CauseFinder:
         clock = self._reader.clock
         if kind.eligibility.delayed(item, wall=clock.wall(), monotonic=clock.monotonic()):
             return WaitCause((IneligibleReason.RETRY_DELAY.value,), "waiting for the retry delay to end")
-        gates = kind.eligibility.gates(item)
+        gates = item.gates
         if not gates:
             return None
         summary = f"held by the scheduling gate {', '.join(gates)}"
@@ -150,11 +152,11 @@ class CauseFinder:
         item, kind, unjudged = evaluation.item, evaluation.kind, evaluation.if_unjudged()
         why = self._reader.ineligibility(item)
         reason = why.why if isinstance(why, Ineligible) else FitReason.PENDING_EVALUATION
-        stalled = kind.advice and kind.advice.stalled(item, evaluation.cycle.view)
+        stalled = stalls.stalled(item, evaluation.cycle.view) if item.kind == POD else None
         if cause := stalled or _unserved(kind, item):
             return WaitCause((reason.value,), cause.summary, verdict=unjudged or FITS, cause=cause)
-        if kind.advice and unjudged and evaluation.is_blind:
-            cause = kind.advice.without_candidates(item, evaluation.cycle.view)
+        if item.kind == POD and unjudged and evaluation.is_blind:
+            cause = stalls.without_candidates(item, evaluation.cycle.view)
             return WaitCause((cause.reason,), cause.summary, verdict=unjudged, cause=cause)
         if isinstance(why, Ineligible):
             # Another scheduler may have rules that Berth cannot see, and then only its own message names them.
@@ -212,12 +214,12 @@ def _settled(evaluation: Evaluation) -> WaitCause:
             return WaitCause((why.value,), detail)
         case _:
             wait = WaitCause((FitReason.RESERVED.value,), "reserved, and not bound yet")
-    stalled = kind.advice and kind.advice.stalled(item, evaluation.cycle.view)
+    stalled = stalls.stalled(item, evaluation.cycle.view) if item.kind == POD else None
     return replace(wait, summary=stalled.summary, cause=stalled) if stalled else wait
 
 
 def _unserved(kind: Kind, item: Item) -> Cause | None:
-    return None if kind.advice is None or kind.eligibility.is_ours(item) else kind.advice.unserved(item)
+    return None if kind.eligibility.is_ours(item) else stalls.unserved(item)
 
 
 def _failed(error: CustomPluginError) -> WaitCause:

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from berth_server.api.explanation import ExplainPendingRequest, Stalled
 from berth_server.api.verdict import Verdict, VerdictCode
+from berth_server.kinds.pod.advice import stalls
 from berth_server.objects.advice import REFUSED, MissingReplicas
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
@@ -28,21 +29,17 @@ async def stalled(reader: Reader, request: ExplainPendingRequest, selected: Sequ
     # A refusal does not pass by itself, while a queue of suspended Jobs may be long and in order.
     controllers.sort(key=lambda related: (_missing(related).reason != REFUSED, related.namespace, related.name))
     shown: list[Stalled] = []
-    resizing: list[Item] = []
-    for kind in reader.kinds:
-        if kind.advice is None:
-            continue
-        own = [controller for controller in controllers[: request.max_names] if controller.near.kind == kind.name]
-        for controller, cause in zip(own, kind.advice.uncreated(own, state.related), strict=True):
-            missing = _missing(controller)
-            top_kind, _, name = missing.owners[0].partition("/")
-            counts = missing.wanted - missing.created, missing.wanted
-            shown.append(Stalled(controller.namespace, top_kind, name, cause, *counts))
-        resizing += await pause.filtered(selected, kind.advice.is_stalled)
+    named = controllers[: request.max_names]
+    for controller, cause in zip(named, stalls.uncreated(named, state.related), strict=True):
+        missing = _missing(controller)
+        top_kind, _, name = missing.owners[0].partition("/")
+        counts = missing.wanted - missing.created, missing.wanted
+        shown.append(Stalled(controller.namespace, top_kind, name, cause, *counts))
+    resizing = await pause.filtered(selected, stalls.is_stalled)
     verdicts = [_verdict(workload) for workload in shown]
     for item in sorted(resizing, key=lambda item: item.title)[: request.max_names - len(shown)]:
-        advice = reader.kind(item).advice
-        if advice and (resize := advice.stalled(item, state.view(item))):
+        resize = stalls.stalled(item, state.view(item))
+        if resize is not None:
             shown.append(Stalled(item.namespace, item.kind, item.name, resize))
     return AllStalled(shown, len(controllers) + len(resizing), verdicts)
 

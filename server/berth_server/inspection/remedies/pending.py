@@ -116,7 +116,7 @@ class RemedyFinder:
 
     def _fits_with(self, item: Item) -> str:
         """Return the revision whose items are to fit together. Those of a DaemonSet are each about their own Node."""
-        is_alone = item.admitted is not None or self._reader.kind(item).simulation.is_daemon(item)
+        is_alone = item.admitted is not None or item.is_daemon
         return "" if is_alone or not item.owners else revision_name(item)
 
     async def _request(self, item: Item, ref: ItemRef) -> _Request | None:
@@ -129,9 +129,7 @@ class RemedyFinder:
             return request if request and request.members else None
         eligibility, items = reader.kind(item).eligibility, [item]
         for other in self._replicas.get((item.namespace, self._fits_with(item)), ()):
-            is_held_back = (
-                eligibility.settled(other) or eligibility.is_gated(other) or other.uid in reader.state.reserved
-            )
+            is_held_back = eligibility.settled(other) or other.gates or other.uid in reader.state.reserved
             if other.uid != item.uid and not is_held_back:
                 items.append(other)
         # They are evaluated as a gang, which is fast for equal items.

@@ -141,7 +141,7 @@ def _decide_item(service: PlacementService, decision: Decision) -> Result:
     )
     codes = cycle.filter()
     diagnosis = summarize(cycle, np.bincount(codes, minlength=1).tolist(), kind)
-    return decision_results.of_cycle(cycle, chosen(kind, cycle, cycle.choose(codes)), diagnosis)
+    return decision_results.of_cycle(cycle, chosen(cycle, cycle.choose(codes)), diagnosis)
 
 
 async def _decide_group(service: PlacementService, root: Group, profile: str) -> Result:

@@ -27,7 +27,7 @@ class Restored:
             service.state.put_group(group)
         for item in dump.items:
             service.state.put_item(item)
-            service.rivals.follow(None, item)
+            service.cycle.rivals.follow(None, item)
         for reservation in dump.reservations:
             service.reservations.restore(reservation)
         for holder, assumed in dump.assumed:

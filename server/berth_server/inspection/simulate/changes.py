@@ -68,7 +68,7 @@ class Editor:
         like = self._resized(self._named(key) if key.name else self._typical(change), change)
         if like.capacity is None:
             raise invalid_field(f"{change.field}.like", f"the capacity of {like.name} can't be read: name another one")
-        daemons = [item for item in self._items_on(like) if self._kinds.of(item).simulation.is_daemon(item)]
+        daemons = [item for item in self._items_on(like) if item.is_daemon]
         self.added.append(Added(like.name, change.count, len(daemons)))
         names = (f"{like.name}-new-{number}" for number in count(1))
         unused = (name for name in names if fork.candidate_named(like.pool, name) is None)
@@ -97,7 +97,7 @@ class Editor:
     def _drain(self, candidate: Candidate) -> None:
         self._fork.set_candidate(self._kinds[candidate.pool.kind].simulation.cordoned(candidate))
         for item in self._items_on(candidate):
-            if not self._kinds.of(item).simulation.is_daemon(item):
+            if not item.is_daemon:
                 self._fork.delete(item.uid)
                 self.evicted.append(item)
 

@@ -9,7 +9,7 @@ import msgspec
 
 from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import Step, StepName, StepResult
-from berth_server.framework.kind import Kind
+from berth_server.kinds.pod.simulation.changes import applied_over
 from berth_server.objects.admission import APPLIED, Admitted
 from berth_server.objects.followed import Role
 from berth_server.objects.related import Related
@@ -27,13 +27,13 @@ async def apply_objects(
     # The admission of a claim reads classes, LimitRanges and quotas, wherever they are in the request.
     known.sort(key=lambda pair: pair[1].kind.endswith("Claim"))
     async for field, what in pause.each(known):
-        for kind, admitted, new in _admitted(reader, what, field):
+        for admitted, new in _admitted(reader, what, field):
             if refusal := admission.refusal((), [admitted]):
                 refused.append(StepResult(Step(field, what), StepName(new.kind, new.namespace, new.name), last=refusal))
                 continue
             admission.charge((), [admitted])
             before = state.related.get(new.key)
-            state.put_related(new if before is None else kind.simulation.applied(new, before))
+            state.put_related(new if before is None else applied_over(new, before))
     state.take_events()
     return refused
 
@@ -44,7 +44,7 @@ async def create_missing(
     """Create the objects that do not exist, as a controller would. Return their admission."""
     state, created = reader.state, []
     async for what in pause.each(objects):
-        for _, admitted, new in _admitted(reader, what, field):
+        for admitted, new in _admitted(reader, what, field):
             if new.key not in state.related:
                 state.put_related(new)
                 created.append(admitted.of_part(f"{new.kind} {new.name}"))
@@ -52,7 +52,7 @@ async def create_missing(
     return tuple(created)
 
 
-def _admitted(reader: Reader, what: HypotheticalItem, field: str) -> Iterator[tuple[Kind, Admitted, Related]]:
+def _admitted(reader: Reader, what: HypotheticalItem, field: str) -> Iterator[tuple[Admitted, Related]]:
     """Yield what each kind of item that follows the object makes of it."""
     for kind, role in reader.kinds.followers(what.kind) if what.kind in reader.kinds.followed else ():
         if role is not Role.RELATED:
@@ -64,4 +64,4 @@ def _admitted(reader: Reader, what: HypotheticalItem, field: str) -> Iterator[tu
         metadata = msgspec.structs.replace(resource.metadata, namespace=namespace, uid=uid, resource_version="")
         new = kind.decoding.translate(msgspec.structs.replace(resource, metadata=metadata), monotonic=0.0, before=None)
         if isinstance(new, Related):
-            yield kind, admitted, new
+            yield admitted, new

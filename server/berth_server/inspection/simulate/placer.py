@@ -23,6 +23,7 @@ from berth_server.inspection.hints import hints
 from berth_server.inspection.simulate.budget import LimitReachedError, SimulationLimits, limit_reached
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.preemptor import Preemptor
+from berth_server.kinds.pod.simulation.changes import daemon_candidates
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -191,7 +192,7 @@ class Placer:
         """Return the rows that a DaemonSet selects, which it does before admission applies a RuntimeClass."""
         if isinstance(step.what, HypotheticalItem):
             item = self._reader.translate(step.what, step.manifest_field)
-        return self._reader.kind(item).simulation.daemon_candidates(item, self._fork.view(item))
+        return daemon_candidates(item, self._fork.view(item))
 
     async def _on_each(
         self, result: StepResult, item: Item, rows: Sequence[int], placements: Counter[str]

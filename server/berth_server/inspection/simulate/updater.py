@@ -13,6 +13,7 @@ from berth_server.inspection.simulate.budget import LimitReachedError, Simulatio
 from berth_server.inspection.simulate.creator import Creator, check_replicas
 from berth_server.inspection.simulate.placer import Placer
 from berth_server.inspection.simulate.rollouts import AnyOrder, BySlot, Replacement, Rollout
+from berth_server.kinds.pod.simulation.changes import up_to_date
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item, Stage
 from berth_server.placement.context.reader import Reader
@@ -137,8 +138,7 @@ class Updater:
         wanted = max(step.requested, replicas) if step.autoscaled else step.requested
         if step.per_candidate or update.by_ordinal:
             return result, await self._by_slot(step, update, workload, wanted)
-        simulation = self._reader.kind(template).simulation
-        current = simulation.up_to_date(running, update.template, self._fork.related)
+        current = up_to_date(running, update.template, self._fork.related)
         if update.strategy is Strategy.ON_DELETE:
             current = uids
         first = await self._creator.item(step.what, step.manifest_field, is_copy=True)

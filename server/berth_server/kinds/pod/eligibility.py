@@ -3,7 +3,7 @@
 The checks run in this order: permanent conditions, the Pod's scheduler, temporary conditions.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -20,22 +20,17 @@ from berth_server.framework.eligibility import (
     Settled,
     Violation,
 )
-from berth_server.framework.kind import KindEligibility, Share
+from berth_server.framework.kind import Kind, KindEligibility, Share
 from berth_server.framework.profile import Profile
 from berth_server.kinds.pod.caveats import blockers, caveats
-from berth_server.kinds.pod.devices.conflicts import conflicts
-from berth_server.kinds.pod.devices.warm_up import index_devices, warm_up
-from berth_server.kinds.pod.model.node import facts_of
-from berth_server.kinds.pod.model.pod import claim_names, routing_of
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.default_spread import spread_caveats
-from berth_server.kinds.pod.preemption import preemption_caveats
-from berth_server.kinds.pod.volumes.taken_slots import index_volumes
-from berth_server.objects.candidate import Candidate, CandidateRef
-from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField, shown
-from berth_server.objects.item import Item, Stage
-from berth_server.state.cluster import ClusterState
+from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.faults import InvalidSpec, UnsupportedField, shown
+from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.state.view import View
 
 _RUNTIME_POD: Final = (
@@ -111,57 +106,6 @@ class PodEligibility(KindEligibility):
         return _not_ours(item, self._ownership) is None
 
     @override
-    def scheduler(self, item: Item) -> str:
-        return needs_of(item).scheduler_name
-
-    @override
-    def is_rival(self, item: Item) -> bool:
-        """A scheduler with another name may not exist. It shows that it does by reporting why the Pod waits."""
-        routing = routing_of(item)
-        if routing.scheduler in self._ownership.schedulers or routing.gates or self.settled(item) is not None:
-            return False
-        return routing.scheduler == "default-scheduler" or bool(item.message)
-
-    @override
-    def declined(self, item: Item) -> tuple[str, str] | None:
-        """No other scheduler takes a Pod that names this one, so its status must explain the wait."""
-        routing = routing_of(item)
-        if (
-            not routing.is_runtime
-            or self._ownership.runtime_pods
-            or routing.scheduler not in self._ownership.schedulers
-        ):
-            return None
-        waits = item.stage is Stage.PENDING and not item.terminating and not routing.gates
-        return ("RuntimePod", _RUNTIME_POD) if waits else None
-
-    @override
-    def is_gated(self, item: Item) -> bool:
-        return item.stage is Stage.PENDING and bool(routing_of(item).gates)
-
-    @override
-    def gates(self, item: Item) -> Sequence[str]:
-        return routing_of(item).gates
-
-    @override
-    def concerns(self, item: Item) -> object:
-        return item.labels, item.group, item.status, item.nominated, item.generation
-
-    @override
-    def fault(self, item: Item) -> Fault | None:
-        return needs_of(item).fault
-
-    @override
-    def claim_names(self, item: Item) -> Iterable[str]:
-        return claim_names(item)
-
-    @override
-    def is_rejected(self, before: Item, after: Item) -> bool:
-        """A kubelet that does not admit a Pod fails it with a reason, such as OutOfcpu, before it runs."""
-        routing = routing_of(after)
-        return routing.is_ours and routing.failed_by_node and before.phase in ("", "Pending")
-
-    @override
     def is_independent(self, item: Item) -> bool:
         """A later Pod can invalidate this Pod's required affinity or topology spread.
 
@@ -172,14 +116,6 @@ class PodEligibility(KindEligibility):
         return not (needs.affinities.required or needs.spreads)
 
     @override
-    def restriction(self, candidate: Candidate) -> str:
-        return facts_of(candidate).restriction
-
-    @override
-    def taints(self, candidate: Candidate) -> Sequence[str]:
-        return [str(taint) for taint in facts_of(candidate).taints]
-
-    @override
     def shares(self, item: Item) -> Sequence[Share]:
         """Uses cpu and memory as NodeResourcesFit does, with defaults for containers without requests."""
         cpu, memory = needs_of(item).asked.assumed
@@ -188,7 +124,7 @@ class PodEligibility(KindEligibility):
     @override
     def caveats(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
         item = profile.with_defaults(item, view)
-        scheduler = self.scheduler(item)
+        scheduler = item.scheduler
         of_profile = [*self._ownership.unsupported.get(scheduler, ())]
         if scheduler in self._ownership.extended:
             of_profile.append("Extenders")
@@ -198,38 +134,41 @@ class PodEligibility(KindEligibility):
         return *own, *(f"{part} (of {scheduler})" for part in of_profile)
 
     @override
-    def failure_caveats(self, item: Item, view: View, reasons: Sequence[str]) -> Sequence[str]:
-        return preemption_caveats(item, view, reasons)
-
-    @override
     def blockers(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
         return blockers(profile.with_defaults(item, view), view)
-
-    @override
-    def build_indexes(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
-        needs = needs_of(item)
-        if needs.claims or needs.disks or needs.claim_templates:
-            yield from index_volumes(current_view)
-        if needs.resource_claims or needs.extended:
-            yield from index_devices(current_view)
-
-    @override
-    def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
-        needs = needs_of(item)
-        return warm_up(item, current_view) if needs.resource_claims or needs.extended else ()
-
-    @override
-    def may_release(self, item: Item) -> bool:
-        return routing_of(item).holds_devices
-
-    @override
-    def conflicts(self, state: ClusterState) -> Sequence[str]:
-        return conflicts(state)
 
     @override
     def is_unclaimed(self, item: Item) -> bool:
         """A Pod has started once the kubelet moves it out of the Pending phase."""
         return item.assigned and item.phase in ("", "Pending")
+
+    @override
+    def can_evict(self, item: Item) -> bool:
+        """Deleting the mirror of a static Pod frees nothing, because the kubelet keeps the Pod running."""
+        return not any(owner.startswith("Node/") for owner in item.owners)
+
+
+def is_rival(item: Item, kind: Kind) -> bool:
+    """Whether the item is a pending Pod that another scheduler would place as soon as it fits."""
+    if item.kind != POD or item.scheduler in kind.schedulers or item.gates or kind.eligibility.settled(item):
+        return False
+    # A scheduler with another name may not exist. It shows that it does by reporting why the Pod waits.
+    return item.scheduler == "default-scheduler" or bool(item.message)
+
+
+def why_declined(item: Item, kind: Kind) -> tuple[str, str] | None:
+    """Return a reason and a message if a Pod names this scheduler, which will not take it. No other will either."""
+    is_ready = is_waiting(item) and not item.gates
+    is_declined = is_ready and item.scheduler in kind.schedulers and not kind.eligibility.is_ours(item)
+    return ("RuntimePod", _RUNTIME_POD) if is_declined else None
+
+
+def is_rejected_by_kubelet(before: Item, after: Item) -> bool:
+    """Whether an update shows that a kubelet has not admitted a Pod of this server, with a reason such as OutOfcpu."""
+    if after.kind != POD:
+        return False
+    routing = routing_of(after)
+    return routing.is_ours and routing.failed_by_node and before.phase in ("", "Pending")
 
 
 def with_ownership(item: Item, ownership: Ownership) -> Item:

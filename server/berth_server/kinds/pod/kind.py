@@ -4,7 +4,6 @@ from typing_extensions import override
 
 from berth_server.framework.kind import Kind, KindDecoding, Seen
 from berth_server.kinds.pod.advice import PodAdvice
-from berth_server.kinds.pod.devices.kept_counters import remember_counters
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.eligibility import Ownership, PodEligibility, with_ownership
 from berth_server.kinds.pod.messages import MESSAGES
@@ -14,19 +13,16 @@ from berth_server.kinds.pod.model.node import candidate_of
 from berth_server.kinds.pod.model.objects import FOLLOWS, POD, Node, Pod
 from berth_server.kinds.pod.model.pod import item_of
 from berth_server.kinds.pod.plugins import PLUGINS
-from berth_server.kinds.pod.preemption import BUDGETS, PodDisruptionBudget, PodPreemption, budget_of
+from berth_server.kinds.pod.preemption import BUDGETS, PodDisruptionBudget, budget_of
 from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.simulation.admission import policies
 from berth_server.kinds.pod.simulation.changes import PodSimulation
-from berth_server.kinds.pod.volumes.capacity import no_longer_new
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.pod.writes import PodWrites
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.declarations import foreign_groups
 from berth_server.objects.item import Item
-from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
-from berth_server.state.cluster import ClusterState
 
 
 def pod_kind(ownership: Ownership) -> Kind:
@@ -36,11 +32,11 @@ def pod_kind(ownership: Ownership) -> Kind:
         plugins=PLUGINS,
         decoding=_PodDecoding(ownership),
         eligibility=PodEligibility(ownership),
-        preemption=PodPreemption(ownership.schedulers),
         writes=PodWrites(),
         messages=MESSAGES,
         simulation=PodSimulation(),
         advice=PodAdvice(),
+        schedulers=ownership.schedulers,
     )
 
 
@@ -66,14 +62,6 @@ class _PodDecoding(KindDecoding):
         return (
             self.kept.added_to(candidate_of(resource), resource) if isinstance(resource, Node) else related_of(resource)
         )
-
-    @override
-    def lapse(self, related: Related) -> tuple[int, Related] | None:
-        return no_longer_new(related)
-
-    @override
-    def remember(self, state: ClusterState, before: Related | None, after: Related | None) -> None:
-        remember_counters(state, before, after)
 
     @override
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:

@@ -4,11 +4,10 @@ from collections.abc import Collection, Sequence
 from typing import Any, ClassVar, Final
 
 import msgspec
-from typing_extensions import override
 
-from berth_server.framework.kind import KindPreemption
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.model.node import NODES, facts_of
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import ClaimUse, NewClaim, needs_of
 from berth_server.kinds.pod.model.taints import NO_SCHEDULE, PREEMPTING, Taint, tolerated
 from berth_server.kinds.pod.plugins import PLUGINS
@@ -29,88 +28,86 @@ from berth_server.state.view_sources import Departed
 _RESOLVABLE: Final = frozenset(reason for plugin in PLUGINS for reason in getattr(plugin, "RESOLVABLE", ()))
 
 
-class PodPreemption(KindPreemption):
-    """Pods preempt unless their policy is Never, and are evicted by deletion."""
+def is_doomed(item: Item, state: ClusterState) -> bool:
+    """Whether a pending Pod is about to be deleted with its namespace, so that nothing may be evicted for it."""
+    namespace = state.related.get((item.kind, NAMESPACE, "", item.namespace))
+    return namespace is not None and TERMINATING in namespace.value
 
-    def __init__(self, schedulers: Collection[str]) -> None:
-        # The value tells this server's taints from those of another Berth. It has the syntax of a label's value.
-        self._taint = Taint(PREEMPTING, min(schedulers, default="")[:63].rstrip("-."), NO_SCHEDULE)
 
-    @override
-    def preempts(self, item: Item) -> bool:
-        return needs_of(item).preempts
+def is_replaced_at_once(item: Item) -> bool:
+    """Whether the replacement of an evicted Pod can be placed while that Pod still terminates.
 
-    @override
-    def is_doomed(self, item: Item, state: ClusterState) -> bool:
-        namespace = state.related.get((item.kind, NAMESPACE, "", item.namespace))
-        return namespace is not None and TERMINATING in namespace.value
+    A StatefulSet waits for the Pod to go, a Job backs off, and new claims take a while.
+    """
+    needs = needs_of(item)
+    is_replica = any(owner.startswith(("ReplicaSet/", "ReplicationController/")) for owner in item.owners)
+    return is_replica and not (needs.resource_claims or needs.ephemeral)
 
-    @override
-    def can_evict(self, item: Item) -> bool:
-        """Deleting the mirror of a static Pod frees nothing, because the kubelet keeps the Pod running."""
-        return not any(owner.startswith("Node/") for owner in item.owners)
 
-    @override
-    def allows_resize(self, candidate: Candidate) -> bool:
-        return facts_of(candidate).resize_preemption
+def released_soon(pending: Item, state: ClusterState) -> Departed:
+    """Return what a plan for the item may assume to be released soon, or None if it needs nothing of that sort.
 
-    @override
-    def is_tied(self, item: Item) -> bool:
-        return any(owner.startswith("DaemonSet/") for owner in item.owners)
+    The controller manager frees the devices of a Pod that has ended, and detaches its volumes.
+    """
+    if pending.kind != POD:
+        return None
+    needs = needs_of(pending)
+    if not (needs.resource_claims or needs.extended):
+        return frozenset() if any(isinstance(term, ClaimUse | NewClaim) for term in pending.terms) else None
+    consumers = (user for claim in state.indexes.get(DeviceIndex).claims.values() for user in claim.consumers)
+    pods = {consumer.uid for consumer in consumers if consumer.resource == "pods"}
+    return frozenset(uid for uid in pods if uid not in state.items or state.items[uid].stage is Stage.TERMINAL)
 
-    @override
-    def is_replaced_at_once(self, item: Item) -> bool:
-        """A StatefulSet waits for the Pod to go, a Job backs off, and new claims take a while."""
-        needs = needs_of(item)
-        is_replica = any(owner.startswith(("ReplicaSet/", "ReplicationController/")) for owner in item.owners)
-        return is_replica and not (needs.resource_claims or needs.ephemeral)
 
-    @override
-    def departed(self, pending: Item, state: ClusterState) -> Departed:
-        """The controller manager frees the devices of a Pod that has ended, and detaches its volumes."""
-        needs = needs_of(pending)
-        if not (needs.resource_claims or needs.extended):
-            return frozenset() if any(isinstance(term, ClaimUse | NewClaim) for term in pending.terms) else None
-        consumers = (user for claim in state.indexes.get(DeviceIndex).claims.values() for user in claim.consumers)
-        pods = {consumer.uid for consumer in consumers if consumer.resource == "pods"}
-        return frozenset(uid for uid in pods if uid not in state.items or state.items[uid].stage is Stage.TERMINAL)
+def own_taint(schedulers: Collection[str]) -> Taint:
+    """Return the taint of a preemption. Its value tells it from that of another Berth, and is valid as a label's."""
+    return Taint(PREEMPTING, min(schedulers, default="")[:63].rstrip("-."), NO_SCHEDULE)
 
-    @override
-    def tainting(self, candidate: Candidate, *, present: bool) -> PatchObject | None:
-        """A Node can have only one taint with the key. That of another Berth serves too, and is left to its owner."""
-        facts = facts_of(candidate)
-        is_needed = all(taint.key != PREEMPTING for taint in facts.taints) if present else self._taint in facts.taints
-        if not is_needed or facts.fault is not None:  # a malformed taint would be lost
-            return None
-        taints = [*facts.taints, self._taint] if present else [taint for taint in facts.taints if taint != self._taint]
-        body = {"spec": {"taints": list(map(_json_of, taints)) or None}}
-        return PatchObject(candidate.kind, "", candidate.name, candidate.uid, candidate.version, body)
 
-    @override
-    def tolerates_taint(self, item: Item) -> bool:
-        return tolerated(self._taint, needs_of(item).tolerations)
+def tainting(candidate: Candidate, own: Taint, *, present: bool) -> PatchObject | None:
+    """Return the write that adds or removes the taint of a preemption, or None if none is needed.
 
-    @override
-    def may_block(self, placed: Item, pending: Item) -> bool:
-        """Terms include host ports and volumes. A Pod that the pending one must be near is never in its way."""
-        own, theirs = needs_of(pending), needs_of(placed)
-        if any(term.selector.matches(placed.labels) for term in own.affinities.required):
-            return False
-        both_use_devices = (own.resource_claims or own.extended) and (theirs.resource_claims or theirs.extended)
-        return bool(both_use_devices or (placed.terms and pending.terms) or self.blocking_keys(placed, pending))
+    A Node can have only one taint with the key. That of another Berth serves too, and is left to its owner.
+    """
+    facts = facts_of(candidate)
+    is_needed = all(taint.key != PREEMPTING for taint in facts.taints) if present else own in facts.taints
+    if not is_needed or facts.fault is not None:  # a malformed taint would be lost
+        return None
+    taints = [*facts.taints, own] if present else [taint for taint in facts.taints if taint != own]
+    body = {"spec": {"taints": list(map(_json_of, taints)) or None}}
+    return PatchObject(candidate.kind, "", candidate.name, candidate.uid, candidate.version, body)
 
-    @override
-    def blocking_keys(self, placed: Item, pending: Item) -> list[str]:
-        """Return the topology keys of the anti-affinity terms and spread constraints between the two Pods.
 
-        Namespaces are ignored, so the result can have too many keys. The filters decide.
-        """
-        own = needs_of(pending)
-        keys = [
-            term.topology_key for term in needs_of(placed).affinities.repelled if term.selector.matches(pending.labels)
-        ]
-        keys += [term.topology_key for term in own.affinities.repelled if term.selector.matches(placed.labels)]
-        return keys + [spread.topology_key for spread in own.spreads if spread.selector.matches(placed.labels)]
+def tolerates_taint(item: Item, schedulers: Collection[str]) -> bool:
+    """Whether the taint of a preemption does not keep a Pod away."""
+    return tolerated(own_taint(schedulers), needs_of(item).tolerations)
+
+
+def may_block(placed: Item, pending: Item) -> bool:
+    """Whether a placed Pod may keep a pending one away by anything but its requests.
+
+    Terms include host ports and volumes. A Pod that the pending one must be near is never in its way.
+    """
+    if placed.kind != POD or pending.kind != POD:
+        return False
+    own, theirs = needs_of(pending), needs_of(placed)
+    if any(term.selector.matches(placed.labels) for term in own.affinities.required):
+        return False
+    both_use_devices = (own.resource_claims or own.extended) and (theirs.resource_claims or theirs.extended)
+    return bool(both_use_devices or (placed.terms and pending.terms) or blocking_keys(placed, pending))
+
+
+def blocking_keys(placed: Item, pending: Item) -> list[str]:
+    """Return the topology keys of the anti-affinity terms and spread constraints between the two Pods.
+
+    Namespaces are ignored, so the result can have too many keys. The filters decide.
+    """
+    if pending.kind != POD:
+        return []
+    own = needs_of(pending)
+    keys = [term.topology_key for term in needs_of(placed).affinities.repelled if term.selector.matches(pending.labels)]
+    keys += [term.topology_key for term in own.affinities.repelled if term.selector.matches(placed.labels)]
+    return keys + [spread.topology_key for spread in own.spreads if spread.selector.matches(placed.labels)]
 
 
 def _json_of(taint: Taint) -> dict[str, str]:
@@ -120,7 +117,8 @@ def _json_of(taint: Taint) -> dict[str, str]:
 
 def preemption_caveats(item: Item, view: View, reasons: Sequence[str]) -> tuple[str, ...]:
     """Return a caveat if a scheduler might evict Pods for this Pod, which the Nodes reject with `reasons`."""
-    if needs_of(item).preempts and not _RESOLVABLE.isdisjoint(reasons) and view.has_lower_priority(item.priority):
+    may_help = item.kind == POD and item.preempts and not _RESOLVABLE.isdisjoint(reasons)
+    if may_help and view.has_lower_priority(item.priority):
         return ("DefaultPreemption (see berth preempt --dry-run)",)
     return ()
 

@@ -11,7 +11,7 @@ import msgspec
 from typing_extensions import override
 
 from berth_server.framework.kind import KindWrites
-from berth_server.kinds.pod.model.objects import PodCondition
+from berth_server.kinds.pod.model.objects import POD, PodCondition
 from berth_server.kinds.pod.model.pod import GROUP_EVICTION, routing_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.conditions import FALSE, SCHEDULER_ERROR, TRUE, OwnCondition
@@ -37,14 +37,6 @@ class PodWrites(KindWrites):
         status = {} if nominated is None else {"nominatedNodeName": nominated or None}
         return StatusPatch(
             status, [OwnCondition(POD_SCHEDULED, "False", reason or UNSCHEDULABLE, message, observes=True)]
-        )
-
-    @override
-    def shows_reason(self, item: Item, reason: str) -> bool:
-        shown = _CONDITIONS.decode(item.conditions or b"[]")
-        return any(
-            (condition_type.reason, condition_type.observed_generation) == (reason or UNSCHEDULABLE, item.generation)
-            for condition_type in shown
         )
 
     @override
@@ -78,3 +70,14 @@ class PodWrites(KindWrites):
             OwnCondition(condition_type.type, FALSE, "PreemptionCancelled", called_off) for condition_type in announced
         ]
         return EvictionWrites(StatusPatch({}, announced), Deletion(), StatusPatch({}, withdrawn))
+
+
+def shows_reason(item: Item, reason: str) -> bool:
+    """Whether the item's status has this `reason` of `waiting`, for the current generation of its spec."""
+    if item.kind != POD:
+        return True  # only Pods show reasons
+    shown = _CONDITIONS.decode(item.conditions or b"[]")
+    return any(
+        (condition_type.reason, condition_type.observed_generation) == (reason or UNSCHEDULABLE, item.generation)
+        for condition_type in shown
+    )

@@ -22,7 +22,7 @@ from berth_server.kinds.run.item import retry_of
 from berth_server.kinds.run.spec import ParsedSpec, parsed
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
-from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField, shown
+from berth_server.objects.faults import InvalidSpec, UnsupportedField, shown
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.timestamps import instant
 
@@ -78,16 +78,8 @@ class RunEligibility(KindEligibility):
         return item.stage is Stage.PENDING and not item.terminating and _names_a_runtime(parsed(item))
 
     @override
-    def concerns(self, item: Item) -> object:
-        return item.labels, item.group, item.attempt, item.status
-
-    @override
-    def fault(self, item: Item) -> Fault | None:
-        return parsed(item).fault
-
-    @override
     def unevaluable(self, item: Item) -> tuple[str, str] | None:
-        if self.fault(item) is None and not item.pool.name:
+        if item.fault is None and not item.pool.name:
             return IneligibleReason.NO_RUNTIME.value, "spec.runtime is empty"
         return super().unevaluable(item)
 
@@ -102,13 +94,14 @@ class RunEligibility(KindEligibility):
         return not (spec.required_affinity or spec.required_anti)
 
     @override
-    def uncompiled(self, item: Item) -> int:
-        return parsed(item).uncompiled_anti
-
-    @override
     def is_unclaimed(self, item: Item) -> bool:
         """A Run has started once runtimed, the agent in its Runtime Pod, sets the phase to Running."""
         return item.phase == "Scheduled"
+
+    @override
+    def can_evict(self, item: Item) -> bool:
+        """A Run is evicted by taking its assignment back, which is possible only until it starts."""
+        return self.is_unclaimed(item)
 
 
 def retry_ends(item: Item, *, wall: int, monotonic: float) -> float | None:

@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 from typing_extensions import override
 
-from berth_server.framework.kind import Kind, KindDecoding, KindPreemption, Seen
+from berth_server.framework.kind import Kind, KindDecoding, Seen
 from berth_server.framework.simulation import KindSimulation
 from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.eligibility import RunEligibility
@@ -34,7 +34,6 @@ def run_kind(*, required: bool = False) -> Kind:
         plugins=PLUGINS,
         decoding=_RunDecoding(required=required),
         eligibility=RunEligibility(),
-        preemption=_RunPreemption(),
         writes=RunWrites(),
         messages=MESSAGES,
         simulation=_RunSimulation(),
@@ -63,13 +62,6 @@ class _RunDecoding(KindDecoding):
         if status.assigned_pod_uid:
             return status.assigned_pod_uid == candidate.uid
         return status.assigned_pod == candidate.name
-
-
-class _RunPreemption(KindPreemption):
-    @override
-    def can_evict(self, item: Item) -> bool:
-        """A Run is evicted by taking its assignment back, which is possible only until it starts."""
-        return RunEligibility().is_unclaimed(item)
 
 
 _MAX_RESOURCES: Final = 32

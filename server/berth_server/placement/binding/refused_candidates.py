@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from itertools import count
 from typing import Final, TypeVar
 
+from berth_server.kinds.pod.eligibility import is_rejected_by_kubelet
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
@@ -75,7 +76,7 @@ class RefusedCandidates:
 
     def unusable(self, item: Item, candidate_uid: str, devices: Sequence[DeviceName] = ()) -> None:
         """Record that an item's claims did not become ready on a candidate, or that the candidate did not start it."""
-        name, claims = f"{candidate_uid} {revision_name(item)}", self._reader.kind(item).eligibility.claim_names(item)
+        name, claims = f"{candidate_uid} {revision_name(item)}", item.claim_names
         record = self._renewed(tenant_of(item), name, candidate_uid)
         subjects = _latest(record.place.subjects, [*claims, revision_name(item)])
         record.place = replace(record.place, subjects=subjects, devices=_latest(record.place.devices, devices))
@@ -85,7 +86,7 @@ class RefusedCandidates:
         before, after = change.before, change.after
         if before is None or after is None or before.stage is after.stage:
             return
-        if self._reader.kind(after).eligibility.is_rejected(before, after):
+        if is_rejected_by_kubelet(before, after):
             candidate = self._reader.state.candidate_named(after.pool, after.assigned_name)
             if candidate is not None:
                 self.unusable(after, candidate.uid)

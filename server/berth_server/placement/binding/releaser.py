@@ -15,8 +15,8 @@ from berth_server.groups.model.tree import leaves
 from berth_server.objects.item import Item
 from berth_server.observability.logging import Log
 from berth_server.placement.binding.claim_writer import ClaimWriter
-from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.state.view import Rows
 
 
@@ -37,7 +37,7 @@ class ClaimReleaser(PostFilter):
             [subject] if isinstance(subject, Item) else (item for leaf in leaves(subject.tree) for item in leaf.pending)
         )
         for item in items:
-            if self._reader.kind(item).eligibility.may_release(item):
+            if self._reader.profile_of(item, request.profile).may_release(item):
                 try:
                     suffix = self._release(item, request.profile) or suffix
                 except PluginError:

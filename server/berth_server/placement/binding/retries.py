@@ -22,13 +22,12 @@ def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: 
     item = reader.state.items.get(reservation.item.uid)
     if end not in _FAILED_WRITES or not reservation.attempt_id or item is None:
         return
-    eligibility = reader.kind(item).eligibility
-    if not eligibility.is_queued(item):
+    if not reader.kind(item).eligibility.is_queued(item):
         return
     failures = health.failed(reservation, in_pre_bind=end is End.PRE_BIND_FAILED)
     # A braked workload sends another item as each probe, so its holds would never end. Keep only those whose loss
     # could be for good.
-    is_tied = item.group or reservation.pre_bound or any(eligibility.claim_names(item))
+    is_tied = item.group or reservation.pre_bound or item.claim_names
     hold = Hold(reservation.candidate.name).related(item)
     if failures.is_persistent or (health.refusal_for(item) and not is_tied):
         reader.state.remove_related(hold.key)

@@ -421,7 +421,7 @@ class Ingest(Timed):
                 self.state.put_candidate(candidate, monotonic=monotonic, wall=self._clock.wall())
                 self._publish(None, None)
             case Related() as related:
-                self._related.put(kind, related)
+                self._related.put(related)
                 self._publish(None, None)
         return True
 
@@ -435,7 +435,7 @@ class Ingest(Timed):
             case Role.CANDIDATE:
                 self.state.remove_candidate(uid)
             case Role.RELATED:
-                self._related.remove(kind, (kind.name, resource, *name))
+                self._related.remove((kind.name, resource, *name))
         self._publish(before, None)
         self.declared.member_changed(before, None)
 

@@ -7,7 +7,6 @@ against its pool. The driver and all other callers start cycles with `Reader.new
 from collections.abc import Callable, Hashable, Mapping
 from copy import copy
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Final
 
 from berth_server.api import results
@@ -25,6 +24,8 @@ from berth_server.framework.engine import Engine, Engines, routed
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.simulation.changes import pinned_manifest
 from berth_server.objects.admission import Admitted, TooCostlyError
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError
@@ -64,7 +65,7 @@ class Reader:
         self.kinds = kinds
         self.engines = engines
         self.default_engines: Mapping[str, Engine] = {
-            kind: routed([of_kinds[kind] for of_kinds in engines.values()], kinds[kind].eligibility.scheduler)
+            kind: routed([of_kinds[kind] for of_kinds in engines.values()])
             for kind in next(iter(engines.values()))
             if kind in kinds
         }
@@ -104,12 +105,9 @@ class Reader:
         return await self.locate(ref, read) if await self.warm_up(item, indexes_only=indexes_only) else item
 
     async def warm_up(self, item: Item, *, indexes_only: bool = False) -> bool:
-        """Run the kind's `build_indexes` and `warm_up` in short steps. Return whether other tasks ran meanwhile."""
+        """Run the warm-ups of the item's plugins in short steps. Return whether other tasks ran meanwhile."""
         pause, has_yielded = ShortSteps(self.clock), False
-        eligibility, current_view = self.kind(item).eligibility, partial(self.state.view, item)
-        for _ in eligibility.build_indexes(item, current_view):
-            has_yielded |= await pause()
-        for _ in () if indexes_only else eligibility.warm_up(item, current_view):
+        for _ in self.profile_of(item).warm_up(item, self.state, indexes_only=indexes_only):
             has_yielded |= await pause()
         return has_yielded
 
@@ -164,8 +162,10 @@ class Reader:
             item, stored = replace(item, uid=""), None
         if isinstance(kind.eligibility.settled(item), AlreadyAssigned) and not (stored and stored.assigned):
             # Nothing runs there yet: the manifest only asks for that candidate.
-            is_valid = kind.eligibility.fault(item) is None
-            pinned = replace(ref, manifest=kind.simulation.pinned(admitted.manifest))
+            is_valid = item.fault is None
+            pinned = replace(
+                ref, manifest=pinned_manifest(admitted.manifest) if item.kind == POD else admitted.manifest
+            )
             admitted = replace(admitted, pinned_to=item.assigned_name)
             item = replace(self.translate(pinned, field), uid=item.uid) if is_valid else kind.simulation.recreated(item)
         if stored is not None:

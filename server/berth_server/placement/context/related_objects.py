@@ -1,10 +1,11 @@
 """Writes related objects to the state, with the two things that no watch event reports.
 
-A value can lapse at a set time, and a kind can remember something that an object no longer says. Both become ordinary
+A hold or a new volume lapses at a set time, and the counters of a device outlast its slice. Both become ordinary
 changes of the state, so they wake waiting items, and dumps, replays and simulations see them.
 """
 
-from berth_server.framework.kind import Kind
+from berth_server.kinds.pod.devices.kept_counters import remember_counters
+from berth_server.kinds.pod.volumes.capacity import no_longer_new
 from berth_server.objects.clock import SECOND, Clock, ScheduleWakeup
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.placement.context.timers import Deadlines
@@ -20,10 +21,10 @@ class RelatedObjects:
         """What replaces an object at its deadline. One that has no replacement is removed."""
         self.deadlines: Deadlines[RelatedKey] = Deadlines(self._lapse, schedule_wakeup)
 
-    def put(self, kind: Kind, related: Related) -> None:
+    def put(self, related: Related) -> None:
         """Add or update an object."""
         before = self._forget(related.key)
-        if (lapse := kind.decoding.lapse(related)) is not None:
+        if (lapse := no_longer_new(related)) is not None:
             wall, lapsed = lapse
             seconds = (wall - self._clock.wall()) / SECOND
             if seconds > 0:
@@ -32,13 +33,13 @@ class RelatedObjects:
             else:
                 related = lapsed
         self._state.put_related(related)
-        kind.decoding.remember(self._state, before, related)
+        remember_counters(self._state, before, related)
 
-    def remove(self, kind: Kind, key: RelatedKey) -> None:
+    def remove(self, key: RelatedKey) -> None:
         """Remove an object, if it is stored."""
         if (before := self._forget(key)) is not None:
             self._state.remove_related(key)
-            kind.decoding.remember(self._state, before, None)
+            remember_counters(self._state, before, None)
 
     def _forget(self, key: RelatedKey) -> Related | None:
         """Cancel an object's deadline, and return the object as it is stored."""

@@ -17,6 +17,7 @@ from berth_server.api.results import Diagnosis, ReasonCount
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
+from berth_server.kinds.pod.preemption import preemption_caveats
 from berth_server.placement.cycle.nearest_miss import with_nearest_miss
 from berth_server.state.view import Rows
 
@@ -35,7 +36,7 @@ def diagnose(cycle: Cycle, codes: Codes, summary: Diagnosis, kind: Kind, now: in
         caveats += cycle.item.admitted.caveats
     if not summary.feasible and cycle.profile.preempts:
         reasons = [counted.reason for counted in summary.reasons]
-        caveats += tuple(kind.eligibility.failure_caveats(cycle.item, cycle.view, reasons))
+        caveats += preemption_caveats(cycle.item, cycle.view, reasons)
     misses = _nearest_misses(cycle, np.arange(len(codes)), codes, summary, kind, now)
     return replace(summary, reasons=misses, caveats=caveats)
 

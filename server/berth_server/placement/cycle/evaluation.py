@@ -81,7 +81,7 @@ class Evaluation:
         """Return the verdict if it does not depend on the candidates, or else None."""
         item, reader = self.item, self._reader
         if (settled := self.kind.eligibility.settled(item)) is not None:
-            return verdict_of_settled(self.kind, item, settled)
+            return verdict_of_settled(item, settled)
         if item.admitted is not None:
             return (self._admission or Admission(reader)).refusal([item])
         if item.uid in reader.state.reserved:
@@ -108,7 +108,7 @@ class Evaluation:
     def if_unjudged(self) -> Verdict | None:
         """Return NOT_JUDGED if the item has a constraint that keeps Berth from placing it."""
         why = unjudged(self.kind, self.item, self.cycle.view, self.cycle.profile)
-        return None if why is None else verdict_of_settled(self.kind, self.item, why)
+        return None if why is None else verdict_of_settled(self.item, why)
 
     def caveats(self) -> tuple[str, ...]:
         """Describe the item's constraints that Berth cannot evaluate."""
@@ -136,7 +136,7 @@ class Evaluation:
     def row(self) -> int:
         """The row of the candidate that the item would go to, or -1 if none is feasible."""
         best = self.ranked.best() if self._engine is None else self._decided(self._engine).row
-        return chosen(self.kind, self.cycle, best)
+        return chosen(self.cycle, best)
 
     def summary(self) -> Diagnosis:
         """Count the rejections, without the nearest misses that `diagnosis` adds."""
@@ -161,7 +161,7 @@ def unschedulable(kind: Kind, diagnosis: Diagnosis) -> Verdict:
     return Verdict(VerdictCode.UNSCHEDULABLE, reason, diagnosis.message)
 
 
-def verdict_of_settled(kind: Kind, item: Item, why: Settled) -> Verdict:
+def verdict_of_settled(item: Item, why: Settled) -> Verdict:
     """Return the verdict on an item that is not scheduled for a reason of its own."""
     message = not_eligible(item, why).message
     match why:
@@ -170,14 +170,14 @@ def verdict_of_settled(kind: Kind, item: Item, why: Settled) -> Verdict:
         case Ineligible(why=IneligibleReason.NOT_JUDGED):
             return Verdict(VerdictCode.NOT_JUDGED, why.why.value, message)
         case Ineligible(why=IneligibleReason.UNSUPPORTED_FIELD):
-            return Verdict(VerdictCode.INVALID, why.why.value, message, invalid_fields(kind, item))
+            return Verdict(VerdictCode.INVALID, why.why.value, message, invalid_fields(item))
         case Ineligible():
             return Verdict(VerdictCode.INELIGIBLE, why.why.value, message)
         case Invalid(violations=violations):
-            return Verdict(VerdictCode.INVALID, violations[0].reason, message, invalid_fields(kind, item))
+            return Verdict(VerdictCode.INVALID, violations[0].reason, message, invalid_fields(item))
 
 
-def invalid_fields(kind: Kind, item: Item) -> list[InvalidField]:
+def invalid_fields(item: Item) -> list[InvalidField]:
     """Return the first invalid or unsupported field of the item, if it has one."""
-    fault = kind.eligibility.fault(item)
+    fault = item.fault
     return [] if fault is None else [InvalidField(item.name, fault.path, fault.problem)]

@@ -4,7 +4,6 @@ The cycle has no await, so the decision and its reservation are atomic. PostFilt
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from berth_server.api import results
@@ -25,22 +24,18 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context import decision_results
-from berth_server.placement.context.attempts import Attempt, Attempts
+from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.cycle_result import RESERVED_FOR_OTHER, CycleResult, Done
-from berth_server.placement.context.decision_ring import DecisionRing
-from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest
-from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.rivals import Rivals
-from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.context.warm_ups import WarmUps
+from berth_server.placement.context.parts import Context
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import check_owner, group_not_found, not_eligible, reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
 from berth_server.placement.cycle.evaluation import Evaluation, unschedulable, verdict_of_settled
-from berth_server.placement.cycle.reserve import Reserver
+from berth_server.placement.cycle.parts import CycleParts
+from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.reservations import Reservation, Reservations
+from berth_server.state.reservations import Reservation
 from berth_server.state.trial import Trial
 
 _Result = CycleResult[results.PlanResult]
@@ -64,19 +59,19 @@ class _Batch(NamedTuple):
     admission: Admission
 
 
-@dataclass(eq=False)
 class Planner:
     """Implements Plan and PlanBatch. Each item is decided atomically."""
 
-    _reader: Reader
-    _reservations: Reservations
-    _attempts: Attempts
-    _decisions: DecisionRing
-    _telemetry: Telemetry
-    _reserver: Reserver
-    _post_filter: PostFilter
-    _warm_ups: WarmUps
-    _rivals: Rivals
+    def __init__(self, context: Context, cycle: CycleParts, post_filter: PostFilter) -> None:
+        self._reader = context.reader
+        self._reservations = context.reservations
+        self._attempts = context.attempts
+        self._decisions = context.decisions
+        self._telemetry = context.telemetry
+        self._reserver = cycle.reserver
+        self._warm_ups = cycle.warm_ups
+        self._rivals = cycle.rivals
+        self._post_filter = post_filter
 
     async def plan(self, request: PlanRequest, batch: _Batch | None = None) -> results.PlanResult:
         """Choose a candidate and, unless this is a dry run, reserve it."""
@@ -175,7 +170,7 @@ class Planner:
             # The driver plans a member alone only while its PodGroup does not exist.
             message = group_not_found(self._reader, cycle.item)
             return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, message, reasons=("MemberOfGroup",)), error)
-        verdict = verdict_of_settled(self._reader.kind(cycle.item), cycle.item, why)
+        verdict = verdict_of_settled(cycle.item, why)
         answer = answered(self._reader, cycle, EMPTY_DIAGNOSIS, why, verdict)
         if isinstance(why, Ineligible):
             code = _OF_INELIGIBLE[why.why]

@@ -13,7 +13,7 @@ from berth_server.api.requests import Consistency, ExistingItem, HypotheticalIte
 from berth_server.api.results import BindOutcome
 from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
-from berth_server.placement.context.rivals import extender_marker
+from berth_server.placement.cycle.rivals import extender_marker
 from berth_server.placement.extender.binding import ExtenderBinder
 from berth_server.placement.extender.checks import UNKNOWN, Checks
 from berth_server.placement.extender.guard import CLAIMED, CONFLICTS, RESERVED, GuardFilters, HoldGuard
@@ -33,8 +33,10 @@ class ExtenderService(Extender):
         self._kind = kind
         guard = HoldGuard(reader, service.reservations, kind, filters)
         self._checks = checks = Checks(reader, guard, custom)
-        self._binder = ExtenderBinder(reader, service.reservations, checks, filters, service.binder, self._begin)
-        self.waker = Waker(reader, checks, service.reconciler, service.telemetry)
+        self._binder = ExtenderBinder(
+            reader, service.reservations, checks, filters, service.binding.binder, self._begin
+        )
+        self.waker = Waker(reader, checks, service.writes.reconciler, service.telemetry)
         service.state.put_related(extender_marker(kind))
         service.ingest.subscribe(self.waker.updated)
 

@@ -7,7 +7,7 @@ the decision is no longer valid, the tree is evaluated again, up to TRIES times 
 
 import asyncio
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import InitVar, dataclass, field, replace
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -25,14 +25,12 @@ from berth_server.groups.model.outcome import Outcome, OutcomeCode
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.group import Group
 from berth_server.objects.steps import ShortSteps
-from berth_server.observability.tracing import Tracer
-from berth_server.placement.context.attempts import Attempt, Attempts
+from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.cycle_result import CycleResult, Done
-from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
-from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.rivals import Rivals
-from berth_server.placement.context.warm_ups import WarmUps
+from berth_server.placement.context.parts import Context
 from berth_server.placement.cycle.descriptions import not_eligible, reservation_info
+from berth_server.placement.cycle.parts import CycleParts
+from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.groups.commit import GroupCommitter, GroupDecision
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.planner import GroupPlanner
@@ -40,7 +38,7 @@ from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.groups.verdict import if_any_unjudged, if_unjudged
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.reservations import Reservation, Reservations
+from berth_server.state.reservations import Reservation
 
 _Result = CycleResult[ReserveGroupResult]
 RESERVED_RETRY_SECONDS: Final = 1.0
@@ -53,23 +51,26 @@ TRIES: Final = 4
 class GroupPlacer:
     """Implements ReserveGroup."""
 
-    _reader: Reader
-    _reservations: Reservations
-    _attempts: Attempts
-    _tracer: Tracer
-    _trees: Trees
+    context: InitVar[Context]
+    cycle: InitVar[CycleParts]
     _planner: GroupPlanner
-    _committer: GroupCommitter
     _holds: GroupHolds
     _decided: Callable[[ReadyTree, Outcome], None]
     """Called with the outcome of each tree, to update its conditions."""
     _report: Callable[[str, str, str], None]
     """Called with a tree's UID and a reason and message if it could not be evaluated, else empty strings."""
     _post_filter: PostFilter
-    _warm_ups: WarmUps
-    _rivals: Rivals
     _locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     """One lock per root UID, so that a second call on a tree sees either the first call's whole hold or none."""
+
+    def __post_init__(self, context: Context, cycle: CycleParts) -> None:
+        self._reader, self._reservations, self._attempts = context.reader, context.reservations, context.attempts
+        self._tracer = context.telemetry.tracer
+        self._warm_ups, self._rivals = cycle.warm_ups, cycle.rivals
+        self._trees = Trees(self._reader)
+        self._committer = GroupCommitter(
+            self._reader, self._reservations, self._attempts, context.decisions, self._trees
+        )
 
     async def reserve(self, request: ReserveGroupRequest) -> ReserveGroupResult:
         """Evaluate a group tree, and reserve all placed members or none."""

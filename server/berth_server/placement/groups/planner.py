@@ -86,7 +86,7 @@ class GroupPlanner:
         return self._result(ready, of_root, "" if of_root.is_success else of_root.value, message)
 
     def _result(self, ready: ReadyTree | None, outcome: GroupOutcome, reason: str, message: str) -> PlanGroupResult:
-        verdict = verdict_of_tree(self._reader, ready, outcome, reason, message)
+        verdict = verdict_of_tree(ready, outcome, reason, message)
         return PlanGroupResult(self._reader.snapshot_of_all(), outcome, reason, message, verdict=verdict)
 
     def explain(self, cycle: Cycle, rows: Rows, codes: Codes, first: bool) -> MemberRefusal:  # noqa: FBT001 -- Explain

@@ -148,4 +148,4 @@ class Trees:
         )
 
     def _is_gated(self, item: Item) -> bool:
-        return self._reader.kind(item).eligibility.is_gated(item)
+        return bool(item.gates)

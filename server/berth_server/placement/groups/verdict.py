@@ -30,12 +30,10 @@ _CODES: Final = {
 }
 
 
-def verdict_of_tree(
-    reader: Reader, ready: ReadyTree | None, outcome: GroupOutcome, reason: str, message: str
-) -> Verdict:
+def verdict_of_tree(ready: ReadyTree | None, outcome: GroupOutcome, reason: str, message: str) -> Verdict:
     """Return the verdict that the outcome of a tree's root amounts to. `ready` is None if it was not evaluated."""
     aside = () if ready is None else ready.aside
-    fields = (field for item in aside for field in invalid_fields(reader.kind(item), item))
+    fields = (field for item in aside for field in invalid_fields(item))
     invalid = list(islice(fields, _MAX_INVALID_FIELDS))
     code = VerdictCode.INVALID if invalid and outcome is GroupOutcome.UNRESOLVABLE else _CODES[outcome]
     return Verdict(code, reason, message if reason else "", invalid)

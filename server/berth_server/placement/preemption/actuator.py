@@ -24,13 +24,12 @@ from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
-from berth_server.placement.context.ingest import Ingest, Update
+from berth_server.placement.context.ingest import Update
+from berth_server.placement.context.parts import Context
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.rivals import is_foreign
-from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.context.timers import Timers
+from berth_server.placement.cycle.rivals import is_foreign
 from berth_server.placement.preemption.bind_check import BindCheck
-from berth_server.placement.preemption.departures import BudgetCharge, Departures
+from berth_server.placement.preemption.departures import BudgetCharge
 from berth_server.placement.preemption.evictor import Eviction, EvictionCause, Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.lost_places import lost_place
@@ -41,9 +40,8 @@ from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import for_each
-from berth_server.queue.pending import PendingQueue
 from berth_server.state.holds import Hold, HoldCause
-from berth_server.state.reservations import End, Reservations
+from berth_server.state.reservations import End
 
 RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
 """The pauses after a failed write. After the last, the preemptor gets a new plan instead."""
@@ -114,20 +112,14 @@ class Ongoing:
 class Actuator:
     """Subscribe `updated` to `Ingest`. Not thread-safe."""
 
-    _reader: Reader
-    _ingest: Ingest
-    _telemetry: Telemetry
+    context: InitVar[Context]
     _tasks: Tasks
     _bind_check: BindCheck
-    _reservations: Reservations
     _reporter: Reporter
     _evictor: Evictor
-    _departures: Departures
     _validator: Validator
     _limits: EvictionLimits
-    _queue: PendingQueue
     _tainter: Tainter | None
-    timers: InitVar[Timers]
     ongoing: dict[str, Ongoing] = field(default_factory=dict)
     """By the UID of the preemptor's queue key."""
     _of_member: dict[str, Ongoing] = field(default_factory=dict)
@@ -135,10 +127,13 @@ class Actuator:
     _dry_runs: set[asyncio.Task[str]] = field(default_factory=set)
     """Those in flight. Their preemptions hold capacity already, but no other may evict or lose its place for that."""
 
-    def __post_init__(self, timers: Timers) -> None:
-        self._timers = timers.deadlines(self._retry_or_end)
+    def __post_init__(self, context: Context) -> None:
+        self._reader, self._ingest, self._telemetry = context.reader, context.ingest, context.telemetry
+        self._reservations, self._queue = context.reservations, context.queue
+        self._departures = self._validator.departures
+        self._timers = context.timers.deadlines(self._retry_or_end)
         """When each preemption retries its writes, or else stops holding capacity."""
-        self._reviews = timers.deadlines(self._start_review)
+        self._reviews = context.timers.deadlines(self._start_review)
         self._next_review = -inf
 
     def start(

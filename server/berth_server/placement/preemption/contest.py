@@ -13,9 +13,11 @@ import numpy as np
 from berth_server.framework.contracts import PluginError
 from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.outcome import Placed
+from berth_server.kinds.pod.eligibility import is_rival
+from berth_server.kinds.pod.preemption import is_replaced_at_once, tolerates_taint
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.rivals import Rivals, displaced, has_extender, place_rival
+from berth_server.placement.cycle.rivals import Rivals, displaced, has_extender, place_rival
 from berth_server.placement.preemption.lost_places import paused_until
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.steps import possible_rows
@@ -104,7 +106,7 @@ class Contest:
         later = []
         for victim in victims:
             await self._pause()
-            is_early = reader.kind(victim).preemption.is_replaced_at_once(victim)
+            is_early = is_replaced_at_once(victim)
             if is_early and (home := place_rival(reader, trial, self._replacement(victim), feared, only_there=False)):
                 landed.append(Placed(victim, home))
             else:
@@ -139,9 +141,7 @@ class Contest:
             return []
         binding = []
         for candidate in filter(None, map(state.candidates.get, {member.candidate: None for member in plan.placed})):
-            rivals = [
-                item for item in state.holds.nominees_on(candidate) if reader.kind(item).eligibility.is_rival(item)
-            ]
+            rivals = [item for item in state.holds.nominees_on(candidate) if is_rival(item, reader.kind(item))]
             occupants = filter(None, map(state.items.get, state.occupancy.ledger.items_on(candidate.uid)))
             if rivals and not any(item.terminating for item in occupants):
                 binding += [Placed(rival, candidate.uid) for rival in rivals]
@@ -201,7 +201,7 @@ class Contest:
         state = self._reader.state
         if has_extender(state, rival.kind) and state.groups.priority_of(rival) <= self._priority:
             return False
-        return not self._taints or self._reader.kind(rival).preemption.tolerates_taint(rival)
+        return not self._taints or tolerates_taint(rival, self._reader.kind(rival).schedulers)
 
     def _replacement(self, victim: Item) -> Item:
         return self._reader.kind(victim).simulation.recreated(victim)

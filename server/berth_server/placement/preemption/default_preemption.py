@@ -14,7 +14,6 @@ from typing_extensions import override
 from berth_server.api.decisions import Basis, Placement, Preempted, RecordedVictim, Result
 from berth_server.api.ports import ObjectRef
 from berth_server.api.results import Diagnosis
-from berth_server.config.preemption import PreemptionConfig
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import Rejected, refilter
 from berth_server.groups.model.assembly import MAX_DEPTH, ReadyTree, members_below
@@ -23,11 +22,8 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.binding.health import BindHealth
-from berth_server.placement.context.decision_ring import DecisionRing
-from berth_server.placement.context.ingest import Ingest
-from berth_server.placement.context.post_filter import PostFilter, PostFilterRequest, PostFilterResult
-from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.context.timers import Timers
+from berth_server.placement.context.parts import Context
+from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator, Ongoing, subject_of
 from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.departures import Departures
@@ -42,9 +38,7 @@ from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
-from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import WaitReason
-from berth_server.state.reservations import Reservations
 
 MAX_VIEW_AGE_SECONDS: Final = 60.0
 """Nothing is evicted on an older view of the cluster. An idle watch is renewed about every 30 s."""
@@ -72,52 +66,32 @@ class DefaultPreemption(PostFilter):
 
     def __init__(
         self,
-        config: PreemptionConfig,
+        context: Context,
         planner: PreemptionPlanner,
-        ingest: Ingest,
-        dispatcher: Dispatcher,
-        telemetry: Telemetry,
-        decisions: DecisionRing,
-        queue: PendingQueue,
-        timers: Timers,
-        reservations: Reservations,
-        health: BindHealth,
         tainter: Tainter,
+        dispatcher: Dispatcher,
         reporter: Reporter,
+        health: BindHealth,
     ) -> None:
-        self._config = config
+        self._config = config = planner.config
         self._planner = planner
-        self._reader = reader = planner.reader
-        self._ingest = ingest
-        self._telemetry = telemetry
-        self._decisions = decisions
-        self._reservations = reservations
+        self._reader = reader = context.reader
+        self._ingest = ingest = context.ingest
+        self._telemetry = telemetry = context.telemetry
+        self._decisions = context.decisions
+        self._reservations = reservations = context.reservations
+        timers = context.timers
         self._tainter = tainter
         self._lock = asyncio.Lock()
         """Held from planning until the victims are condemned, so that each plan sees the earlier ones."""
         self._dispatcher, tasks = dispatcher, dispatcher.tasks
-        self._bind_check = BindCheck(reader, dispatcher, health, queue)
+        self._bind_check = BindCheck(reader, dispatcher, health, context.queue)
         self._limits = limits = EvictionLimits(config)
         self._departures = departures = Departures(reader, config.termination_timeout, timers, self._victim_left)
         self._validator = validator = Validator(reader, departures, reservations, config.hard_budgets)
         self._evictor = evictor = Evictor(reader, dispatcher, telemetry, departures, timers)
         taints = tainter if config.taint_nodes else None
-        self.actuator = Actuator(
-            reader,
-            ingest,
-            telemetry,
-            tasks,
-            self._bind_check,
-            reservations,
-            reporter,
-            evictor,
-            departures,
-            validator,
-            limits,
-            queue,
-            taints,
-            timers,
-        )
+        self.actuator = Actuator(context, tasks, self._bind_check, reporter, evictor, validator, limits, taints)
         ingest.subscribe(departures.updated)
         ingest.subscribe(self.actuator.updated)
         resizes = Resizes(planner, telemetry, tasks, evictor, validator, limits, self._lock, self._may_evict, timers)
@@ -157,12 +131,12 @@ class DefaultPreemption(PostFilter):
     @override
     def class_key(self, uid: str) -> Hashable:
         """The signature of a tree has its priority already."""
-        state, kind = self._reader.state, self._reader.kind
+        state = self._reader.state
         if (item := state.items.get(uid)) is not None:
-            return item.priority, kind(item).preemption.preempts(item) and self._reader.profile_of(item).preempts
+            return item.priority, item.preempts and self._reader.profile_of(item).preempts
         root = state.groups.by_uid(uid)
         members = map(state.items.__getitem__, members_below(state, root))
-        return root.preemption_policy or all(kind(member).preemption.preempts(member) for member in members)
+        return root.preemption_policy or all(member.preempts for member in members)
 
     @override
     async def run(self, request: PostFilterRequest) -> PostFilterResult:

@@ -148,7 +148,7 @@ class Evictor:
 
     async def _remove(self, eviction: Eviction, uid: str, is_wanted: Callable[[], bool] = lambda: True) -> bool:
         def may_remove(item: Item) -> bool:
-            return is_wanted() and self._reader.kind(item).preemption.can_evict(item)
+            return is_wanted() and self._reader.kind(item).eligibility.can_evict(item)
 
         is_written, error = await self._send(eviction, uid, eviction.writes.remove, may_remove)
         if not (is_written or error) and self._victim(eviction, uid) is not None:

@@ -17,6 +17,8 @@ from berth_server.groups.algorithm.surplus import remainder
 from berth_server.groups.model.assembly import ReadyTree, root_of
 from berth_server.groups.model.outcome import Outcome, Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.kinds.pod.model.node import facts_of
+from berth_server.kinds.pod.preemption import blocking_keys, is_doomed
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import POD_GROUP, Group
@@ -25,7 +27,7 @@ from berth_server.objects.related import FORBIDDEN
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import format_time, instant
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.rivals import Rivals, has_extender
+from berth_server.placement.cycle.rivals import Rivals, has_extender
 from berth_server.placement.preemption.contest import ROUNDS, Contest
 from berth_server.placement.preemption.search.choice import ClusterChangedError, choose
 from berth_server.placement.preemption.search.resize import choose_for_resize
@@ -81,7 +83,7 @@ class PreemptionPlanner:
 
     async def for_item(self, item: Item, *, profile: str = "", pause: Pause | None = None) -> Preemption | NoPreemption:
         """Plan for a pending item that is in no group. The item needs a UID."""
-        if not self.reader.kind(item).preemption.preempts(item):
+        if not item.preempts:
             return POLICY_NEVER
         return await self._plan(
             _Request(Leaf(item.name, 1, (item,)), item.priority, profile, self._steps(pause), alone=True)
@@ -102,7 +104,7 @@ class PreemptionPlanner:
 
     async def for_resize(self, item: Item) -> Preemption | NoPreemption:
         """Plan for an assigned item whose resize is deferred. A member preempts alone, by its group's policy."""
-        state, rules = self.reader.state, self.reader.kind(item).preemption
+        state = self.reader.state
         candidate = state.candidates.get(state.occupancy.assigned_to(item) or "")
         group = state.groups.named(POD_GROUP, item.namespace, item.group) if item.group else None
         root = None if group is None else root_of(state, group)
@@ -112,7 +114,7 @@ class PreemptionPlanner:
             return POLICY_NEVER
         if (
             candidate is None
-            or not rules.allows_resize(candidate)
+            or not facts_of(candidate).resize_preemption
             or not self.reader.profile_of(item).preempts_to_resize
         ):
             return NoPreemption(Obstacle.NEVER, "preemption for a resize is turned off")
@@ -127,14 +129,14 @@ class PreemptionPlanner:
         """The root's policy applies. If it has none, one member with the policy Never stops all."""
         if root is not None and root.preemption_policy:
             return root.preemption_policy != "Never"
-        return all(self.reader.kind(item).preemption.preempts(item) for item in members)
+        return all(item.preempts for item in members)
 
     async def _plan(self, request: _Request) -> Preemption | NoPreemption:
         pending = [item for leaf in leaves(request.tree) for item in leaf.pending]
         for item in pending:
             if not (profile := self.reader.profile_of(item, request.profile)).preempts:
                 return NoPreemption(Obstacle.NEVER, f"its profile {profile.name} does not preempt")
-            if self.reader.kind(item).preemption.is_doomed(item, self.reader.state):
+            if is_doomed(item, self.reader.state):
                 return NoPreemption(Obstacle.NAMESPACE_TERMINATING, "its namespace is terminating")
         kinds = {item.kind for item in pending}
         if self.config.hard_budgets and not all(map(self.knows_budgets, kinds)):
@@ -205,7 +207,7 @@ class PreemptionPlanner:
             departed = self._departed(request)
             units = Units(state, request.priority, self._rules(request.priority, limits))
             if (item := request.resizing) is not None:
-                return choose_for_resize(units, item, self.reader.kind(item).preemption.is_tied)
+                return choose_for_resize(units, item)
             try:
                 context = await self._context(request, departed)
                 preemption = await choose(context, units, request.tree, alone=request.alone)
@@ -271,7 +273,7 @@ class PreemptionPlanner:
             kind = kinds.of(item)
             if kind.writes.can_unassign and not config.runs:
                 return False
-            if is_young or not kind.preemption.can_evict(item) or flight.protects(item):
+            if is_young or not kind.eligibility.can_evict(item) or flight.protects(item):
                 return False
             if item.grace_seconds > limits.seconds or not limits.allows(item):
                 return False
@@ -285,7 +287,7 @@ class PreemptionPlanner:
             return not (is_overdue or item.uid in flight.stuck) and self._seconds_to_go(item) <= limits.seconds
 
         return VictimRules(
-            blocking_keys=lambda placed, pending: kinds.of(pending).preemption.blocking_keys(placed, pending),
+            blocking_keys=blocking_keys,
             can_evict=can_evict,
             can_await=can_await,
             hard_budgets=config.hard_budgets,

@@ -137,7 +137,7 @@ class Previewer:
     def _notes(self, members: Sequence[Item]) -> list[str]:
         """Say why the victims would not be evicted as shown."""
         kind = self._reader.kind
-        if any(kind(member).eligibility.is_gated(member) for member in members):
+        if any(member.gates for member in members):
             return ["Nothing is evicted for it while it has scheduling gates."]
         if not all(kind(member).eligibility.is_ours(member) for member in members):
             return ["Another scheduler places it, and may choose other victims."]

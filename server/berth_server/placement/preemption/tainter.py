@@ -12,6 +12,9 @@ from math import inf
 from typing import Final
 
 from berth_server.api.ports import KubeError
+from berth_server.kinds.pod.model.node import NODES
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.preemption import own_taint, tainting
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import sleep
 from berth_server.objects.resources import Identity
@@ -109,9 +112,9 @@ class Tainter:
 
     def _patch(self, uid: str, *, present: bool) -> PatchObject | None:
         candidate = self._reader.state.candidates.get(uid)
-        if candidate is None:
+        if candidate is None or candidate.pool != NODES:
             return None
-        return self._reader.kinds[candidate.pool.kind].preemption.tainting(candidate, present=present)
+        return tainting(candidate, own_taint(self._reader.kinds[POD].schedulers), present=present)
 
     async def _confirm(self, uid: str) -> bool:
         """Add or remove a candidate's taint if that is needed. Return whether it is as wanted now."""

@@ -14,6 +14,7 @@ from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.assembly import ReadyTree, seat_of
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import leaves
+from berth_server.kinds.pod.preemption import is_doomed, released_soon
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
@@ -36,7 +37,7 @@ def pending_of(preemptor: Item | ReadyTree) -> list[Item]:
 def departed_for(reader: Reader, members: Iterable[Item]) -> Departed:
     """Return what a plan for these members may assume to be released soon."""
     templates = {item.template: item for item in members}.values()
-    answers = [reader.kind(item).preemption.departed(item, reader.state) for item in templates]
+    answers = [released_soon(item, reader.state) for item in templates]
     known = [uids for uids in answers if uids is not None]
     return frozenset[str]().union(*known) if known else None
 
@@ -185,7 +186,7 @@ class Validator:
             item = state.items.get(member.item.uid)
             if item is None or (item.spec, item.labels) != (member.item.spec, member.item.labels):
                 return f"{member.item.title} has changed or is gone"
-            if self.reader.kind(item).preemption.is_doomed(item, state):
+            if is_doomed(item, state):
                 return f"the namespace of {item.title} is terminating"
             seat = seat_of(state, item)
             if not (is_waiting(item) if seat is None else seat == member.candidate and not item.terminating):
@@ -207,7 +208,7 @@ class Validator:
             root = disruption_root(state, item)
             if (root and root.uid) != (unit.group and unit.group.uid) or item.assigned_name != chosen.assigned_name:
                 return False
-            if state.groups.priority_of(item) >= priority or not self.reader.kind(item).preemption.can_evict(item):
+            if state.groups.priority_of(item) >= priority or not self.reader.kind(item).eligibility.can_evict(item):
                 return False
         if unit.group is None:
             return True

@@ -34,7 +34,7 @@ _GIVEN_BACK: Final = {End.HANDED_OVER, End.RELEASED, End.LEASE_ENDED}
 class EventHandlers:
     """Callbacks that update the queue.
 
-    `Ingest` calls `updated` and `rewound`, and `Reservations` calls `reservation_ended`.
+    `Ingest` calls `updated`, and `Reservations` calls `reservation_ended`.
     """
 
     _reader: Reader
@@ -85,10 +85,6 @@ class EventHandlers:
         for event in change.events if len(change.events) < MANY_EVENTS else _merged(change.events):
             self._happened(event)
 
-    def rewound(self) -> None:
-        """Forget all observed versions, because the store was restored from a backup."""
-        self._reservations.rewound()
-
     def _item_changed(self, before: Item | None, after: Item) -> None:
         if not self._is_ours(after):
             self._forget(after.uid)
@@ -97,8 +93,7 @@ class EventHandlers:
         if before is not None and self._queue.waits_for(self._groups.key_of(after), WaitReason.STALE_VIEW):
             self._wake(after)
         reset = before is not None and before.spec != after.spec
-        concerns = self._reader.kind(after).eligibility.concerns
-        if before is None or not self._is_ours(before) or reset or concerns(before) != concerns(after):
+        if before is None or not self._is_ours(before) or reset or before.retried_by != after.retried_by:
             self._enqueue(after, reset=reset)
             self._metrics.queue_activations["run_eligible" if before is None else "run_changed"].inc()
 

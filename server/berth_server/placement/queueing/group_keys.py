@@ -163,8 +163,7 @@ class GroupKeys:
 
     def _note_release(self, before: Item, after: Item) -> None:
         """Gates are removed from one Pod at a time, so wait for the others and decide them together."""
-        kind = self._reader.kind(after)
-        if kind.eligibility.is_gated(before) and not kind.eligibility.is_gated(after) and self.has(after):
+        if before.gates and not after.gates and self.has(after):
             self._releasing.set(self.key_of(after), self._reader.clock.monotonic() + RELEASE_SECONDS)
 
     def _relevant_fields(self, item: Item | None, held: str | None) -> object:
@@ -176,8 +175,7 @@ class GroupKeys:
             return item.group, seat, item.terminating or item.cancelled
         if item.stage is Stage.TERMINAL:
             return item.group, None, has_succeeded(item)
-        kind = self._reader.kind(item)
-        return item.group, kind.eligibility.concerns(item), item.spec, item.stage, item.terminating, item.cancelled
+        return item.group, item.retried_by, item.spec, item.stage, item.terminating, item.cancelled
 
     def _touch(self, leaf: Group | None) -> None:
         if leaf is not None:
@@ -339,7 +337,7 @@ class GroupKeys:
             return root.why.value, root.message
         if top.uid in self._releasing:
             members = map(state.items.__getitem__, members_below(state, top))
-            if gated := next((item for item in members if self._reader.kind(item).eligibility.is_gated(item)), None):
+            if gated := next((item for item in members if item.gates), None):
                 return IncompleteReason.GATED.value, f"{gated.title} has scheduling gates, which may be removed next"
             self._releasing.cancel(top.uid)
         valid = root is top and not fault_of(state, top)

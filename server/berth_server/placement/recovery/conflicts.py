@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from berth_server.kinds.pod.devices.conflicts import conflicts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 
@@ -16,12 +17,10 @@ class ConflictReporter:
 
     def check(self) -> None:
         """Look for conflicts."""
-        conflicts = {
-            conflict for kind in self._reader.kinds for conflict in kind.eligibility.conflicts(self._reader.state)
-        }
-        for conflict in sorted(conflicts - self._known):
+        found = set(conflicts(self._reader.state))
+        for conflict in sorted(found - self._known):
             self._telemetry.log.warning(
                 "a device is allocated twice: does another scheduler use its pool?", reason=conflict
             )
-        self._known = conflicts
-        self._telemetry.metrics.device_conflicts.set(len(conflicts))
+        self._known = found
+        self._telemetry.metrics.device_conflicts.set(len(found))

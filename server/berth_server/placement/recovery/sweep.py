@@ -13,8 +13,8 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.context.warm_ups import WarmUps
 from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.placement.cycle.warm_ups import WarmUps
 from berth_server.queue.pending import PendingQueue
 
 PERIOD_SECONDS: Final = 30.0

@@ -13,7 +13,6 @@ import numpy as np
 from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.framework.kinds import Kinds
 from berth_server.groups.algorithm.context import Pause
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
@@ -48,9 +47,8 @@ Blocks = Callable[[Item], bool]
 class Forecast:
     """The usage of some pools at any time from now, if nothing new is placed."""
 
-    def __init__(self, state: ClusterState, kinds: Kinds) -> None:
+    def __init__(self, state: ClusterState) -> None:
         self._state = state
-        self._kinds = kinds
         self._pools: dict[PoolKey, _Ends] = {}
 
     async def add(self, pools: Iterable[PoolKey], now: int, pause: Pause) -> None:
@@ -105,9 +103,7 @@ class Forecast:
             await pause()
             used[:, row] = columns.used[:, row]
             placed = filter(None, map(items.get, ledger.items_on(candidate)))
-            for guess, item in _guesses(
-                (item for item in placed if not self._kinds.of(item).simulation.is_daemon(item)), now
-            ):
+            for guess, item in _guesses((item for item in placed if not item.is_daemon), now):
                 ending.append(item)
                 rows.append(row)
                 of_item.append(shapes.setdefault(ledger.own(candidate, item.uid), len(shapes)))

@@ -21,19 +21,18 @@ from berth_server.groups.algorithm.recheck import place_again, placed_leaves
 from berth_server.groups.model.assembly import ReadyTree, seat_of
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.kinds.pod.preemption import may_block
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.health import BindHealth
-from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.parts import Context
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.standing.forecast import Blockers, Blocks, Forecast, OutdatedError, prospect
 from berth_server.placement.standing.patience import Patience
 from berth_server.queue.key import QueueKey
-from berth_server.queue.pending import PendingQueue
 from berth_server.state.holds import Standing
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
@@ -109,17 +108,10 @@ class _OpenCandidates(PlacementContext):
 class StandingKeeper:
     """Maintains the standing reservations of the state."""
 
-    def __init__(
-        self,
-        reader: Reader,
-        queue: PendingQueue,
-        ingest: Ingest,
-        telemetry: Telemetry,
-        health: BindHealth,
-    ) -> None:
+    def __init__(self, context: Context, health: BindHealth) -> None:
         self._health = health
-        self._reader, self._state, self._trees = reader, reader.state, Trees(reader)
-        self._queue, self._ingest, self._telemetry = queue, ingest, telemetry
+        self._reader, self._state, self._trees = context.reader, context.state, Trees(context.reader)
+        self._queue, self._ingest, self._telemetry = context.queue, context.ingest, context.telemetry
         self._progress: dict[str, _Progress] = {}
         self._hopeless: dict[str, float] = {}
         """The keys that are passed over, with the time until which they are."""
@@ -131,7 +123,7 @@ class StandingKeeper:
         """Update the existing reservations, then make one for the first key that needs it."""
         if not (config.reserve_after and self._reader.replica.leader):
             return
-        check = _Check(config, Forecast(self._state, self._reader.kinds), ShortSteps(self._reader.clock))
+        check = _Check(config, Forecast(self._state), ShortSteps(self._reader.clock))
         self._forget_past(config)
         given_up_priority = -inf
         try:
@@ -329,10 +321,7 @@ class StandingKeeper:
         for item, *_ in classify(owner.members, by_labels=False):
             await pause()
             examples.append(self._reader.profile_of(item).with_defaults(item, self._state.view(item)))
-        kinds = self._reader.kinds
-        return lambda placed: any(
-            placed.kind == member.kind and kinds.of(member).preemption.may_block(placed, member) for member in examples
-        )
+        return lambda placed: any(may_block(placed, member) for member in examples)
 
     def _is_current(self, owner: _Owner, plan: _Plan) -> bool:
         """Whether the members still wait and the candidates still exist, after the pauses of an evaluation."""

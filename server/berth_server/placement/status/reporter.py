@@ -19,6 +19,8 @@ from typing import Final
 
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import recheck
+from berth_server.kinds.pod.eligibility import why_declined
+from berth_server.kinds.pod.writes import shows_reason
 from berth_server.objects.conditions import SCHEDULER_ERROR, without_counts
 from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.placement.context.ingest import Ingest
@@ -99,7 +101,7 @@ class Reporter:
 
     def not_queued(self, item: Item) -> None:
         """Queue a message for an item that names this scheduler but is declined, unless the item already shows it."""
-        declined = self._reader.kind(item).eligibility.declined(item)
+        declined = why_declined(item, self._reader.kind(item))
         if declined is not None and self._is_news(item, waiting := _Waiting(declined[1], declined[0])):
             self._unreported[item.uid] = waiting
             self.schedule_messages()
@@ -138,8 +140,8 @@ class Reporter:
 
     def _is_urgent(self, item: Item, waiting: _Waiting) -> bool:
         is_first = bool(waiting.message) and not item.message
-        shows_reason = self._reader.kind(item).writes.shows_reason(item, waiting.reason)
-        return is_first or not shows_reason or waiting.is_owed or bool(item.nominated and waiting.reason)
+        has_new_reason = not shows_reason(item, waiting.reason)
+        return is_first or has_new_reason or waiting.is_owed or bool(item.nominated and waiting.reason)
 
     def _ends_nomination(self, item: Item, waiting: _Waiting) -> bool:
         if not item.nominated:

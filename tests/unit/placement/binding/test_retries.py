@@ -41,7 +41,7 @@ async def stage():
         """Admission refuses the binds of the Pod `refuses`."""
         harness = await Preempting(*things).start()
         harness.store.admit = lambda name, _: error if name == refuses else None
-        started.append((harness, asyncio.create_task(harness.service.settler.run())))
+        started.append((harness, asyncio.create_task(harness.service.binding.settler.run())))
         return harness
 
     yield start
@@ -71,7 +71,7 @@ async def test_a_large_gang_keeps_its_places_while_its_failures_pause_it(stage):
     harness = await stage(node_json(cpu="30"), pod_group("g", 30, **NEVER), *members, pod_json("small"))
     harness.store.admit = lambda name, _: FORBIDDEN if "m00" < name < "small" else None
     await harness.run_for(6)
-    assert harness.service.health.reason()
+    assert harness.service.binding.health.reason()
     admit_all(harness)
     await harness.run_for(20, 2)
     assert (node_of(harness, "m29"), node_of(harness, "small")) == ("n1", "")

@@ -39,7 +39,7 @@ class Sleeper:
 async def lost_bind(*, landed: bool) -> AsyncIterator[tuple[Harness, Sleeper]]:
     """A bind of Run a to the only slot on p1 has timed out, and the settler is about to handle it."""
     harness, sleeper = await Harness(run("a"), run("b"), pod("p1", capacity={"runs": 1}), held=True).start(), Sleeper()
-    harness.service.settler._sleep = sleeper.sleep
+    harness.service.binding.settler._sleep = sleeper.sleep
     reservation = await harness.reserve("a")
     task = asyncio.create_task(harness.bind(reservation.id))
     await harness.rest()
@@ -50,7 +50,7 @@ async def lost_bind(*, landed: bool) -> AsyncIterator[tuple[Harness, Sleeper]]:
     with pytest.raises(PlacementError):
         await task
     harness.store.held = False
-    settling = asyncio.create_task(harness.service.settler.run())
+    settling = asyncio.create_task(harness.service.binding.settler.run())
     try:
         yield harness, sleeper
     finally:

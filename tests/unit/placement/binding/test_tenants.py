@@ -56,8 +56,8 @@ class Admission:
 async def serving(things):
     """Yield a harness whose settler runs."""
     harness = await stage(*NODES, pod(capacity={"runs": 100}), *things)
-    harness.service.settler._sleep = harness.clock.sleep
-    settler = asyncio.create_task(harness.service.settler.run())
+    harness.service.binding.settler._sleep = harness.clock.sleep
+    settler = asyncio.create_task(harness.service.binding.settler.run())
     try:
         yield harness
     finally:
@@ -112,7 +112,7 @@ async def test_only_what_fails_is_braked(failing, error):
     async with serving(FAILING[failing]) as harness:
         admission = Admission(harness, error)
         await run_for(harness, 4)
-        assert harness.service.health.reason()
+        assert harness.service.binding.health.reason()
         harness.put(pod_json("healthy"))
         await run_for(harness, STALL_SECONDS)
         assert node_of(harness, "healthy")
@@ -124,7 +124,7 @@ async def test_only_what_fails_is_braked(failing, error):
         assert 0 < len(admission.tries) <= probes * (len(BAD) if failing == "a gang" else 1)
         admission.lift()
         await run_for(harness, 20 if failing == "a gang" else 11)
-        assert (pending(harness), harness.service.health.reason()) == ([], "")
+        assert (pending(harness), harness.service.binding.health.reason()) == ([], "")
 
 
 async def test_a_healthy_pod_that_looks_like_the_refused_ones_is_the_next_probe():
@@ -162,7 +162,7 @@ async def test_a_brake_ends_with_its_items():
         for name in BAD:
             await harness.delete("Pod", name)
         await run_for(harness, 1)
-        health = harness.service.health
+        health = harness.service.binding.health
         assert node_of(harness, "healthy")
         assert (health.is_well, health._failures, health._lines) == (True, {}, {})
 
@@ -211,7 +211,7 @@ async def test_writes_that_cannot_be_settled_hold_little_capacity(monkeypatch):
             harness.put(pod_json(name, labels={"app": name[:3]}))
             await run_for(harness, 1)
         assert (len(harness.reservations), bool(node_of(harness, "healthy"))) == (4, True)
-        assert "4 writes of namespace ns are slow or have an unknown outcome" in harness.service.health.reason()
+        assert "4 writes of namespace ns are slow or have an unknown outcome" in harness.service.binding.health.reason()
         admission.lift()
         await run_for(harness, 15)
         assert pending(harness) == []
@@ -242,7 +242,7 @@ async def test_a_gang_whose_binds_outlast_the_lease_is_bound_whole():
     async with serving([pod_group(minimum=40), *members]) as harness:
         Admission(harness, seconds=30)
         await harness.advance(RELEASE_SECONDS)
-        (popped,) = harness.service.work.take(1, lease=10)
+        (popped,) = harness.service.queueing.work.take(1, lease=10)
         placing = asyncio.create_task(harness.driver._place(popped))
         while not any(reservation.version for reservation in harness.reservations):
             await harness.rest()

@@ -253,7 +253,7 @@ async def test_the_phase_of_a_volcano_pod_group(things, want_phases):
     """The phase at once, and after Volcano has had time to act."""
     harness, phases = await start(*VOLCANO.groups("g", 4), *things), []
     for _ in want_phases:
-        harness.service.volcano_phases.check()
+        harness.service.status.volcano_phases.check()
         await harness.run_for(5, step=5)
         phases.append(harness.get("g", VOLCANO.kind).get("status", {}).get("phase"))
     assert phases == want_phases

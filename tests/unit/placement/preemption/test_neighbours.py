@@ -8,8 +8,8 @@ import pytest
 from berth_server.api.ports import RefusedError
 from berth_server.app.extender import extender_of
 from berth_server.kinds.pod.model.taints import PREEMPTING
-from berth_server.placement.context import rivals
-from berth_server.placement.context.rivals import HEAD_START_SECONDS, MAX_CYCLES, MAX_YIELD_SECONDS
+from berth_server.placement.cycle import rivals
+from berth_server.placement.cycle.rivals import HEAD_START_SECONDS, MAX_CYCLES, MAX_YIELD_SECONDS
 from berth_server.placement.preemption.default_preemption import RECHECK_SECONDS
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.tainter import ADOPTION_SECONDS, LINGER_SECONDS
@@ -57,7 +57,7 @@ async def started(*objects, guard="", **settings):
     harness = await Preempting(*objects, taint_nodes=guard == "taint", **settings).start()
     if guard == "extender":
         extender_of(harness.service)
-    harness.service.tainter.resume()
+    harness.service.preemption.tainter.resume()
     await harness.run_for(1)
     return harness
 
@@ -311,7 +311,7 @@ async def test_a_node_that_is_deleted_at_any_pause_is_in_no_plan():
             return True
 
         urgent = state.items[state.item_uids["Pod", "ns", "urgent"]]
-        plan = await harness.service.preemption_planner.for_item(urgent, pause=pause)
+        plan = await harness.service.preemption.planner.for_item(urgent, pause=pause)
         assert isinstance(plan, Preemption) == (node in state.candidates)
         if node in state.candidates:
             return
@@ -380,7 +380,7 @@ async def test_the_next_leader_keeps_only_the_taints_that_it_needs(settings, has
     if not has_preemptor:
         await crashed.delete("Pod", "urgent")
     harness = await Preempting(after=crashed, **settings).start()
-    harness.service.tainter.resume()
+    harness.service.preemption.tainter.resume()
     await harness.run_for(ADOPTION_SECONDS + 1)
     assert taints(harness) == want
 
@@ -397,7 +397,7 @@ async def test_only_its_own_stray_taint_is_removed(taint, want):
 
 async def test_a_leader_that_stops_removes_its_taints():
     harness = await started(N1, replica(), URGENT, guard="taint")
-    await harness.service.tainter.remove_all()
+    await harness.service.preemption.tainter.remove_all()
     await harness.run_for(2)
     assert taints(harness) == []
 

@@ -35,7 +35,7 @@ def static():
 
 
 async def plan(harness, **attributes):
-    planner, state = harness.service.preemption_planner, harness.service.state
+    planner, state = harness.service.preemption.planner, harness.service.state
     vars(planner).update(attributes)
     if group := state.groups.named("PodGroup", "ns", "job"):
         return await planner.for_tree(Trees(harness.service.reader).assembled(group))

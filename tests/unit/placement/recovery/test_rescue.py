@@ -14,9 +14,9 @@ GONE = pod("gone")
 
 async def looked(harness: Harness, seconds: float = 60.0) -> None:
     """Run the rescuer's check, advance the clock, and run the check again."""
-    harness.service.rescuer.check()
+    harness.service.recovery.rescuer.check()
     await harness.advance(seconds)
-    harness.service.rescuer.check()
+    harness.service.recovery.rescuer.check()
     await harness.rest()
     harness.pump()
 
@@ -57,7 +57,7 @@ async def test_not_before_a_minute() -> None:
     await looked(harness, 59.0)
     harness.put(GONE)
     harness.pump()
-    harness.service.rescuer.check()
+    harness.service.recovery.rescuer.check()
     await harness.delete("Pod", "gone")
     harness.pump()
     await looked(harness, 59.0)
@@ -71,7 +71,7 @@ async def test_not_while_the_view_is_older_than_the_loss() -> None:
     """While the API server is unreachable, the Pod may be new and not yet in the view."""
     harness = await Harness(run("a", on=GONE, phase="Scheduled")).start()
     harness.store.seconds_old = 1.0
-    harness.service.rescuer.check()
+    harness.service.recovery.rescuer.check()
     await harness.advance(60.0)
     harness.store.seconds_old = 61.0
     await looked(harness, 0.0)
@@ -84,10 +84,10 @@ async def test_not_while_the_view_is_older_than_the_loss() -> None:
 async def test_a_claim_wins() -> None:
     """The Run starts just before the write that would unassign it, so that write conflicts."""
     harness = await Harness(run("a", on=GONE, phase="Scheduled")).start()
-    harness.service.rescuer.check()
+    harness.service.recovery.rescuer.check()
     await harness.advance(60.0)
     await harness.set_status("Run", "a", phase="Running")
-    harness.service.rescuer.check()
+    harness.service.recovery.rescuer.check()
     await harness.rest()
     assert harness.status("a")["phase"] == "Running"
 
@@ -117,9 +117,9 @@ async def test_many_are_taken_back_a_few_at_a_time() -> None:
     """A lost Node can strand hundreds of Runs, and binds must not queue behind all of those writes."""
     names = [f"r{number:03}" for number in range(3 * AT_ONCE)]
     harness = await Harness(*(run(name, on=GONE, phase="Scheduled") for name in names), held=True).start()
-    harness.service.rescuer.check()
+    harness.service.recovery.rescuer.check()
     await harness.advance(60.0)
-    harness.service.rescuer.check()
+    harness.service.recovery.rescuer.check()
     await harness.rest()
     assert len(harness.store.writes) == 2 * AT_ONCE
 

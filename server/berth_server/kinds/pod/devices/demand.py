@@ -29,7 +29,7 @@ from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
 from berth_server.kinds.pod.devices.stored import to_json
 from berth_server.kinds.pod.devices.usage import AssumedDevices, devices_of
 from berth_server.kinds.pod.model.node_masks import Mask
-from berth_server.kinds.pod.model.pod import claim_names, routing_of
+from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.item import Item
@@ -155,7 +155,7 @@ class Demand:
 
     def preferred(self, row: int) -> DeviceSolution:
         """Search one Node, and try the devices that have failed this Pod last."""
-        refusals = self.view.index(Refusals).of(self.item, claim_names(self.item))
+        refusals = self.view.index(Refusals).of(self.item, self.item.claim_names)
         failed = [device for place in refusals for device in place.devices]
         solution = self.solve(row, last=failed)
         # In another order, the search may reach its limit where the filter's did not.

@@ -1,7 +1,7 @@
 """Translates a Pod to an Item, so that the rest of the scheduler does not depend on the Pod API."""
 
 import re
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Final
@@ -74,13 +74,6 @@ def routing_of(item: Item) -> Routing:
     """Return the Routing of a Pod."""
     routing: Routing = item.status
     return routing
-
-
-def claim_names(item: Item) -> Iterator[str]:
-    """Yield the `Kind/name` of the volume and device claims that a Pod names. Generated ones end with the Pod."""
-    needs = needs_of(item)
-    yield from (f"PersistentVolumeClaim/{use.name}" for use in needs.claims)
-    yield from (f"ResourceClaim/{entry.claim}" for entry in needs.resource_claims if entry.claim)
 
 
 def tolerations_of(item: Item) -> tuple[Toleration, ...]:

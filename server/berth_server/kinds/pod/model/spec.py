@@ -142,6 +142,12 @@ class PodNeeds:
             (*terms, *(NewClaim(template) for _, template in self.claim_templates)) if self.claim_templates else terms
         )
 
+    @property
+    def claim_names(self) -> list[str]:
+        """The `Kind/name` of the volume and device claims that the Pod names. Generated ones end with the Pod."""
+        volumes = [f"PersistentVolumeClaim/{use.name}" for use in self.claims]
+        return volumes + [f"ResourceClaim/{entry.claim}" for entry in self.resource_claims if entry.claim]
+
 
 def needs_of(item: Item) -> PodNeeds:
     """Return the scheduling requirements of a Pod."""

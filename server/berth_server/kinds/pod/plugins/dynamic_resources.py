@@ -1,13 +1,13 @@
 """Allocates devices to a Pod's ResourceClaims, and to its extended resources that a DeviceClass backs."""
 
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import ClassVar, Final
 
 import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.binding import PreBindStep, Releaser
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted, Nearest, Score
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Lifted, Nearest, Score, WarmsUp
 from berth_server.framework.fast_paths import Alike
 from berth_server.kinds.pod.devices import claim_writes, explain, extended
 from berth_server.kinds.pod.devices.demand import Demand
@@ -16,6 +16,7 @@ from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.pre_filter import demand_of
 from berth_server.kinds.pod.devices.reasons import REASONS, WORDS, DeviceReason, DeviceRefusal
 from berth_server.kinds.pod.devices.release import release
+from berth_server.kinds.pod.devices.warm_up import index_devices, warm_up
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
 from berth_server.kinds.pod.plugins.flat import Flat
@@ -35,7 +36,7 @@ _EVENTS: Final = CHANGED | {
 }
 
 
-class DynamicResources(Flat, Alike, Releaser, Score):
+class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     """Filter: Nodes on which all claims can be allocated. Score: Nodes with earlier entries of prioritized lists."""
 
     NAME: ClassVar[str] = DYNAMIC_RESOURCES
@@ -107,6 +108,20 @@ class DynamicResources(Flat, Alike, Releaser, Score):
     def raw(self, prepared: Demand, view: View, row: int) -> int:
         """Return the sum of 8 for each first choice, 7 for each second choice, and so on."""
         return int(self.score(prepared, view, np.array([row]))[0])
+
+    @override
+    def build_indexes(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
+        needs = needs_of(item)
+        return index_devices(current_view) if needs.resource_claims or needs.extended else ()
+
+    @override
+    def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
+        needs = needs_of(item)
+        return warm_up(item, current_view) if needs.resource_claims or needs.extended else ()
+
+    @override
+    def may_release(self, item: Item) -> bool:
+        return routing_of(item).holds_devices
 
     @override
     def release(self, prepared: Demand, view: View, reached: Callable[[], Rows]) -> Sequence[ObjectWrite]:

@@ -4,14 +4,14 @@ The checks are kube-scheduler's VolumeRestrictions, NodeVolumeLimits, VolumeBind
 in that order. The VolumeBinding plugin handles the claims that wait for their first consumer.
 """
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final, Literal
 
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Configurable, Filter, Lifted, Nearest
+from berth_server.framework.contracts import Codes, Configurable, Filter, Lifted, Nearest, WarmsUp
 from berth_server.kinds.pod.model.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
@@ -24,6 +24,7 @@ from berth_server.kinds.pod.volumes.facts import NodeDrivers, VolumeFacts, claim
 from berth_server.kinds.pod.volumes.limits import by_csi_node, crowded, missing_drivers
 from berth_server.kinds.pod.volumes.sites import reaching
 from berth_server.kinds.pod.volumes.slots import planned_slots, slots_of
+from berth_server.kinds.pod.volumes.taken_slots import index_volumes
 from berth_server.kinds.pod.volumes.templates import existing_claims
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
@@ -76,7 +77,7 @@ class _Filtered:
         return next(names, "") if self.refusal is None else self.refusal.note
 
 
-class NodeVolumes(Flat, Configurable, Filter):
+class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
     """Filter: Nodes on which all volumes of the Pod can be attached."""
 
     NAME: ClassVar[str] = "NodeVolumes"
@@ -94,6 +95,11 @@ class NodeVolumes(Flat, Configurable, Filter):
     def __init__(self, disabledChecks: object = None) -> None:  # noqa: N803 -- an argument's name in a profile
         """`disabledChecks` names plugins of kube-scheduler that this one combines."""
         self.disabled_checks = argument("disabledChecks", disabledChecks or [], tuple[_Check, ...])
+
+    @override
+    def build_indexes(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
+        needs = needs_of(item)
+        return index_volumes(current_view) if needs.claims or needs.disks or needs.claim_templates else ()
 
     @override
     def prepare(self, item: Item, view: View) -> _Filtered | None:

@@ -61,62 +61,8 @@ class PodSimulation(KindSimulation):
         return admit_related(resource, manifest, related, indexes)
 
     @override
-    def pinned(self, manifest: bytes) -> bytes:
-        """Rewrite a Pod with `spec.nodeName`, so that the filters check what the kubelet of that Node would.
-
-        No scheduler sees such a Pod. The kubelet checks resources, ports, node affinity and NoExecute taints, and
-        ignores NoSchedule taints, the Pod's affinity to other Pods, and topology spread.
-        """
-        pod = msgspec.json.decode(manifest)
-        pod.pop("status", None)
-        spec = pod["spec"]
-        is_named = {"key": "metadata.name", "operator": "In", "values": [spec.pop("nodeName")]}
-        required = at(spec, "affinity", "nodeAffinity", _REQUIRED)
-        terms = [
-            term | {"matchFields": [*entries(term.get("matchFields")), is_named]}
-            for term in entries(required.get("nodeSelectorTerms")) or [{}]
-        ]
-        spec["affinity"] = {"nodeAffinity": {_REQUIRED: {"nodeSelectorTerms": terms}}}
-        spec["tolerations"] = [*entries(spec.get("tolerations")), {"operator": "Exists", "effect": "NoSchedule"}]
-        spec["preemptionPolicy"] = "Never"
-        spec.pop("topologySpreadConstraints", None)
-        return msgspec.json.encode(pod)
-
-    @override
-    def applied(self, new: Related, before: Related) -> Related:
-        """`kubectl apply` keeps the labels of a Namespace that the manifest does not mention."""
-        if new.kind == NAMESPACE:
-            return replace(new, value={**before.value, **new.value})
-        if new.kind == ResourceQuota.kind:
-            return with_usage(new, before)
-        return before if new.kind in _BOUND_ONCE else new
-
-    @override
     def recreated(self, item: Item) -> Item:
         return with_new_claims(super().recreated(item))
-
-    @override
-    def up_to_date(self, items: Sequence[Item], template: bytes, related: Mapping[RelatedKey, Related]) -> set[str]:
-        """A Pod has the template of its ReplicaSet."""
-        revision, current = revision_of(msgspec.json.decode(template or b"null")), set()
-        for item in items if revision else ():
-            controller = needs_of(item).controller
-            stored = controller and related.get((POD, controller.kind, item.namespace, controller.name))
-            if stored and stored.revision == revision:
-                current.add(item.uid)
-        return current
-
-    @override
-    def is_daemon(self, item: Item) -> bool:
-        """A static Pod is owned by its Node."""
-        return any(owner.startswith(("DaemonSet/", "Node/")) for owner in item.owners)
-
-    @override
-    def daemon_candidates(self, item: Item, view: View) -> list[int]:
-        """The DaemonSet controller considers only the node selector, node affinity and taints."""
-        needs = needs_of(item)
-        rows: list[int] = np.flatnonzero(selected(view, needs) & tolerated(view, needs.tolerations)).tolist()
-        return rows
 
     @override
     def replica_rank(self, candidate: Candidate) -> int:
@@ -161,3 +107,63 @@ class PodSimulation(KindSimulation):
     def units(self, resource: str, quantity: str) -> int | None:
         amount = amounts({resource: quantity}, "", Faults()).get(resource)
         return ceil(amount) if amount is not None and is_counted(resource) else None
+
+
+def pinned_manifest(manifest: bytes) -> bytes:
+    """Rewrite a Pod with `spec.nodeName`, so that the filters check what the kubelet of that Node would.
+
+    No scheduler sees such a Pod. The kubelet checks resources, ports, node affinity and NoExecute taints, and
+    ignores NoSchedule taints, the Pod's affinity to other Pods, and topology spread.
+    """
+    pod = msgspec.json.decode(manifest)
+    pod.pop("status", None)
+    spec = pod["spec"]
+    is_named = {"key": "metadata.name", "operator": "In", "values": [spec.pop("nodeName")]}
+    required = at(spec, "affinity", "nodeAffinity", _REQUIRED)
+    terms = [
+        term | {"matchFields": [*entries(term.get("matchFields")), is_named]}
+        for term in entries(required.get("nodeSelectorTerms")) or [{}]
+    ]
+    spec["affinity"] = {"nodeAffinity": {_REQUIRED: {"nodeSelectorTerms": terms}}}
+    spec["tolerations"] = [*entries(spec.get("tolerations")), {"operator": "Exists", "effect": "NoSchedule"}]
+    spec["preemptionPolicy"] = "Never"
+    spec.pop("topologySpreadConstraints", None)
+    return msgspec.json.encode(pod)
+
+
+def applied_over(new: Related, before: Related) -> Related:
+    """Return a related object as it would be after a new manifest is applied over it.
+
+    `kubectl apply` keeps the labels of a Namespace that the manifest does not mention.
+    """
+    if new.kind == NAMESPACE:
+        return replace(new, value={**before.value, **new.value})
+    if new.kind == ResourceQuota.kind:
+        return with_usage(new, before)
+    return before if new.kind in _BOUND_ONCE else new
+
+
+def up_to_date(items: Sequence[Item], template: bytes, related: Mapping[RelatedKey, Related]) -> set[str]:
+    """Return the UIDs of the Pods that are known to come from this template of a controller.
+
+    A Pod has the template of its ReplicaSet.
+    """
+    revision, current = revision_of(msgspec.json.decode(template or b"null")), set()
+    for item in (item for item in items if revision and item.kind == POD):
+        controller = needs_of(item).controller
+        stored = controller and related.get((POD, controller.kind, item.namespace, controller.name))
+        if stored and stored.revision == revision:
+            current.add(item.uid)
+    return current
+
+
+def daemon_candidates(item: Item, view: View) -> list[int]:
+    """Return the rows of the candidates on which a DaemonSet would create the item.
+
+    The DaemonSet controller considers only the node selector, node affinity and taints.
+    """
+    if item.kind != POD:
+        return list(range(len(view.columns)))
+    needs = needs_of(item)
+    rows: list[int] = np.flatnonzero(selected(view, needs) & tolerated(view, needs.tolerations)).tolist()
+    return rows

@@ -4,7 +4,7 @@ The item stays where it is, so no filter runs. Only the candidate's own count of
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
@@ -27,7 +27,7 @@ def shortage(state: ClusterState, item: Item) -> Counter[str]:
     return Counter({name: lacking[name] for name in requests - _granted([item]) if lacking[name]})
 
 
-def choose_for_resize(units: Units, item: Item, is_tied: Callable[[Item], bool]) -> Preemption | None:
+def choose_for_resize(units: Units, item: Item) -> Preemption | None:
     """Return the cheapest preemption, or None if no victims would do."""
     state, candidate = units.state, units.state.occupancy.assigned_to(item) or ""
     resources = sorted(shortage(state, item))
@@ -44,7 +44,7 @@ def choose_for_resize(units: Units, item: Item, is_tied: Callable[[Item], bool])
         return [here[name] for name in resources]
 
     def rank(cover: Cover) -> tuple[Cost, int, int]:
-        tied = sum(is_tied(member) for unit in cover for member in unit.items)
+        tied = sum(member.is_daemon for unit in cover for member in unit.items)
         return cost_of(units, cover), broken_gangs(units, cover), tied
 
     # The list of covers is bounded, so each priority gets its own: the cheap ones must not be crowded out.

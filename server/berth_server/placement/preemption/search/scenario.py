@@ -128,7 +128,7 @@ class Scenario:
         for unit in victims:
             for item, candidate in zip(unit.items, unit.candidates, strict=True):
                 possible, feasible = self._alternatives(item)
-                tied += possible <= {candidate} or self.context.kinds.of(item).preemption.is_tied(item)
+                tied += possible <= {candidate} or item.is_daemon
                 stranded += feasible <= {candidate}
         return tied, stranded
 

@@ -16,6 +16,7 @@ import numpy as np
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import refilter
 from berth_server.groups.model.outcome import Placed
+from berth_server.kinds.pod.eligibility import is_rival
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import FREEING, ChangeKind
 from berth_server.objects.item import Item, Requests
@@ -82,7 +83,7 @@ class Rivals:
             del self._alike[template][before.uid]
             if not self._alike[template]:
                 del self._alike[template]
-        if after is not None and not after.assigned and self._reader.kind(after).eligibility.is_rival(after):
+        if after is not None and not after.assigned and is_rival(after, self._reader.kind(after)):
             # The Pods of a StatefulSet or an indexed Job differ in a label, which nearly never decides where they fit.
             shape = (after.owners, id(after.spec), after.requests, after.priority) if after.owners else after.template
             template = self._template_of[after.uid] = after.namespace, shape
@@ -116,7 +117,7 @@ class Rivals:
         """The extender decides every race for a candidate. But devices are allocated before it sees the bind."""
         if not has_extender(self._reader.state, item.kind):
             return True
-        return self._reader.kind(item).eligibility.may_release(item) and not item.nominated
+        return self._reader.profile_of(item).may_release(item) and not item.nominated
 
     def _race(self, placed: Sequence[Placed], profile: str) -> bool:
         """Whether the rivals that fit on these members' candidates leave too little for the members."""
@@ -155,7 +156,7 @@ class Sharing:
 
     def add(self, item: Item) -> None:
         """Note an item's candidate."""
-        if _competes(self._reader, item):
+        if _competes(item):
             is_ours = self._reader.kind(item).eligibility.is_ours(item)
             (self._own if is_ours else self._foreign).add((item.kind, item.assigned_name))
 
@@ -166,12 +167,12 @@ class Sharing:
 
 def is_foreign(reader: Reader, item: Item) -> bool:
     """Whether another scheduler has placed the item, and it is no daemon."""
-    return _competes(reader, item) and not reader.kind(item).eligibility.is_ours(item)
+    return _competes(item) and not reader.kind(item).eligibility.is_ours(item)
 
 
-def _competes(reader: Reader, item: Item) -> bool:
+def _competes(item: Item) -> bool:
     """Daemons do not count: every Node has them, and they rarely wait for capacity."""
-    return item.holds_capacity and not reader.kind(item).simulation.is_daemon(item)
+    return item.holds_capacity and not item.is_daemon
 
 
 def place_rival(

@@ -1,4 +1,4 @@
-"""Keeps the warm-ups of one namespace from holding up the queue. See `KindEligibility.warm_up`.
+"""Keeps the warm-ups of one namespace from holding up the queue. See `WarmsUp.warm_up`.
 
 A driver plans one key after another, so a key with a long warm-up delays all keys behind it. Each namespace may use a
 share of the driver's time. Beyond that its keys go back to the queue, and are warmed up in the background. The clock
@@ -101,7 +101,8 @@ class WarmUps:
 
     def _steps(self, items: Sequence[Item]) -> Iterator[None]:
         for item in items:
-            yield from self._reader.kind(item).eligibility.warm_up(item, partial(self._reader.state.view, item))
+            for plugin in self._reader.profile_of(item).warming:
+                yield from plugin.warm_up(item, partial(self._reader.state.view, item))
 
     def _run(self, steps: Iterator[None], *, until: float) -> bool:
         """Return whether the steps have ended."""

@@ -1,0 +1,79 @@
+"""Builds what all packages of `placement` share."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from berth_server.api.ports import NoEvents, Recorder, Store, Writer
+from berth_server.config.preemption import PreemptionConfig
+from berth_server.framework.engine import Engines
+from berth_server.framework.kinds import Kinds
+from berth_server.objects.clock import Clock
+from berth_server.observability.logging import Log
+from berth_server.observability.metrics import Metrics
+from berth_server.observability.tracing import NoTracer, Tracer
+from berth_server.placement.context.attempts import Attempt, Attempts
+from berth_server.placement.context.decision_ring import DecisionRing
+from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.notifier import Notifier
+from berth_server.placement.context.reader import Reader, Replica
+from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.context.timers import Timers
+from berth_server.queue.backoff import Jitter
+from berth_server.queue.events import QueueingHints
+from berth_server.queue.pending import PendingQueue
+from berth_server.queue.unschedulable import Signature
+from berth_server.state.cluster import ClusterState
+from berth_server.state.reservations import End, Reservation, Reservations
+
+
+@dataclass(frozen=True, slots=True)
+class Dependencies:
+    """What the scheduler needs from the application."""
+
+    store: Store
+    writer: Writer
+    kinds: Kinds
+    engines: Engines
+    clock: Clock
+    metrics: Metrics
+    log: Log
+    jitter: Jitter
+    replica: Replica
+    standing_at: int | None = None
+    """For a cluster from files: the wall time, in microseconds, at which heartbeats are evaluated."""
+    partial_timeout: float = 300.0
+    """How many seconds a group may stay bound below its minimum. 0 means no limit."""
+    recorder: Recorder = field(default_factory=NoEvents)
+    tracer: Tracer = field(default_factory=NoTracer)
+    preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
+
+
+class Context:
+    """The state, the queue and their timers. It has no policy: the callbacks lead to the packages that do."""
+
+    def __init__(
+        self,
+        given: Dependencies,
+        hints: QueueingHints,
+        *,
+        signature: Callable[[str], Signature],
+        reservation_ended: Callable[[Reservation, End], None],
+        lease_expired: Callable[[Attempt], None],
+    ) -> None:
+        clock = given.clock
+        self.given = given
+        self.telemetry = Telemetry(given.metrics, given.log, given.tracer, given.recorder)
+        self.timers = Timers(clock)
+        wakeup = self.timers.schedule_wakeup
+
+        self.state = ClusterState(given.standing_at, wakeup)
+        self.ingest = Ingest(given.store, self.state, given.kinds, clock, given.log, wakeup)
+        self.reader = Reader(self.ingest, given.kinds, given.engines, clock, given.replica)
+        self.reservations = Reservations(self.state, reservation_ended, wakeup, self.ingest.flush_events)
+        self.decisions = DecisionRing(given.replica.instance, self.state, clock, given.tracer)
+
+        self.notifier = Notifier(clock)
+        self.queue = PendingQueue(hints, given.jitter, wakeup, signature, self.notifier.notify)
+        # Timers run in the order in which they are added: the state first, so that the others see it up to date.
+        self.timers.add(self.ingest, self.reservations, self.queue)
+        self.attempts = Attempts(self.queue, clock, self.timers, lease_expired)

@@ -1,0 +1,31 @@
+"""Builds the scheduling cycle of trees."""
+
+from collections.abc import Callable
+
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.outcome import Outcome
+from berth_server.placement.context.parts import Context
+from berth_server.placement.cycle.parts import CycleParts
+from berth_server.placement.cycle.post_filter import PostFilter
+from berth_server.placement.groups.holds import GroupHolds
+from berth_server.placement.groups.placer import GroupPlacer
+from berth_server.placement.groups.planner import GroupPlanner
+from berth_server.placement.groups.trees import Trees
+
+
+class GroupParts:
+    """PlanGroup, ReserveGroup and ReleaseGroup. `GroupPlacer` describes the callbacks."""
+
+    def __init__(
+        self,
+        context: Context,
+        cycle: CycleParts,
+        post_filter: PostFilter,
+        *,
+        decided: Callable[[ReadyTree, Outcome], None],
+        report: Callable[[str, str, str], None],
+    ) -> None:
+        trees = Trees(context.reader)
+        self.planner = GroupPlanner(context.reader, trees)
+        self.holds = GroupHolds(context.reader, context.reservations, context.telemetry, trees)
+        self.placer = GroupPlacer(context, cycle, self.planner, self.holds, decided, report, post_filter)

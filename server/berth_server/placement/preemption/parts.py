@@ -1,0 +1,39 @@
+"""Builds what preemption needs even while it is off, and the PostFilter if it is on."""
+
+from berth_server.placement.binding.health import BindHealth
+from berth_server.placement.context.parts import Context
+from berth_server.placement.cycle.rivals import Rivals
+from berth_server.placement.preemption.default_preemption import DefaultPreemption
+from berth_server.placement.preemption.planner import PreemptionPlanner
+from berth_server.placement.preemption.search.units import InFlight
+from berth_server.placement.preemption.tainter import Tainter
+from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.writes.parts import WriteParts
+
+
+class PreemptionParts:
+    """Previews use the planner, and the tainter removes what an earlier leader has left."""
+
+    def __init__(
+        self, context: Context, writes: WriteParts, reporter: Reporter, health: BindHealth, rivals: Rivals
+    ) -> None:
+        config = context.given.preemption
+        self._reservations = context.reservations
+        self.tainter = Tainter(context.reader, context.ingest, writes.reconciler)
+        self.planner = PreemptionPlanner(context.reader, config, self._in_flight, rivals=rivals)
+        self.post_filter: DefaultPreemption | None = None
+        if config.enabled:
+            self.post_filter = DefaultPreemption(
+                context, self.planner, self.tainter, writes.dispatcher, reporter, health
+            )
+
+    def resume(self) -> None:
+        """Take over the taints and evictions of the previous leader, once this replica leads."""
+        self.tainter.resume()
+        if self.post_filter is not None:
+            self.post_filter.resume()
+
+    def _in_flight(self) -> InFlight:
+        if self.post_filter is None:
+            return InFlight(pre_binding=self._reservations.pre_binding())
+        return self.post_filter.in_flight()

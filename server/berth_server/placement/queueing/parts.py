@@ -1,0 +1,66 @@
+"""Builds what feeds the queue, and what hands out its keys."""
+
+from berth_server.framework.contracts import PluginError
+from berth_server.framework.eligibility import IneligibleReason
+from berth_server.framework.engine import Engines
+from berth_server.framework.kinds import Kinds
+from berth_server.framework.profile import merged_hints
+from berth_server.objects.changes import ChangeKind
+from berth_server.placement.binding.health import BindHealth
+from berth_server.placement.context.parts import Context
+from berth_server.placement.groups.rejections import HINTS
+from berth_server.placement.queueing.event_handlers import EventHandlers
+from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.placement.queueing.requeuer import Requeuer
+from berth_server.placement.queueing.work_queue import WorkQueue
+from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.writes.dispatcher import Dispatcher
+from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
+from berth_server.queue.unschedulable import Signature
+
+
+class QueueingParts:
+    """From a watch event to Pop, and from Done back to the queue."""
+
+    def __init__(self, context: Context, dispatcher: Dispatcher, reporter: Reporter, health: BindHealth) -> None:
+        self._reader = reader = context.reader
+        reservations, attempts, queue = context.reservations, context.attempts, context.queue
+        ingest, telemetry = context.ingest, context.telemetry
+
+        def report(uid: str, reason: str, message: str) -> None:
+            reporter.group_waits(uid, message, reason=reason)
+
+        self.keys = GroupKeys(reader, queue, context.timers, report)
+        ingest.subscribe(self.keys.cluster_changed)
+        self.handlers = EventHandlers(
+            reader, reservations, attempts, queue, health, telemetry.metrics, reporter, self.keys
+        )
+        ingest.subscribe(self.handlers.updated)
+        ingest.subscribe_rewound(reservations.rewound)
+
+        self.requeuer = Requeuer(reader, reservations, queue, dispatcher, health, telemetry, reporter, self.keys)
+        self.work = WorkQueue(
+            reader, reservations, attempts, queue, health, reporter, self.requeuer, self.keys, context.notifier
+        )
+
+    def signature(self, uid: str) -> Signature:
+        """Return the values that determine whether a queued item or tree fits, or None if it must be tried alone."""
+        item = self._reader.state.items.get(uid)
+        try:
+            if item is None:
+                return self.keys.signature(uid)
+            if item.group is not None or item.nominated or self._reader.kind(item).eligibility.settled(item):
+                return None
+            return self._reader.signature(item)
+        except PluginError:
+            return None  # its attempt reports the error
+
+
+def queueing_hints(kinds: Kinds, engines: Engines) -> QueueingHints:
+    """Return the queueing hints for each rejection reason."""
+    hints = {kind.messages.none: frozenset({ADDED}) for kind in kinds}
+    # A caveat comes from the item itself, a related object such as an unbound claim, or another item's affinity term.
+    changes = ChangeKind.RELATED_CHANGED, ChangeKind.TARGET_REMOVED
+    hints[IneligibleReason.NOT_JUDGED.value] = frozenset(QueueingHint(change, Scope.NAMESPACE) for change in changes)
+    profiles = [engine.profile for of_kinds in engines.values() for engine in of_kinds.values()]
+    return merged_hints([*(profile.hints for profile in profiles), hints, HINTS])

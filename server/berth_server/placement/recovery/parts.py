@@ -1,0 +1,28 @@
+"""Builds the periodic checks. `app.upkeep` calls them."""
+
+from berth_server.placement.context.parts import Context
+from berth_server.placement.cycle.parts import CycleParts
+from berth_server.placement.groups.parts import GroupParts
+from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.placement.recovery.conflicts import ConflictReporter
+from berth_server.placement.recovery.group_sweep import GroupSweeper
+from berth_server.placement.recovery.partial import PartialGroups
+from berth_server.placement.recovery.rescue import Rescuer
+from berth_server.placement.recovery.sweep import Sweeper
+from berth_server.placement.writes.parts import WriteParts
+
+
+class RecoveryParts:
+    """None of them is needed while all goes well."""
+
+    def __init__(
+        self, context: Context, writes: WriteParts, cycle: CycleParts, groups: GroupParts, keys: GroupKeys
+    ) -> None:
+        reader, telemetry = context.reader, context.telemetry
+        self.sweeper = Sweeper(reader, context.queue, telemetry, cycle.warm_ups)
+        self.group_sweeper = GroupSweeper(reader, context.queue, telemetry, keys, groups.placer.would_fit)
+        self.conflicts = ConflictReporter(reader, telemetry)
+        self.rescuer = Rescuer(reader, writes.reconciler, telemetry)
+        self.partial_groups = PartialGroups(
+            reader, writes.dispatcher, telemetry, keys, timeout=context.given.partial_timeout
+        )

@@ -1,0 +1,15 @@
+"""Builds the way to the API server."""
+
+from berth_server.placement.context.parts import Context
+from berth_server.placement.writes.dispatcher import Dispatcher
+from berth_server.placement.writes.reconciler import Reconciler
+
+
+class WriteParts:
+    """The dispatcher sends a write once, and the reconciler until it has succeeded."""
+
+    def __init__(self, context: Context) -> None:
+        given = context.given
+        self.dispatcher = Dispatcher(given.store, given.writer, context.ingest, given.clock, given.log)
+        self.reconciler = Reconciler(self.dispatcher, given.clock, given.log, context.timers.schedule_wakeup)
+        context.timers.add(self.reconciler)
