@@ -10,6 +10,7 @@ from testkit.invariants import check_nothing_left
 from testkit.machine.cluster import uid_of
 from testkit.machine.gangs import placeable_trees
 from testkit.machine.kinds import is_waiting
+from testkit.machine.progress import check_waits
 from testkit.machine.replica import Replica
 from testkit.machine.world import World
 
@@ -25,6 +26,7 @@ def check_quiet(world: World) -> None:
         pause = next(pauses, 0)
         assert pause, unfinished
         world.loop.run_for(pause)
+        check_waits(world.replica)
     world.safety.check()
     world.network.held = world.network.latency > 0
 

@@ -214,10 +214,6 @@ class Safety:
             if written and written["kind"] == self._kind.items and is_waiting(self._kind, written)
             else ""
         )
-        sleeps = (
-            queue.waits_for_event(uid)
-            and uid not in replica.service.state.reserved
-            and not replica.service.queueing.handlers._stale
-        )
+        sleeps = queue.waits_for_event(uid) and uid not in replica.service.state.reserved
         self._apply(event)
         assert not sleeps or queue.waits_for_event(uid), f"IDLE: its own message woke {uid}"

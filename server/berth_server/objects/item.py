@@ -1,6 +1,6 @@
 """The engine's model of an item: a Run, a Pod, or anything else that Berth places.
 
-Data specific to Pods or Runs is in `spec` and `status`, which only the adapter for that kind reads. Whether an item is
+Data specific to Pods or Runs is in `spec` and `status`, which only the code of that kind interprets. Whether an item is
 eligible for scheduling is not decided here, because that depends on the clock and on reservations.
 """
 

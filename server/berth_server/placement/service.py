@@ -23,7 +23,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.binding.parts import BindingParts
 from berth_server.placement.binding.releaser import ClaimReleaser
 from berth_server.placement.context.attempts import Attempt
-from berth_server.placement.context.parts import Context, Dependencies
+from berth_server.placement.context.parts import ContextParts, Dependencies
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.plan import Planner
@@ -43,7 +43,7 @@ class PlacementService(Service):
     """Implements `ports.Service`, on one event loop. Its attributes are for `app` and `inspection`."""
 
     def __init__(self, given: Dependencies) -> None:
-        context = Context(
+        context = ContextParts(
             given,
             queueing_hints(given.kinds, given.engines),
             signature=self._signature,

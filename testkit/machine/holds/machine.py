@@ -1,7 +1,7 @@
 """Histories in which large Pods and gangs compete with small Pods that their controllers keep replacing.
 
-`promises` and `progress` have the invariants. In the end, the older Pods are replaced one by one while a standing
-reservation waits, and then no Pod ends any more.
+`promises`, `troubles` and `yielding` have the invariants. In the end, the older Pods are replaced one by one while a
+standing reservation waits, and then no Pod ends any more.
 The faults are those under which the promises hold: watches lag, controllers stall, and a write fails a few times.
 """
 
@@ -17,9 +17,10 @@ from testkit.builders import Json
 from testkit.machine.cluster import uid_of
 from testkit.machine.cluster_rules import PICK, picked
 from testkit.machine.holds.needs import NEEDS, NODE_CPU, node_with_supplies
-from testkit.machine.holds.progress import check_progress
 from testkit.machine.holds.promises import STANDING
+from testkit.machine.holds.troubles import check_trouble
 from testkit.machine.holds.world import HoldsWorld, Workload
+from testkit.machine.holds.yielding import check_yield
 from testkit.machine.machine import PlacementMachine
 from testkit.machine.network import REFUSALS
 from testkit.machine.preemption.pods import is_running, is_terminating, name_of, node_of
@@ -152,7 +153,8 @@ class HoldsMachine(RuleBasedStateMachine):
                 self._check_promises()
                 self._check_standing()
                 self._refusals.clear()
-                check_progress(self.world, self.coverage)
+                check_trouble(self.world, self.coverage, pick=self.world.network.written)
+                check_yield(self.world, self.coverage)
         finally:
             self.world.close()
 

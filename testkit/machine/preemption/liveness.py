@@ -24,6 +24,7 @@ from testkit.machine.preemption.pods import (
     priority_of,
 )
 from testkit.machine.preemption.world import PreemptingWorld
+from testkit.machine.progress import check_waits
 
 PAUSES: Final = (2, 10, 70, 70, 320, 320, 320, 700, 700, 1500)
 """Long enough in total for every backoff, pause and protection to end."""
@@ -40,6 +41,7 @@ def check_quiet(world: PreemptingWorld) -> None:
             if is_terminating(pod) and uid_of(pod) not in world.endless:
                 world.cluster.remove(pod)
         world.wait(seconds)
+        check_waits(world.replica)
         found = [*_split(world, began), *_waiting(world), *_leaks(world)]
         if not found:
             break

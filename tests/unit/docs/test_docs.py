@@ -25,7 +25,8 @@ from berth_server.inspection.explain.reason import FitReason
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE, MESSAGES
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.faults import INVALID_AFFINITY, UNSUPPORTED_FIELD
-from berth_server.placement.context.cycle_result import RESERVED_FOR_OTHER
+from berth_server.observability.metrics import WAIT_REASONS
+from berth_server.queue.wait import IMMEDIATE, WaitReason
 from berth_server.rpc.errors import TABLE
 from berth_server.rpc.method_rights import RIGHTS
 from berth_server.state.reservations import State
@@ -86,13 +87,19 @@ def test_every_word_about_a_run_itself_is_described() -> None:
     # Plan returns an error for a group member; the queue reports it as MemberOfGroup.
     faults = {UNSUPPORTED_FIELD, INVALID_AFFINITY, INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE}
     want = {each.value for each in IneligibleReason} - OF_PODS | faults
-    assert sorted(words) == sorted(want | {MESSAGES.none, RESERVED_FOR_OTHER, "MemberOfGroup"})
+    assert sorted(words) == sorted(want | {MESSAGES.none, WaitReason.RESERVED_FOR_OTHER.value, "MemberOfGroup"})
 
 
 def test_every_word_about_a_pod_itself_is_described() -> None:
     """docs/concepts/pods.md lists the ineligibility reasons that apply only to Pods."""
     rows = markdown.table(_read(DOCS / "concepts" / "pods.md"), "word", "means", "fix")
     assert {row[0] for row in rows} == OF_PODS
+
+
+def test_every_reason_to_wait_is_described_and_counted() -> None:
+    rows = markdown.table(_read(DOCS / "design" / "queue.md"), "reason", "the key waits because", "it ends")
+    assert [row[0] for row in rows] == [reason.value for reason in WaitReason]
+    assert list(WAIT_REASONS) == [reason.value for reason in WaitReason if reason not in IMMEDIATE]
 
 
 def test_every_error_is_described_with_its_code() -> None:
@@ -231,10 +238,11 @@ def test_every_target_named_is_there(document: str) -> None:
     assert named <= targets
 
 
-def test_every_path_in_the_table_of_changes_is_there() -> None:
-    for _, where in markdown.table(_read(ROOT / "ARCHITECTURE.md"), "what", "where"):
-        for path in re.findall(r"(?<![\w*/.])((?:\w+/)+(?:\w+\.\w+)?|\w+\.(?:py|md))", where):
-            assert (ROOT / path).exists() or (ROOT / "server" / "berth_server" / path).exists(), path
+def test_every_path_in_the_architecture_is_there() -> None:
+    paths = re.findall(r"`((?:\w+/)+(?:\w+\.\w+)?)`", _read(ROOT / "ARCHITECTURE.md"))
+    assert len(paths) > 40
+    for path in paths:
+        assert (ROOT / path).exists() or (ROOT / "server" / "berth_server" / path).exists(), path
 
 
 @pytest.mark.parametrize(

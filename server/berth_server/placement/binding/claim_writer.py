@@ -26,7 +26,7 @@ from berth_server.observability.logging import Log
 from berth_server.placement.binding.changes import Changes
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
-from berth_server.placement.writes.requests import Request, change_item, change_object
+from berth_server.placement.writes.requests import WriteRequest, change_item, change_object
 from berth_server.queue.backoff import Jitter, backoff
 
 T = TypeVar("T")
@@ -172,7 +172,7 @@ class ClaimWriter:
         except Exception as bug:  # the write may have been sent
             raise OutcomeUnknownError(repr(bug)) from bug
 
-    async def _request(self, request: Request[T]) -> T:
+    async def _request(self, request: WriteRequest[T]) -> T:
         """A batch also waits for the view, and a shutdown must wait only for its requests."""
         return await self._dispatcher.tasks.run(self._dispatcher.send(request, Lane.BIND))
 

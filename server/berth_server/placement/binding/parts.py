@@ -10,7 +10,7 @@ from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.binding.pre_bind import PreBinder
 from berth_server.placement.binding.retries import keep_place
 from berth_server.placement.binding.settle import Settler
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.reserve import Reserver
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.trees import Trees
@@ -24,7 +24,7 @@ class BindingParts:
 
     def __init__(
         self,
-        context: Context,
+        context: ContextParts,
         dispatcher: Dispatcher,
         reporter: Reporter,
         reserver: Reserver,

@@ -48,7 +48,7 @@ class Dependencies:
     preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
 
 
-class Context:
+class ContextParts:
     """The state, the queue and their timers. It has no policy: the callbacks lead to the packages that do."""
 
     def __init__(

@@ -1,6 +1,6 @@
 """Builds the steps that the scheduling cycles of items and of trees share."""
 
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.reserve import Reserver
 from berth_server.placement.cycle.rivals import Rivals
 from berth_server.placement.cycle.warm_ups import WarmUps
@@ -9,7 +9,7 @@ from berth_server.placement.cycle.warm_ups import WarmUps
 class CycleParts:
     """What runs before and after the plugins."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ContextParts) -> None:
         reader, telemetry = context.reader, context.telemetry
         self.warm_ups = WarmUps(reader, context.queue, telemetry.log)
         self.rivals = Rivals(reader, context.ingest)

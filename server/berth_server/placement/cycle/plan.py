@@ -26,7 +26,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context import decision_results
 from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.cycle_result import RESERVED_FOR_OTHER, CycleResult, Done
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import check_owner, group_not_found, not_eligible, reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
@@ -62,7 +62,7 @@ class _Batch(NamedTuple):
 class Planner:
     """Implements Plan and PlanBatch. Each item is decided atomically."""
 
-    def __init__(self, context: Context, cycle: CycleParts, post_filter: PostFilter) -> None:
+    def __init__(self, context: ContextParts, cycle: CycleParts, post_filter: PostFilter) -> None:
         self._reader = context.reader
         self._reservations = context.reservations
         self._attempts = context.attempts

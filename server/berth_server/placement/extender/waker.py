@@ -26,7 +26,7 @@ from berth_server.placement.extender.checks import SIGNATURE, Checks
 from berth_server.placement.extender.guard import CLAIMED, CONFLICTS
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
-from berth_server.placement.writes.requests import Request, change_object
+from berth_server.placement.writes.requests import WriteRequest, change_object
 
 ANNOTATION: Final = "berth.dev/woken-at"
 _WHAT: Final = "the wake-up of a Pod"
@@ -143,7 +143,7 @@ class Waker:
         # Most are never sent: the first Pod that is bound makes kube-scheduler retry the others.
         self._reconciler.reconcile((_WHAT, item.uid), partial(self._annotation, item), Lane.CONDITION)
 
-    def _annotation(self, item: Item) -> Request[Identity]:
+    def _annotation(self, item: Item) -> WriteRequest[Identity]:
         stamp = instant(self._reader.clock.wall()).isoformat(timespec="microseconds")
         body = {"metadata": {"annotations": {ANNOTATION: stamp}}}
         patch = PatchObject(item.kind, item.namespace, item.name, item.uid, 0, body, "status")

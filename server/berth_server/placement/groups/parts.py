@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter
 from berth_server.placement.groups.holds import GroupHolds
@@ -18,7 +18,7 @@ class GroupParts:
 
     def __init__(
         self,
-        context: Context,
+        context: ContextParts,
         cycle: CycleParts,
         post_filter: PostFilter,
         *,

@@ -27,7 +27,7 @@ from berth_server.objects.group import Group
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.cycle_result import CycleResult, Done
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.descriptions import not_eligible, reservation_info
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
@@ -51,7 +51,7 @@ TRIES: Final = 4
 class GroupPlacer:
     """Implements ReserveGroup."""
 
-    context: InitVar[Context]
+    context: InitVar[ContextParts]
     cycle: InitVar[CycleParts]
     _planner: GroupPlanner
     _holds: GroupHolds
@@ -63,7 +63,7 @@ class GroupPlacer:
     _locks: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     """One lock per root UID, so that a second call on a tree sees either the first call's whole hold or none."""
 
-    def __post_init__(self, context: Context, cycle: CycleParts) -> None:
+    def __post_init__(self, context: ContextParts, cycle: CycleParts) -> None:
         self._reader, self._reservations, self._attempts = context.reader, context.reservations, context.attempts
         self._tracer = context.telemetry.tracer
         self._warm_ups, self._rivals = cycle.warm_ups, cycle.rivals

@@ -25,7 +25,7 @@ from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.placement.context.ingest import Update
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.rivals import is_foreign
 from berth_server.placement.preemption.bind_check import BindCheck
@@ -112,7 +112,7 @@ class Ongoing:
 class Actuator:
     """Subscribe `updated` to `Ingest`. Not thread-safe."""
 
-    context: InitVar[Context]
+    context: InitVar[ContextParts]
     _tasks: Tasks
     _bind_check: BindCheck
     _reporter: Reporter
@@ -127,7 +127,7 @@ class Actuator:
     _dry_runs: set[asyncio.Task[str]] = field(default_factory=set)
     """Those in flight. Their preemptions hold capacity already, but no other may evict or lose its place for that."""
 
-    def __post_init__(self, context: Context) -> None:
+    def __post_init__(self, context: ContextParts) -> None:
         self._reader, self._ingest, self._telemetry = context.reader, context.ingest, context.telemetry
         self._reservations, self._queue = context.reservations, context.queue
         self._departures = self._validator.departures

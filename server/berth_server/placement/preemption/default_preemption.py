@@ -22,7 +22,7 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.binding.health import BindHealth
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator, Ongoing, subject_of
 from berth_server.placement.preemption.bind_check import BindCheck
@@ -66,7 +66,7 @@ class DefaultPreemption(PostFilter):
 
     def __init__(
         self,
-        context: Context,
+        context: ContextParts,
         planner: PreemptionPlanner,
         tainter: Tainter,
         dispatcher: Dispatcher,
@@ -100,7 +100,7 @@ class DefaultPreemption(PostFilter):
     @property
     def open_writes(self) -> int:
         """Nonzero while a write may still be applied, so that no other replica may lead yet."""
-        return self._dispatcher.open(Lane.EVICT) + (self._evictor.uncertain_until > self._reader.clock.monotonic())
+        return self._dispatcher.in_flight(Lane.EVICT) + (self._evictor.uncertain_until > self._reader.clock.monotonic())
 
     def in_flight(self) -> InFlight:
         """Return the effects of the preemptions in progress, which a new plan must allow for."""

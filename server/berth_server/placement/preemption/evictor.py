@@ -21,7 +21,7 @@ from berth_server.placement.preemption import marks
 from berth_server.placement.preemption.departures import BudgetCharge, Departures
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane, for_each
 from berth_server.placement.writes.reconciler import RETRY_LIMIT
-from berth_server.placement.writes.requests import Request, change_item, is_forbidden, ref_of
+from berth_server.placement.writes.requests import WriteRequest, change_item, is_forbidden, ref_of
 from berth_server.queue.backoff import backoff
 
 PROTECTION_SECONDS: Final = 600.0
@@ -192,7 +192,7 @@ class Evictor:
     ) -> tuple[bool, KubeError | None]:
         """Write to a victim that is still there. Return whether a write has succeeded, and the error if one failed."""
 
-        def desired() -> Request[int] | None:
+        def desired() -> WriteRequest[int] | None:
             item = self._victim(eviction, uid)
             return change_item(item, write) if item and write and is_needed(item) else None
 

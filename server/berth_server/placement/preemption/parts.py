@@ -1,7 +1,7 @@
 """Builds what preemption needs even while it is off, and the PostFilter if it is on."""
 
 from berth_server.placement.binding.health import BindHealth
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.rivals import Rivals
 from berth_server.placement.preemption.default_preemption import DefaultPreemption
 from berth_server.placement.preemption.planner import PreemptionPlanner
@@ -15,7 +15,7 @@ class PreemptionParts:
     """Previews use the planner, and the tainter removes what an earlier leader has left."""
 
     def __init__(
-        self, context: Context, writes: WriteParts, reporter: Reporter, health: BindHealth, rivals: Rivals
+        self, context: ContextParts, writes: WriteParts, reporter: Reporter, health: BindHealth, rivals: Rivals
     ) -> None:
         config = context.given.preemption
         self._reservations = context.reservations

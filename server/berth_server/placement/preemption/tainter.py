@@ -23,7 +23,7 @@ from berth_server.placement.context.ingest import Ingest, Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.writes.dispatcher import Lane, for_each
 from berth_server.placement.writes.reconciler import Reconciler
-from berth_server.placement.writes.requests import Request, change_object, is_forbidden
+from berth_server.placement.writes.requests import WriteRequest, change_object, is_forbidden
 
 LINGER_SECONDS: Final = 1.0
 """How long a taint outlasts its preemption. Another scheduler must see the bind first, on a separate watch."""
@@ -120,7 +120,7 @@ class Tainter:
         """Add or remove a candidate's taint if that is needed. Return whether it is as wanted now."""
         return await self._reconciler.confirm((_WHAT, uid), partial(self._desired, uid)) and self._is_as_wanted(uid)
 
-    def _desired(self, uid: str) -> Request[Identity] | None:
+    def _desired(self, uid: str) -> WriteRequest[Identity] | None:
         if self._is_as_wanted(uid) or not self._reader.replica.leader:
             return None
         is_wanted = self._is_wanted(uid)

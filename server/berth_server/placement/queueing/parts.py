@@ -7,7 +7,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import merged_hints
 from berth_server.objects.changes import ChangeKind
 from berth_server.placement.binding.health import BindHealth
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.groups.rejections import HINTS
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_keys import GroupKeys
@@ -22,7 +22,7 @@ from berth_server.queue.unschedulable import Signature
 class QueueingParts:
     """From a watch event to Pop, and from Done back to the queue."""
 
-    def __init__(self, context: Context, dispatcher: Dispatcher, reporter: Reporter, health: BindHealth) -> None:
+    def __init__(self, context: ContextParts, dispatcher: Dispatcher, reporter: Reporter, health: BindHealth) -> None:
         self._reader = reader = context.reader
         reservations, attempts, queue = context.reservations, context.attempts, context.queue
         ingest, telemetry = context.ingest, context.telemetry

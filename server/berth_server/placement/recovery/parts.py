@@ -1,6 +1,6 @@
 """Builds the periodic checks. `app.upkeep` calls them."""
 
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.groups.parts import GroupParts
 from berth_server.placement.queueing.group_keys import GroupKeys
@@ -16,7 +16,7 @@ class RecoveryParts:
     """None of them is needed while all goes well."""
 
     def __init__(
-        self, context: Context, writes: WriteParts, cycle: CycleParts, groups: GroupParts, keys: GroupKeys
+        self, context: ContextParts, writes: WriteParts, cycle: CycleParts, groups: GroupParts, keys: GroupKeys
     ) -> None:
         reader, telemetry = context.reader, context.telemetry
         self.sweeper = Sweeper(reader, context.queue, telemetry, cycle.warm_ups)

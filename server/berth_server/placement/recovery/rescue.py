@@ -14,7 +14,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
-from berth_server.placement.writes.requests import Request, change_item
+from berth_server.placement.writes.requests import WriteRequest, change_item
 
 PATIENCE_SECONDS: Final = 60.0
 """How long a candidate must be missing before its items are unassigned.
@@ -72,7 +72,7 @@ class Rescuer:
             if now >= since + PATIENCE_SECONDS and complete_at >= since:
                 self._reconciler.reconcile(("an unassignment", item.uid), partial(self._desired, item), Lane.EVICT)
 
-    def _desired(self, item: Item) -> Request[int] | None:
+    def _desired(self, item: Item) -> WriteRequest[int] | None:
         # If the item has changed and is still lost, the next check finds it again.
         if self._reader.state.items.get(item.uid) is not item or item.uid not in self._since:
             return None

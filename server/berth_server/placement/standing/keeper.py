@@ -27,7 +27,7 @@ from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.health import BindHealth
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.standing.forecast import Blockers, Blocks, Forecast, OutdatedError, prospect
@@ -108,7 +108,7 @@ class _OpenCandidates(PlacementContext):
 class StandingKeeper:
     """Maintains the standing reservations of the state."""
 
-    def __init__(self, context: Context, health: BindHealth) -> None:
+    def __init__(self, context: ContextParts, health: BindHealth) -> None:
         self._health = health
         self._reader, self._state, self._trees = context.reader, context.state, Trees(context.reader)
         self._queue, self._ingest, self._telemetry = context.queue, context.ingest, context.telemetry

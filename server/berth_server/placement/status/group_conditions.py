@@ -22,7 +22,7 @@ from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.status.reporter import same_reasons
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
-from berth_server.placement.writes.requests import Request, note_group, ref_of
+from berth_server.placement.writes.requests import WriteRequest, note_group, ref_of
 
 TEXT_PAUSE_SECONDS: Final = 60.0
 """A write that changes only messages waits until this long after the group's previous write."""
@@ -83,7 +83,7 @@ class GroupConditions:
 
     def _desired(
         self, group: Group, news: Sequence[OwnCondition], texts: Sequence[OwnCondition]
-    ) -> Request[int | None] | None:
+    ) -> WriteRequest[int | None] | None:
         current = self._reader.state.groups.get(group.uid)
         if current is None or max(current.version, self._sent.get(group.uid, _Sent()).version) > group.version:
             return None  # the watch event of the newer version leads to another offer

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 
 from berth_server.objects.item import Item
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.status.group_reporter import GroupReporter
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.status.volcano_phases import VolcanoPhases
@@ -13,7 +13,7 @@ from berth_server.placement.writes.reconciler import Reconciler
 class StatusParts:
     """They decide what is written, and the reconciler sends it."""
 
-    def __init__(self, context: Context, reconciler: Reconciler, members: Callable[[str], Iterable[Item]]) -> None:
+    def __init__(self, context: ContextParts, reconciler: Reconciler, members: Callable[[str], Iterable[Item]]) -> None:
         reader, ingest, telemetry = context.reader, context.ingest, context.telemetry
         self.reporter = Reporter(
             reader, ingest, context.reservations, context.queue, reconciler, telemetry, members=members

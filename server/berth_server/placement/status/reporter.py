@@ -28,7 +28,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
-from berth_server.placement.writes.requests import Request, note_item, ref_of
+from berth_server.placement.writes.requests import WriteRequest, note_item, ref_of
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.cluster import ClusterState
 from berth_server.state.holds import Hold, HoldCause
@@ -222,7 +222,7 @@ class Reporter:
         delay = self._noted_at.get(item.uid, -inf) + pause - self._reader.clock.monotonic()
         self._reconciler.reconcile((_WHAT, item.uid), partial(self._desired, item.uid), lane, delay)
 
-    def _desired(self, uid: str) -> Request[int | None] | None:
+    def _desired(self, uid: str) -> WriteRequest[int | None] | None:
         item, waiting = self._reader.state.items.get(uid), self._wanted.get(uid)
         if item is None or waiting is None or not self._is_true(item, waiting) or not self._is_news(item, waiting):
             return None

@@ -19,7 +19,7 @@ from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
-from berth_server.placement.writes.requests import Request, patch_custom_status
+from berth_server.placement.writes.requests import WriteRequest, patch_custom_status
 
 UNCLAIMED_SECONDS: Final = 5.0
 """Volcano's scheduler runs every second, and writes a condition to each PodGroup that it cannot place."""
@@ -69,7 +69,7 @@ class VolcanoPhases:
         self._decided.update(group.uid for group in groups if (group.namespace, group.name) in named)
         return [group for group in groups if group.uid not in self._decided]
 
-    def _desired(self, uid: str) -> Request[Identity] | None:
+    def _desired(self, uid: str) -> WriteRequest[Identity] | None:
         group = self._due.get(uid)
         if group is None or uid in self._decided:
             return None

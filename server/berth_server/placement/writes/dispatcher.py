@@ -11,7 +11,7 @@ from berth_server.objects.resources import Resource
 from berth_server.objects.tasks import Tasks
 from berth_server.observability.logging import Log
 from berth_server.placement.context.ingest import Ingest, Update
-from berth_server.placement.writes.requests import Request
+from berth_server.placement.writes.requests import WriteRequest
 from berth_server.placement.writes.slots import WriteSlots
 
 T = TypeVar("T")
@@ -54,12 +54,12 @@ class Dispatcher:
         ingest.subscribe(self._seen)
         ingest.subscribe_rewound(writer.rewound)
 
-    async def send(self, request: Request[T], lane: Lane, stalled: Callable[[], None] = lambda: None) -> T:
+    async def send(self, request: WriteRequest[T], lane: Lane, stalled: Callable[[], None] = lambda: None) -> T:
         """Send a write once. Raises a KubeError. `stalled` is called if the API server takes long to answer."""
         async with self._slots[lane].take(_tenant(request), stalled):
             return await self._call(request)
 
-    async def send_if_needed(self, desired: Callable[[], Request[Any] | None], lane: Lane) -> bool:
+    async def send_if_needed(self, desired: Callable[[], WriteRequest[Any] | None], lane: Lane) -> bool:
         """Send the write that `desired` returns when its slot is free, and return whether there was one."""
         request = desired()
         if request is None:
@@ -75,11 +75,11 @@ class Dispatcher:
         """Read an object, to find out whether a write was applied. Raises a KubeError."""
         return await self._store.read(ref)
 
-    def open(self, lane: Lane) -> int:
+    def in_flight(self, lane: Lane) -> int:
         """Count the writes of a lane that are in flight, or wait for a slot."""
         return len(self._slots[lane])
 
-    async def _call(self, request: Request[T]) -> T:
+    async def _call(self, request: WriteRequest[T]) -> T:
         try:
             result = await request.call(self._store, self._writer)
         except KubeError as error:
@@ -110,7 +110,7 @@ class Dispatcher:
             self._log.exception("internal error during a write", task=task.get_name())
 
 
-def _tenant(request: Request[Any]) -> tuple[str, str]:
+def _tenant(request: WriteRequest[Any]) -> tuple[str, str]:
     """Rights and admission webhooks mostly apply to one kind in one namespace."""
     return request.ref.kind, request.ref.namespace
 

@@ -1,6 +1,6 @@
 """Builds the way to the API server."""
 
-from berth_server.placement.context.parts import Context
+from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.writes.dispatcher import Dispatcher
 from berth_server.placement.writes.reconciler import Reconciler
 
@@ -8,7 +8,7 @@ from berth_server.placement.writes.reconciler import Reconciler
 class WriteParts:
     """The dispatcher sends a write once, and the reconciler until it has succeeded."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ContextParts) -> None:
         given = context.given
         self.dispatcher = Dispatcher(given.store, given.writer, context.ingest, given.clock, given.log)
         self.reconciler = Reconciler(self.dispatcher, given.clock, given.log, context.timers.schedule_wakeup)

@@ -21,7 +21,7 @@ from berth_server.objects.steps import STEP_SECONDS, ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.placement.context.timers import Timed
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
-from berth_server.placement.writes.requests import Request
+from berth_server.placement.writes.requests import WriteRequest
 from berth_server.queue.backoff import backoff
 
 MESSAGES_A_SECOND: Final = 50
@@ -33,7 +33,7 @@ _URGENT_RETRIES: Final = 2
 
 Key = tuple[str, str]
 """What is written, as the log calls it, and the object's UID."""
-Desired = Callable[[], Request[Any] | None]
+Desired = Callable[[], WriteRequest[Any] | None]
 
 
 @dataclass(slots=True)
@@ -164,7 +164,7 @@ class Reconciler(Timed):
     async def _send(self, key: Key, work: _Work, lane: Lane) -> bool:
         title = ""
 
-        def latest() -> Request[Any] | None:
+        def latest() -> WriteRequest[Any] | None:
             nonlocal title
             if request := work.desired():
                 ref = request.ref

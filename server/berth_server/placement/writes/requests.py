@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 @dataclass(slots=True)
-class Request(Generic[T]):
+class WriteRequest(Generic[T]):
     """One write to the object `ref`."""
 
     ref: ObjectRef
@@ -25,24 +25,24 @@ class Request(Generic[T]):
 
     def then(
         self, succeeded: Callable[[T], object], failed: Callable[[KubeError], object] | None = None
-    ) -> "Request[T]":
+    ) -> "WriteRequest[T]":
         """Return the request with callbacks for its outcome."""
         return replace(self, succeeded=succeeded, failed=failed)
 
 
-def change_item(item: Item, write: Write) -> Request[int]:
+def change_item(item: Item, write: Write) -> WriteRequest[int]:
     """Assign, unassign, evict or end an item. The result is its new version."""
     target = _outgoing(item)
-    return Request(target.ref, lambda _, writer: writer.write(target, write))
+    return WriteRequest(target.ref, lambda _, writer: writer.write(target, write))
 
 
-def note_item(item: Item, patch: StatusPatch) -> Request[int | None]:
+def note_item(item: Item, patch: StatusPatch) -> WriteRequest[int | None]:
     """Write why an item waits. The result is None if a change of the item has made that needless."""
     target = _outgoing(item)
-    return Request(target.ref, lambda _, writer: writer.note(target, patch))
+    return WriteRequest(target.ref, lambda _, writer: writer.note(target, patch))
 
 
-def note_group(group: Group, patch: StatusPatch, older: StatusPatch, since: int) -> Request[int | None]:
+def note_group(group: Group, patch: StatusPatch, older: StatusPatch, since: int) -> WriteRequest[int | None]:
     """Write a group's conditions. Kubernetes before the minor version `since` gets the `older` patch."""
     target = Outgoing(ref_of(group), group.version, group.conditions)
 
@@ -51,27 +51,27 @@ def note_group(group: Group, patch: StatusPatch, older: StatusPatch, since: int)
         is_old = older != patch and await store.minor() < since
         return await writer.note(target, older if is_old else patch)
 
-    return Request(target.ref, call)
+    return WriteRequest(target.ref, call)
 
 
-def invalidate_bind(item: Item, sent: int, patch: StatusPatch) -> Request[int]:
+def invalidate_bind(item: Item, sent: int, patch: StatusPatch) -> WriteRequest[int]:
     """Make sure that a bind that was sent with the version `sent` is never applied."""
     target = _outgoing(item)
-    return Request(target.ref, lambda _, writer: writer.invalidate(target, sent, patch))
+    return WriteRequest(target.ref, lambda _, writer: writer.invalidate(target, sent, patch))
 
 
-def try_bind(item: Item, candidate: str) -> Request[None]:
+def try_bind(item: Item, candidate: str) -> WriteRequest[None]:
     """Send a binding as a dry run."""
     ref = ref_of(item)
-    return Request(ref, lambda store, _: store.dry_run_bind(ref, candidate))
+    return WriteRequest(ref, lambda store, _: store.dry_run_bind(ref, candidate))
 
 
-def change_object(write: ObjectWrite) -> Request[Identity]:
+def change_object(write: ObjectWrite) -> WriteRequest[Identity]:
     """Create, patch or delete any object."""
-    return Request(ref_of(write), lambda store, _: store.apply(write))
+    return WriteRequest(ref_of(write), lambda store, _: store.apply(write))
 
 
-def patch_custom_status(patch: PatchObject) -> Request[Identity]:
+def patch_custom_status(patch: PatchObject) -> WriteRequest[Identity]:
     """Patch the status of an object whose CRD may have no status subresource."""
 
     async def call(store: Store, _: Writer) -> Identity:
@@ -81,7 +81,7 @@ def patch_custom_status(patch: PatchObject) -> Request[Identity]:
         except NotFoundError:
             return await store.apply(patch)
 
-    return Request(ref_of(patch), call)
+    return WriteRequest(ref_of(patch), call)
 
 
 def is_forbidden(error: KubeError) -> bool:

@@ -64,4 +64,4 @@ async def test_a_failing_plugin_does_not_end_a_sweep(sweeper, method, monkeypatc
     await harness.drive()
     harness.service.reader.engine("", "Run").classes = ClassCache()
     monkeypatch.setattr(RuntimePodAvailability, method, lambda *_: 1 / 0)
-    assert await getattr(harness.service, sweeper).sweep() == 0
+    assert await getattr(harness.service.recovery, sweeper).sweep() == 0

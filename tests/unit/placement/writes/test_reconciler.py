@@ -5,7 +5,7 @@ import pytest
 from berth_server.api.ports import ConflictError, ObjectRef, RefusedError, ThrottledError
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS, Lane
 from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
-from berth_server.placement.writes.requests import Request
+from berth_server.placement.writes.requests import WriteRequest
 from testkit.harness import Harness
 
 REFUSED = RefusedError("no", code=403, reason="Forbidden")
@@ -28,7 +28,7 @@ class Rig:
             if left:
                 raise left.pop(0)
 
-        return lambda: Request(ObjectRef("Pod", namespace, "p"), call)
+        return lambda: WriteRequest(ObjectRef("Pod", namespace, "p"), call)
 
     def want(self, uid, text, *errors, lane=Lane.CONDITION, delay=0, **more):
         self.reconciler.reconcile(("a test", str(uid)), self.desired(text, *errors, **more), lane, delay)

@@ -18,7 +18,7 @@ _PRIORITY: Final = 100
 _ONLY_THERE: Final = {"nodeSelector": {"pool": "stuck"}, "tolerations": [{"operator": "Exists"}]}
 
 
-def check_progress(world: HoldsWorld, coverage: Counter[str]) -> None:
+def check_yield(world: HoldsWorld, coverage: Counter[str]) -> None:
     """Add a Node with a Pod that never ends, and Pods that need all of it. The first of them is deleted halfway."""
     node = node_json("stuck", cpu=str(NODE_CPU), labels={"pool": "stuck"})
     node["spec"]["taints"] = [{"key": "stuck", "effect": "NoSchedule"}]  # the history's Pods would fill it
