@@ -6,6 +6,7 @@ The checks only advance time. They must not send an event or make a call that co
 from collections.abc import Iterator
 from typing import Final
 
+from berth_server.placement.writes.reconciler import RETRY_LIMIT
 from testkit.invariants import check_nothing_left
 from testkit.machine.cluster import uid_of
 from testkit.machine.gangs import placeable_trees
@@ -37,6 +38,8 @@ def check_empty(world: World) -> None:
         for thing in world.cluster.now(resource).values():
             world.cluster.remove(thing)
     check_quiet(world)
+    if world.replica.service.writes.reconciler._work:
+        world.loop.run_for(RETRY_LIMIT)  # a write in backoff finds out only then that its object is gone
     check_nothing_left(world.replica)
 
 

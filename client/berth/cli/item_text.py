@@ -145,7 +145,8 @@ def _queued(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") -> Iterator[str]
     from berth.v1 import inspection_service_pb2 as messages  # noqa: PLC0415 - imports protobuf
 
     item = queue.item
-    yield f"attempt {item.attempts}" if item.attempts else "not tried yet"
+    attempts = item.attempts + item.errors
+    yield f"attempt {attempts}" if attempts else "not tried yet"
     wait = f" for another {span(item.backoff_left.seconds)}" if item.backoff_left.seconds else ""
     match item.state:
         case messages.PENDING_STATE_IN_FLIGHT:

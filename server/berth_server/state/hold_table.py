@@ -80,20 +80,20 @@ class HoldTable:
         keys = (NOMINATION, uid), (RETRY_HOLD, uid), (STANDING, standing.uid if standing else uid)
         return [self._records[key] for key in keys if key in self._records]
 
-    def nomination(self, uid: str) -> Hold | None:
+    def nomination(self, item: Item) -> Hold | None:
         """Return what this process has decided about an item's nomination, if anything."""
-        record = self._records.get((NOMINATION, uid))
-        return None if record is None else record.value
+        record = self._records.get((NOMINATION, item.uid))
+        return None if record is None or 0 < record.version <= item.version else record.value
 
     def with_nomination(self, item: Item) -> Item:
         """Return an observed item with the nomination of the table, which its status may not show yet."""
-        hold = self.nomination(item.uid) if self._records else None
+        hold = self.nomination(item) if self._records else None
         return item if hold is None or not is_waiting(item) else replace(item, nominated=hold.candidate)
 
     def is_preempting(self, uid: str) -> bool:
         """Whether an ongoing preemption holds a place for the item."""
-        hold = self.nomination(uid)
-        return hold is not None and hold.cause is HoldCause.PREEMPTION
+        record = self._records.get((NOMINATION, uid))
+        return record is not None and record.value.cause is HoldCause.PREEMPTION
 
     # --- standing reservations ------------------------------------------------------------------------------------
 

@@ -40,7 +40,7 @@ class HoldCause(Enum):
     CLAIMS = "claims"
     RETRY = "retry"
     WITHDRAWN = "withdrawn"
-    """Holds nothing. It overrides a nomination that the item's status may still show."""
+    """Holds nothing. It overrides the item's status until that has the record's version, which its write sets."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -141,7 +141,7 @@ class Waker:
 
     def _wake(self, item: Item) -> None:
         # Most are never sent: the first Pod that is bound makes kube-scheduler retry the others.
-        self._reconciler.reconcile((_WHAT, item.uid), partial(self._annotation, item), Lane.CONDITION)
+        self._reconciler.reconcile((_WHAT, item.uid), partial(self._annotation, item), Lane.URGENT)
 
     def _annotation(self, item: Item) -> WriteRequest[Identity]:
         stamp = instant(self._reader.clock.wall()).isoformat(timespec="microseconds")

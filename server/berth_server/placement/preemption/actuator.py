@@ -89,7 +89,7 @@ class Ongoing:
     """The candidates that must have a taint before a victim is touched."""
     evictions: list[Eviction] = field(default_factory=list)
     intruders: dict[str, set[str]] = field(default_factory=dict)
-    """The items that another scheduler has bound to its candidates meanwhile, by candidate."""
+    """The items of no higher priority that another scheduler has bound to its candidates, by candidate."""
     is_writing: bool = False
     """Whether the writes are under way, or will be retried."""
     failures: int = 0
@@ -362,6 +362,7 @@ class Actuator:
             misfit = partial(self._validator.lost_place, ongoing.preemptor, plan, ongoing.profile, pause)
             is_taken = await misfit() and not await misfit(without=intruders)
             if is_taken and (candidate := self._reader.state.candidates.get(uid)):
+                ongoing.intruders.pop(uid, None)
                 self._ingest.put_own(lost_place(candidate, clock.wall() + round(seconds * SECOND)), seconds)
                 self._ingest.flush_events()
 

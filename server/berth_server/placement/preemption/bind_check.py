@@ -52,8 +52,11 @@ class BindCheck:
         if failures.is_persistent and (failures.in_pre_bind or not self._target(member)):
             return f"the last {failures.count} binds of {member.item.title} have failed"
         item = member.item
-        # While one dry run of a namespace hangs, its other preemptors must not hold the capacity in turns.
-        is_doubtful = item.uid in self._failed or item.namespace in self._late.values()
+        # While one dry run of a namespace fails or hangs, its other preemptors must not hold the capacity in turns.
+        troubled = filter(None, map(self._reader.state.items.get, self._failed))
+        is_doubtful = item.namespace in self._late.values() or any(
+            other.namespace == item.namespace for other in troubled
+        )
         if not is_doubtful or self._is_admitted(member):
             return ""
         self._start(preemptor, member)

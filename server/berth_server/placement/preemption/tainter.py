@@ -70,6 +70,7 @@ class Tainter:
             self._wanted[uid] -= 1
             if not self._wanted[uid]:
                 del self._wanted[uid]
+                self._reconciler.forget((_WHAT, uid))  # an earlier check would cut the time short
                 self._check_in(uid, LINGER_SECONDS)
 
     async def confirm(self, candidates: Iterable[str]) -> bool:

@@ -70,7 +70,7 @@ class Rescuer:
             # The watches must also have been up to date at some time since the item was found. During an API server
             # outage, a candidate may seem missing only because it is new.
             if now >= since + PATIENCE_SECONDS and complete_at >= since:
-                self._reconciler.reconcile(("an unassignment", item.uid), partial(self._desired, item), Lane.EVICT)
+                self._reconciler.reconcile(("an unassignment", item.uid), partial(self._desired, item), Lane.URGENT)
 
     def _desired(self, item: Item) -> WriteRequest[int] | None:
         # If the item has changed and is still lost, the next check finds it again.

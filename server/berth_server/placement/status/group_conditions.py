@@ -69,7 +69,7 @@ class GroupConditions:
             self._declared.keep_conditions(group.uid, [*news, *texts], instant(self._reader.clock.wall()))
             self._written(group, news, None)
         else:
-            self._reconciler.reconcile((_WHAT, group.uid), partial(self._desired, group, news, texts), Lane.GROUP)
+            self._reconciler.reconcile((_WHAT, group.uid), partial(self._desired, group, news, texts), Lane.URGENT)
 
     def forget(self, uid: str) -> None:
         """Forget a deleted group."""

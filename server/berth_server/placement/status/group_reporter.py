@@ -113,7 +113,7 @@ class GroupReporter:
 
     def _look(self, uid: str, seconds: float = GATHER_SECONDS) -> None:
         """Schedule a reconcile of a group and its descendants in `seconds`, unless one is due earlier."""
-        self._reconciler.reconcile((_WHAT, uid), partial(self._offer_all, uid), Lane.GROUP, seconds)
+        self._reconciler.reconcile((_WHAT, uid), partial(self._offer_all, uid), Lane.URGENT, seconds)
 
     def _offer_all(self, uid: str) -> None:
         """The conditions of a tree are computed together, and each group then gets its own write."""

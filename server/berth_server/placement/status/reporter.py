@@ -1,7 +1,7 @@
 """Decides when to write the status of a pending item: its message, and the nomination that the table of holds has.
 
 Autoscalers and other components act on the condition's reason and generation, and on the nomination. So an item's first
-message and a change of those are *urgent*: they go before all other messages, and wait only a second after the item's
+message and a change of those are *urgent*: they go before other texts, and wait only a second after the item's
 last write. A nomination that cannot come true is withdrawn with the message that says why.
 
 Any other message is written at most once a minute per item, and only if its reasons or their order have changed.
@@ -37,6 +37,7 @@ from berth_server.state.trial import Trial
 
 _WHAT: Final = "a status message"
 WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
+_WITHDRAWN: Final = Hold("", HoldCause.WITHDRAWN)
 NOTE_PAUSE_SECONDS: Final = 60.0
 _URGENT_PAUSE_SECONDS: Final = 1.0
 
@@ -193,8 +194,8 @@ class Reporter:
     def withdraw(self, uid: str, message: str, reason: str = "") -> None:
         """End an item's nomination at once, if it has one, and write that in the background."""
         item = self._reader.state.items.get(uid)
-        if item and item.nominated and self._put(uid, Hold("", HoldCause.WITHDRAWN), message, reason):
-            self._schedule_write(item)
+        if item and item.nominated and self._put(uid, _WITHDRAWN, message, reason):
+            self._reconciler.reconcile((_WHAT, uid), partial(self._desired, uid), Lane.URGENT)
 
     def _put(self, uid: str, hold: Hold, message: str, reason: str = "") -> Item | None:
         """Change the nomination of an item and return it, unless it no longer waits."""
@@ -228,7 +229,7 @@ class Reporter:
             return None
         if not waiting.is_owed:  # the message that follows a nomination must not wait for it
             self._noted_at[uid] = self._reader.clock.monotonic()
-        hold = self._reader.state.holds.nomination(uid)
+        hold = self._reader.state.holds.nomination(item)
         patch = self._reader.kind(item).writes.waiting(
             waiting.message, waiting.reason, hold.candidate if hold else None
         )
@@ -242,8 +243,12 @@ class Reporter:
         return reservation is None and item.stage is Stage.PENDING
 
     def _written(self, uid: str, waiting: _Waiting, version: int | None) -> None:
-        if version and self._wanted.get(uid) is waiting:
-            del self._wanted[uid]
+        if not version or self._wanted.get(uid) is not waiting:
+            return
+        del self._wanted[uid]
+        item = self._reader.state.items.get(uid)
+        if item is not None and waiting.is_owed and self._reader.state.holds.nomination(item) == _WITHDRAWN:
+            self._ingest.put_own(replace(_WITHDRAWN.related(item), version=version))
 
 
 def same_reasons(written: str, message: str) -> bool:

@@ -56,7 +56,7 @@ class VolcanoPhases:
             due += self._without_pods([group for group in old if not self._is_ours(group)])
         self._due = {group.uid: group for group in due}
         for uid in self._due:
-            self._reconciler.reconcile(("the phase of a PodGroup", uid), partial(self._desired, uid), Lane.GROUP)
+            self._reconciler.reconcile(("the phase of a PodGroup", uid), partial(self._desired, uid), Lane.URGENT)
 
     def _is_ours(self, group: Related) -> bool:
         declared = self._reader.state.groups.named(POD_GROUP, group.namespace, group.name)

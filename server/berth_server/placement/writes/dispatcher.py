@@ -25,11 +25,11 @@ class Lane(IntEnum):
     BIND = auto()
     """Assignments, their claims and their dry runs."""
     EVICT = auto()
-    """Evictions and unassignments, and the nominations and taints that must precede them."""
-    GROUP = auto()
-    """The status of groups. It must not wait for the messages of thousands of members."""
+    """Evictions, and the nominations and taints that must precede them."""
+    URGENT = auto()
+    """What must not wait for thousands of messages: a group's status, the end of a nomination, a wake-up, a rescue."""
     CONDITION = auto()
-    """What other programs act on: an item's first condition, a new reason, a nomination or a wake-up."""
+    """What autoscalers act on: an item's first condition, or a new reason."""
     STATUS = auto()
     """A new text, and any status write that keeps failing."""
 
@@ -48,7 +48,7 @@ class Dispatcher:
         self._writer = writer
         self._state = ingest.state
         self._log = log
-        self._slots = {lane: WriteSlots(2 * AT_ONCE if lane < Lane.GROUP else STATUS_SLOTS, clock) for lane in Lane}
+        self._slots = {lane: WriteSlots(2 * AT_ONCE if lane < Lane.URGENT else STATUS_SLOTS, clock) for lane in Lane}
         self.tasks = Tasks(self._log_bug)
         """No task sleeps: work that must be retried later sets a timer. So draining them waits only for requests."""
         ingest.subscribe(self._seen)
@@ -59,7 +59,12 @@ class Dispatcher:
         async with self._slots[lane].take(_tenant(request), stalled):
             return await self._call(request)
 
-    async def send_if_needed(self, desired: Callable[[], WriteRequest[Any] | None], lane: Lane) -> bool:
+    async def send_if_needed(
+        self,
+        desired: Callable[[], WriteRequest[Any] | None],
+        lane: Lane,
+        starting: Callable[[ObjectRef], None] = lambda _: None,
+    ) -> bool:
         """Send the write that `desired` returns when its slot is free, and return whether there was one."""
         request = desired()
         if request is None:
@@ -68,6 +73,7 @@ class Dispatcher:
             # The wait for a slot may have been long.
             request = desired()
             if request is not None:
+                starting(request.ref)
                 await self._call(request)
         return request is not None
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from typing_extensions import override
 
-from berth_server.api.ports import KubeError, NotFoundError, ThrottledError
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, ThrottledError
 from berth_server.objects.clock import Clock, ScheduleWakeup
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.steps import STEP_SECONDS, ShortSteps
@@ -22,7 +22,7 @@ from berth_server.observability.logging import Log
 from berth_server.placement.context.timers import Timed
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import WriteRequest
-from berth_server.queue.backoff import backoff
+from berth_server.queue.backoff import BASE, backoff
 
 MESSAGES_A_SECOND: Final = 50
 """kube-scheduler's default rate for all its writes. An API server handles a few hundred, and binds need them most."""
@@ -47,6 +47,12 @@ class _Work:
     failures: int = 0
     backoff_until: float = -inf
     sending: asyncio.Task[bool] | None = None
+    awaits_slot: bool = False
+    """Whether `sending` is still behind other status writes."""
+
+    def needed(self) -> WriteRequest[Any] | None:
+        """Ask the latest `desired`, which may have been replaced during a wait."""
+        return self.desired()
 
 
 class Reconciler(Timed):
@@ -77,6 +83,8 @@ class Reconciler(Timed):
 
     async def confirm(self, key: Key, desired: Desired) -> bool:
         """Reconcile a key at once, as a step of an eviction. Return False if its write has failed."""
+        if key in self._work and self._work[key].awaits_slot:
+            self._work.pop(key).desired = _nothing  # its task will find nothing to do
         while (work := self._work.setdefault(key, _Work(desired, Lane.EVICT))).sending is not None:
             await asyncio.wait([work.sending])
         work.desired, work.due = desired, inf
@@ -97,7 +105,7 @@ class Reconciler(Timed):
     def stop(self) -> None:
         """Start no further write except for `confirm`, because the process ends. The next leader sends the rest."""
         self._rests_until = inf
-        for key in [key for key, work in self._work.items() if work.lane >= Lane.GROUP]:
+        for key in [key for key, work in self._work.items() if work.lane >= Lane.URGENT]:
             self.forget(key)
 
     @override
@@ -129,11 +137,11 @@ class Reconciler(Timed):
         if head is None:
             return inf
         (due, _), _ = head
-        is_limited = lane >= Lane.GROUP and self._messages >= MESSAGES_A_SECOND
+        is_limited = lane >= Lane.URGENT and self._messages >= MESSAGES_A_SECOND
         return max(due, self._rests_until, self._second_ends if is_limited else -inf)
 
     def _count_message(self, lane: Lane) -> None:
-        if lane < Lane.GROUP:
+        if lane < Lane.URGENT:
             return
         now = self._clock.monotonic()
         if now >= self._second_ends:
@@ -142,13 +150,15 @@ class Reconciler(Timed):
 
     def _line_up(self, key: Key, work: _Work) -> None:
         """Put a key where its record says: in a line, in flight, or nowhere."""
+        if self._work.get(key) is not work:
+            return
         self._leave_line(key)
         if work.sending is not None:
             return
         if work.due == inf:
-            self._work.pop(key, None)
+            del self._work[key]
             return
-        lane = Lane.STATUS if work.failures > _URGENT_RETRIES and work.lane >= Lane.GROUP else work.lane
+        lane = Lane.STATUS if work.failures > _URGENT_RETRIES and work.lane >= Lane.URGENT else work.lane
         self._lines[lane].push(key, (max(work.due, work.backoff_until), next(self._serials)))
         self._schedule_wakeup(self._due(lane))
 
@@ -157,6 +167,7 @@ class Reconciler(Timed):
             line.discard(key)
 
     def _start(self, key: Key, work: _Work, lane: Lane) -> asyncio.Task[bool]:
+        work.awaits_slot = lane >= Lane.URGENT
         task = asyncio.create_task(self._send(key, work, lane), name=" of ".join(key), context=Context())
         self._dispatcher.tasks.add(task)
         return task
@@ -164,15 +175,13 @@ class Reconciler(Timed):
     async def _send(self, key: Key, work: _Work, lane: Lane) -> bool:
         title = ""
 
-        def latest() -> WriteRequest[Any] | None:
+        def starting(ref: ObjectRef) -> None:
             nonlocal title
-            if request := work.desired():
-                ref = request.ref
-                title = f"{ref.kind} {ref.namespace}/{ref.name}" if ref.namespace else f"{ref.kind} {ref.name}"
-            return request
+            work.awaits_slot = False
+            title = f"{ref.kind} {ref.namespace}/{ref.name}" if ref.namespace else f"{ref.kind} {ref.name}"
 
         try:
-            await self._dispatcher.send_if_needed(latest, lane)
+            await self._dispatcher.send_if_needed(work.needed, lane, starting)
         except KubeError as error:
             if not isinstance(error, NotFoundError):  # the watch will show the deletion
                 self._log.warning(f"failed to write {key[0]}; retrying", item=title, run_uid=key[1], reason=str(error))
@@ -182,7 +191,7 @@ class Reconciler(Timed):
             work.failures, work.backoff_until = 0, -inf
             return True
         finally:
-            work.sending = None
+            work.sending, work.awaits_slot = None, False
             self._line_up(key, work)
 
     def _back_off(self, work: _Work, error: KubeError) -> None:
@@ -190,6 +199,8 @@ class Reconciler(Timed):
         seconds = backoff(work.failures, lambda: 0.0, RETRY_LIMIT)
         if isinstance(error, ThrottledError):
             seconds = max(seconds, error.retry_after)
+        elif isinstance(error, ConflictError) and work.lane is Lane.EVICT:
+            seconds = BASE  # a taint must go as soon as a lagging watch has caught up
         work.backoff_until = self._clock.monotonic() + seconds
         if work.desired is not _nothing:
             work.due = min(work.due, work.backoff_until)

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from berth_server.api.ports import RefusedError
-from berth_server.placement.writes.dispatcher import AT_ONCE
+from berth_server.placement.writes.dispatcher import STATUS_SLOTS
 from testkit.builders import pod, run
 from testkit.harness import Harness
 
@@ -115,13 +115,13 @@ async def test_a_follower_writes_nothing() -> None:
 
 async def test_many_are_taken_back_a_few_at_a_time() -> None:
     """A lost Node can strand hundreds of Runs, and binds must not queue behind all of those writes."""
-    names = [f"r{number:03}" for number in range(3 * AT_ONCE)]
+    names = [f"r{number:03}" for number in range(3 * STATUS_SLOTS)]
     harness = await Harness(*(run(name, on=GONE, phase="Scheduled") for name in names), held=True).start()
     harness.service.recovery.rescuer.check()
     await harness.advance(60.0)
     harness.service.recovery.rescuer.check()
     await harness.rest()
-    assert len(harness.store.writes) == 2 * AT_ONCE
+    assert len(harness.store.writes) == STATUS_SLOTS
 
 
 @pytest.mark.parametrize(
