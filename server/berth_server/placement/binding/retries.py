@@ -9,7 +9,7 @@ from typing import Final
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
-from berth_server.state.holds import Hold
+from berth_server.state.holds import Hold, HoldCause
 from berth_server.state.reservations import End, Reservation
 
 HOLD_SECONDS: Final = 20.0
@@ -33,3 +33,6 @@ def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: 
         reader.state.remove_related(hold.key)
     else:
         ingest.put_own(hold, HOLD_SECONDS)
+        if reservation.pre_bound and reader.state.holds.is_preempting(item.uid):
+            # A nomination goes before a retry. But the claims may now tie the item to this candidate.
+            ingest.put_own(Hold(reservation.candidate.name, HoldCause.PREEMPTION).related(item))

@@ -1,6 +1,7 @@
 """A failed write does not give the place away, and an item that cannot be bound neither blocks nor evicts."""
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -349,3 +350,18 @@ async def test_a_pod_that_waits_for_its_claims_keeps_its_place(stage, urgent):
     harness.put(pod_json("urgent", **urgent))
     await harness.run_for(3)
     assert harness.reservations == before != []
+
+
+@pytest.mark.parametrize("error", [FORBIDDEN, ThrottledError("slow down", retry_after=1)], ids=["403", "429"])
+async def test_a_preemptor_keeps_the_node_of_its_volume_and_not_that_of_its_victims(stage, error):
+    urgent = pod_json("a", cpu="2", priority=100, volumes=mounts("data"))
+    harness = await stage(node_json(), pod_json("victim", on="n1"), class_json(), waiting_claim("data"), urgent)
+    await harness.run_for(1)
+    harness.store.apply = AsyncMock(side_effect=error)  # the write of its claim
+    harness.api.load([node_json("n2"), pod_json("small", cpu="2")])
+    await harness.drive()
+    await harness.rest()
+    await harness.drive()
+    state = harness.service.state
+    assert [item.name for item in state.holds.nominees_on(state.candidates["node/n2"])] == ["a"]
+    assert not node_of(harness, "small")
