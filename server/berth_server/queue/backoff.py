@@ -12,7 +12,7 @@ PREEMPTOR_BACKOFF: Final = 5.0
 """The backoff of a key while it waits for its victims."""
 _JITTER_SHARE: Final = 0.1
 _DOUBLINGS: Final = 9
-"""Caps the exponent, because 2.0**1024 overflows. Nine doublings exceed the limit of any single item."""
+"""Caps the exponent, because 2.0**1024 overflows. Nine doublings are 512 s."""
 
 
 def limit_of(size: int) -> float:

@@ -266,7 +266,7 @@ class PendingQueue:
         self._places.end_timers(now)
 
     def next_due(self) -> float:
-        """When the next backoff, retry delay or turn ends, in monotonic seconds; infinity if there is none."""
+        """When the next backoff, wait or turn ends, in monotonic seconds; infinity if there is none."""
         return min(self._places.next_due(), self._turns.next_due())
 
     def counts(self) -> dict[KeyState, int]:
@@ -301,7 +301,7 @@ class PendingQueue:
         return entry is not None and entry.state is KeyState.BACKOFF and not entry.errors
 
     def waits_for_event(self, uid: str) -> bool:
-        """Whether the key is retried only after an event or a change of the item itself."""
+        """Whether the key is retried only after an event, a change of the item itself, or the end of its wait."""
         known = self._places.waiting.class_of(uid)
         return known is not None and not known.is_clear
 

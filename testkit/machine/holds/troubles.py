@@ -6,7 +6,7 @@ Each history ends with one of them, on a Node of its own, beside whatever the hi
 from collections import Counter
 from typing import Final
 
-from berth_server.placement.binding.health import MOST_STALLED, PROBE_SECONDS, REFUSALS_IN_A_ROW
+from berth_server.placement.binding.health import MOST_FAILURES, MOST_STALLED, PROBE_SECONDS
 from berth_server.placement.binding.retries import HOLD_SECONDS
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
 from berth_server.queue.backoff import LIMIT
@@ -39,7 +39,7 @@ def check_trouble(world: HoldsWorld, coverage: Counter[str], pick: int) -> None:
 
 
 def refusals(world: HoldsWorld) -> None:
-    names, sent = [f"refused{number}" for number in range(REFUSALS_IN_A_ROW)], list[str]()
+    names, sent = [f"refused{number}" for number in range(MOST_FAILURES)], list[str]()
     world.network.admit = lambda name, _: (sent.append(name) or REFUSALS["403"]()) if name in names else None
     _create(world, *names)
     _run(world, 2 * PROBE_SECONDS)

@@ -31,7 +31,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.groups.verdict import left_out
-from berth_server.queue.wait import REJECTED, Wait
+from berth_server.queue.wait import FAILED, REJECTED, Wait
 
 _WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
@@ -168,7 +168,9 @@ class CauseFinder:
             return WaitCause((unjudged.reason,), f"Berth cannot evaluate {', '.join(blockers)}", verdict=unjudged)
         wait = self._wait_of(item)
         if wait is not None and wait.message and wait.reason not in REJECTED:
-            return WaitCause((FitReason.PENDING_EVALUATION.value, wait.reason.value), f"fits, but {wait.message}")
+            # The text of an error may name a candidate, and it differs from item to item.
+            text = f"is in backoff ({wait.reason.value})" if wait.reason in FAILED else wait.message
+            return WaitCause((FitReason.PENDING_EVALUATION.value, wait.reason.value), f"fits, but {text}")
         return WaitCause((FitReason.PENDING_EVALUATION.value,), "fits, and is waiting in the queue")
 
     async def _of_member(self, item: Item) -> WaitCause:

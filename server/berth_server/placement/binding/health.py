@@ -22,7 +22,7 @@ from berth_server.placement.binding.refused_candidates import MEMORY_SECONDS, Re
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Deadlines, Timers
-from berth_server.placement.writes.reconciler import RETRY_LIMIT
+from berth_server.placement.status.reporter import NOTE_PAUSE_SECONDS
 from berth_server.queue.key import KeyState
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait, WaitReason
@@ -30,14 +30,15 @@ from berth_server.state.reservations import Reservation
 
 HELD_RETRIES: Final = 6
 """With the usual backoff, these take 35 s. An item that still fails then must let others have its place."""
-REFUSALS_IN_A_ROW: Final = 20
+MOST_FAILURES: Final = 20
 DIFFERENT_ITEMS: Final = 5
+"""A brake engages when this many items were refused since the last success, and have MOST_FAILURES together."""
 PROBE_SECONDS: Final = 5.0
-"""The time between the probes of one tenant. A whole kind gets one in each round."""
+"""The time between the probes of one tenant. All tenants together get one in each round."""
 MOST_STALLED: Final = (32, 128, 256)
 """Of a workload, a tenant and a kind. The last limit holds back only the tenants that have a stalled bind."""
 _KEYS_A_ROUND: Final = 512
-"""More than an API server binds in a round. If binds are still slow, a whole backlog would only be put back again."""
+"""After stalls, because a whole backlog might only be put back again. An API server binds fewer in a round."""
 _Scope = Workload | Tenant | str
 
 
@@ -77,6 +78,7 @@ class _Line:
 
     untried: dict[str, None] = field(default_factory=dict)
     refused: dict[str, None] = field(default_factory=dict)
+    has_stalled: bool = False
 
 
 class BindHealth:
@@ -92,6 +94,9 @@ class BindHealth:
         """In the order in which they get probes."""
         self._probes: dict[Workload, str] = {}
         """The key that may pass, until its attempt has ended."""
+        self._probe_at = -inf
+        self._cured: BindFailure | None = None
+        """The cause of a brake that has just opened. The probes of others with that cause need not take turns."""
         self._rounds: Deadlines[str] = timers.deadlines(lambda _: self._round())
 
     # --- outcomes -------------------------------------------------------------------------------------------------
@@ -105,6 +110,8 @@ class BindHealth:
         workload = workload_of(item)
         # A workload that was never refused says nothing about the others of its tenant.
         was_failing = self._record(workload).refused or self._was_refused(item.uid)
+        if was_failing:
+            self._cured = self._cause(workload) or self._cured
         for scope in _scopes(workload) if was_failing else [item.kind]:
             self._record(scope).refused.clear()
             self._tidy(scope)
@@ -123,25 +130,29 @@ class BindHealth:
         item, failures = reservation.item, self.failed(reservation)
         self.places.refused(item, reservation.candidate.uid)
         workload = workload_of(item)
-        was_braked = self._cause(workload) is not None
-        is_first = failures.refused_as != workload
-        if is_first:
+        if failures.refused_as != workload:
             self._forget_refusal(item.uid)  # its labels may have changed
+            self._records.setdefault(workload, _Record()).refused.add(item.uid)
         failures.refused_as = workload
         self._probes.pop(workload, None)
-        for scope in _scopes(workload):
-            if is_first or scope != workload or item.uid in self._record(scope).refused:
-                self._add_refusal(scope, item.uid, cause)
-        return not was_braked and self._cause(workload) is not None
 
-    def _add_refusal(self, scope: _Scope, uid: str, cause: BindFailure) -> None:
-        record = self._records.setdefault(scope, _Record())
-        record.refused.add(uid)
-        refusals = sum(self._failures[other].count for other in islice(record.refused, REFUSALS_IN_A_ROW))
-        if record.cause is None:
-            record.probe_at = self._next_probe(scope)
-        if record.cause or (refusals >= REFUSALS_IN_A_ROW and len(record.refused) >= DIFFERENT_ITEMS):
-            record.cause = cause
+        tenant = self._records.setdefault(workload.tenant, _Record())
+        kind = self._records.setdefault(item.kind, _Record())
+        tenant.refused.add(item.uid)
+        kind.refused.add(item.uid)
+        if kind.cause is None and self._has_too_many(kind):
+            kind.cause = cause
+        # While a whole kind is refused for one cause, a tenant needs no further proof.
+        engages = tenant.cause is None and (self._has_too_many(tenant) or kind.cause == cause)
+        if engages:
+            tenant.probe_at = self._clock.monotonic() + PROBE_SECONDS
+        if engages or tenant.cause:
+            tenant.cause = cause
+        return engages
+
+    def _has_too_many(self, record: _Record) -> bool:
+        failures = sum(self._failures[uid].count for uid in islice(record.refused, MOST_FAILURES))
+        return failures >= MOST_FAILURES and len(record.refused) >= DIFFERENT_ITEMS
 
     def stalled(self, item: Item) -> bool:
         """Count a bind as stalled until it is `answered`. Return whether this closes the window of its workload."""
@@ -212,8 +223,8 @@ class BindHealth:
     def reason(self) -> str:
         """Return which workloads are held back, with the remedy, or "" if none is."""
         workloads = [scope for scope in self._records if isinstance(scope, Workload)]
-        failing = {failures.refused_as for failures in self._failures.values() if failures.refused_as}
-        refused = {workload.tenant: cause for workload in failing if (cause := self._cause(workload))}
+        tenants = (scope for scope in self._records if isinstance(scope, Tenant))
+        refused = {tenant: cause for tenant in tenants if (cause := self._record(tenant).cause)}
         closed = {workload.tenant for workload in workloads if self._is_closed(workload)}
         return of_tenants(refused, {tenant: len(self._record(tenant).stalled) for tenant in closed})
 
@@ -223,11 +234,8 @@ class BindHealth:
     def _was_refused(self, uid: str) -> bool:
         return uid in self._failures and self._failures[uid].refused_as is not None
 
-    def _braking(self, workload: Workload) -> dict[_Scope, _Record]:
-        return {scope: record for scope in _scopes(workload) if (record := self._records.get(scope)) and record.cause}
-
     def _cause(self, workload: Workload) -> BindFailure | None:
-        return next((record.cause for record in self._braking(workload).values()), None)
+        return self._record(workload.tenant).cause
 
     def _is_closed(self, workload: Workload) -> bool:
         if not self._record(workload.tenant).stalled:
@@ -244,10 +252,11 @@ class BindHealth:
         if not self._is_closed(workload) and (is_probe or self.refusal_for(item) is None):
             return None
         line = self._lines.setdefault(workload, _Line())
+        line.has_stalled = self._is_closed(workload)
         (line.refused if self._was_refused(item.uid) else line.untried)[uid] = None
         self._round_in(STALL_SECONDS)
         # A round activates the key. The time only renews its message.
-        until = self._clock.monotonic() + RETRY_LIMIT
+        until = self._clock.monotonic() + NOTE_PAUSE_SECONDS
         return Wait(WaitReason.BRAKE, f"scheduling is paused: {self.reason_for(item)}", until)
 
     def _round_in(self, seconds: float) -> None:
@@ -266,6 +275,7 @@ class BindHealth:
                 del self._lines[workload]
             if activated and not is_empty:
                 self._lines[workload] = line  # its next turn comes after the others
+        self._cured = None
         self._round_in(STALL_SECONDS)
 
     def _end_unused_probes(self) -> None:
@@ -273,21 +283,20 @@ class BindHealth:
         for workload, uid in list(self._probes.items()):
             if self._queue.state_of(uid) not in (KeyState.ACTIVE, KeyState.IN_FLIGHT):
                 del self._probes[workload]
-                for record in self._braking(workload).values():
-                    record.probe_at = -inf
+                self._record(workload.tenant).probe_at = -inf
 
     def _open(self, workload: Workload, line: _Line, most: int) -> int:
-        """Activate up to `most` keys of a workload, or one as a probe. Return how many have left its line."""
-        braking, now = self._braking(workload), self._clock.monotonic()
-        if not braking:
-            keys = list(islice(chain(line.refused, line.untried), max(most, 0)))
+        """Activate the keys of a workload, or one as a probe. Return how many have left its line."""
+        tenant, now = self._record(workload.tenant), self._clock.monotonic()
+        limit = max(most, 0) if line.has_stalled else None
+        is_due = tenant.probe_at <= now and (self._probe_at <= now or tenant.cause == self._cured)
+        if tenant.cause is None:
+            keys = list(islice(chain(line.refused, line.untried), limit))
         elif line.untried and not self._record(workload).refused:
-            keys = list(islice(line.untried, max(most, 0)))
-        elif all(record.probe_at <= now for record in braking.values()):
-            keys = self._up_to_probe(line)
-            self._probes[workload] = keys[-1]
-            for scope, record in braking.items():
-                record.probe_at = self._next_probe(scope)
+            keys = list(islice(line.untried, limit))
+        elif is_due and (probe := self._next_probe(line)):
+            keys, self._probes[workload] = [probe], probe
+            tenant.probe_at, self._probe_at = now + PROBE_SECONDS, now + STALL_SECONDS
         else:
             return 0
         for uid in keys:
@@ -297,17 +306,12 @@ class BindHealth:
                 self._queue.activate(uid, now)
         return len(keys)
 
-    def _up_to_probe(self, line: _Line) -> list[str]:
-        """Return the keys that no longer wait, and then the one most likely to be bound: the newest untried one."""
-        keys = []
-        for uid in chain(reversed(line.untried), line.refused):
-            keys.append(uid)
-            if self._queue.waits_for(uid, WaitReason.BRAKE):
-                break
-        return keys
-
-    def _next_probe(self, scope: _Scope) -> float:
-        return self._clock.monotonic() + (STALL_SECONDS if isinstance(scope, str) else PROBE_SECONDS)
+    def _next_probe(self, line: _Line) -> str:
+        """Drop the keys that are gone. Return the one most likely to be bound: the newest untried, else the oldest."""
+        line.untried = dict.fromkeys(filter(self._queue.__contains__, line.untried))
+        line.refused = dict.fromkeys(filter(self._queue.__contains__, line.refused))
+        keys = chain(reversed(line.untried), line.refused)
+        return next((uid for uid in keys if self._queue.waits_for(uid, WaitReason.BRAKE)), "")
 
 
 def _scopes(workload: Workload) -> tuple[_Scope, ...]:

@@ -108,7 +108,7 @@ class Planner:
         assert isinstance(wait, Wait)
         pause = self._attempts.steps(attempt.id)
         preempted = await self._post_filter.run(
-            PostFilterRequest(item, attempt, wait.message, request.owner, request.read.profile, pause)
+            PostFilterRequest(item, wait.message, request.owner, request.read.profile, pause)
         )
         return CycleResult(preempted.applied_to(wait), result.answer, decision_id=result.decision_id)
 

@@ -10,7 +10,6 @@ from typing import Protocol
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.objects.item import Item
-from berth_server.placement.context.attempts import Attempt
 from berth_server.queue.wait import Wait, WaitReason
 
 
@@ -19,7 +18,6 @@ class PostFilterRequest:
     """An attempt whose filters found no place. `message` says why."""
 
     preemptor: Item | ReadyTree
-    attempt: Attempt
     message: str
     owner: str
     profile: str

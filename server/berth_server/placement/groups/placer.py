@@ -216,7 +216,7 @@ class GroupPlacer:
         if wait.reason is WaitReason.UNSCHEDULABLE and attempt is not None:
             request, pause = decision.request, self._attempts.steps(attempt.id)
             post_filter = await self._post_filter.run(
-                PostFilterRequest(ready, attempt, wait.message, request.owner, request.read.profile, pause)
+                PostFilterRequest(ready, wait.message, request.owner, request.read.profile, pause)
             )
             wait = post_filter.applied_to(wait)
         if plan.outcome is not GroupOutcome.SCHEDULED:

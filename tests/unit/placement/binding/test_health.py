@@ -11,6 +11,7 @@ from berth_server.api.ports import ConflictError, KubeError, ObjectRef, OutcomeU
 from berth_server.api.results import PoppedItem, Reserved
 from berth_server.objects.resources import Resource
 from berth_server.placement.binding import health
+from berth_server.queue.wait import WaitReason
 from testkit.builders import pod, run
 from testkit.harness import Harness
 from testkit.pods import node_json, node_of, pod_json, stage
@@ -252,3 +253,59 @@ async def test_the_brake_names_no_item() -> None:
     brake = (await harness.inspector.server_info()).brake
     assert ("403 Forbidden" in brake, "secret" in brake) == (True, False)
     assert ("scheduling is paused", {"reason": brake, "error": str(refusal)}) in harness.log.lines
+
+
+def refuse_unless_good(harness):
+    """Return the list that gets the name of each refused Pod."""
+    refused = []
+    harness.store.admit = lambda name, _: None if name.startswith("good") else refused.append(name) or FORBIDDEN
+    return refused
+
+
+@pytest.mark.parametrize("seconds", [12, 17], ids=["one workload has the probe", "the other has it"])
+async def test_a_brake_opens_for_all_priorities_at_once(seconds, monkeypatch):
+    monkeypatch.setattr(health, "_KEYS_A_ROUND", 10)
+    tiers = {"high": 9, "low": 0}
+    pods = [pod_json(f"{tier}{n}", priority=tiers[tier], labels={"tier": tier}) for tier in tiers for n in range(60)]
+    harness = await stage(node_json(cpu="60"), *pods)
+    refuse_unless_good(harness)
+    await drive_for(harness, 30 + seconds)
+    harness.store.admit = lambda *_: None
+    await drive_for(harness, 12)
+    assert sum(bool(node_of(harness, f"high{n}")) for n in range(60)) >= 59
+
+
+async def test_many_refused_tenants_share_their_probes_beside_a_healthy_one():
+    harness = await stage(node_json(cpu="200"), *(pod_json("bad", namespace=f"t{n}") for n in range(60)))
+    refused = refuse_unless_good(harness)
+    await drive_for(harness, 10)
+    refused.clear()
+    for number in range(30):
+        harness.put(pod_json(f"good{number}"))
+        await drive_for(harness, 1)
+        assert node_of(harness, f"good{number}")
+    assert 20 <= len(refused) <= 61
+    harness.store.admit = lambda *_: None
+    await drive_for(harness, 12)
+    assert not len(harness.service.queue)
+
+
+async def test_a_tenant_is_not_braked_for_the_cause_of_another():
+    harness = await stage(node_json(cpu="99"), *(pod_json(f"bad{n}", namespace="other") for n in range(25)))
+    harness.store.admit = lambda name, _: INVALID if name == "a" else FORBIDDEN
+    await drive_for(harness, 2)
+    harness.put(pod_json("a"))
+    await drive_for(harness, 20)
+    assert harness.service.queue.waits_for("ns/a", WaitReason.BIND_REFUSED)
+
+
+async def test_a_brake_forgets_deleted_items():
+    harness = await stage(node_json(cpu="99"), *(pod_json(f"bad{n}") for n in range(25)))
+    refuse_unless_good(harness)
+    for number in range(60):
+        harness.put(pod_json(f"brief{number + 1}"))
+        await drive_for(harness, 1)
+        if number:
+            await harness.delete("Pod", f"brief{number}")
+    (line,) = harness.service.binding.health._lines.values()
+    assert len(line.untried) <= health.PROBE_SECONDS + 2
