@@ -112,7 +112,7 @@ async def granted(api: Api, name: str) -> AsyncIterator[None]:
     ],
 )
 async def test_a_right_is_taken_away(shared_cluster: Cluster, kind: str, lost: str, other: str, kept: str) -> None:
-    """The 20th refusal trips the breaker for that kind only. It names the right once, and a probe resets it."""
+    """The 20th refusal engages the brake for that kind only. It names the right once, and a probe resets it."""
     async with (
         tenant_on(shared_cluster, {"Run": [20] * 2, "Pod": [20] * 2}) as tenant,
         granted(tenant.api, name := tenant.namespace),

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.cluster
 
 OWNER = "tests"
 REFUSALS = 25
-"""Enough refusals to trip the circuit breaker, if they were spread over several Runs."""
+"""Enough refusals to engage the brake, if they were spread over several Runs."""
 
 
 def named(here: World, name: str) -> ExistingItem:
@@ -135,7 +135,7 @@ async def deny(here: World) -> None:
 
 
 async def test_one_run_that_is_refused_for_ever(shared_cluster: Cluster) -> None:
-    """Refusals of one Run neither trip the breaker nor block newer Runs. Its status and an Event give the reason."""
+    """Refusals of one Run neither engage the brake nor block newer Runs. Its status and an Event give the reason."""
     async with world(shared_cluster) as here:
         pod = await here.tenant.add_candidate("Run", 20)
         await here.create("bad")

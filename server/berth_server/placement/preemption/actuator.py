@@ -41,7 +41,7 @@ from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import for_each
 from berth_server.state.holds import Hold, HoldCause
-from berth_server.state.reservations import End
+from berth_server.state.reservations import End, State
 
 RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
 """The pauses after a failed write. After the last, the preemptor gets a new plan instead."""
@@ -143,7 +143,9 @@ class Actuator:
         state, pending = self._reader.state, pending_of(preemptor)
         names = {member.item.uid: state.candidates[member.candidate].name for member in plan.placed}
         has_victims = bool(plan.victims)
-        for other in {self._of_member[item.uid]: None for item in pending if item.uid in self._of_member}:
+        # The members of a tree's own earlier preemption may all be reserved by now, and so not among the pending ones.
+        earlier = [self.ongoing.get(subject_of(preemptor).uid), *(self._of_member.get(item.uid) for item in pending)]
+        for other in dict.fromkeys(filter(None, earlier)):
             is_own = other.uid == subject_of(preemptor).uid
             if is_own and not plan.victims:
                 has_victims, other.has_victims = other.has_victims, False
@@ -205,6 +207,8 @@ class Actuator:
         for uid in sorted(ongoing.waiting):
             del self._of_member[uid]
             self._reporter.withdraw(uid, f"preemption: {why}")
+        reservations = filter(None, map(self._reservations.of_item, ongoing.waiting))
+        ongoing.has_progress |= any(held.state is State.BOUND for held in reservations)  # the watch may lag
         if ongoing.has_progress:
             self._limits.forget(ongoing.uid)
         label = "scheduled" if ongoing.has_progress else result or ongoing.result

@@ -423,3 +423,24 @@ async def test_the_server_counts_the_nodes_that_it_shares_without_a_guard(guard,
     daemon = owned(theirs("daemon", "0", on="n2"), "DaemonSet")
     harness = await started(N1, N2, ours(), theirs("web", "0", on="n1"), ours("other", "n2"), daemon, guard=guard)
     assert (await harness.inspector.server_info()).counts["unguarded_candidates"] == want
+
+
+@pytest.mark.parametrize("is_seen", [True, False], ids=["the watch shows the bind", "the watch lags"])
+async def test_a_group_that_preempts_again_leaves_no_taint_of_its_first_preemption(is_seen):
+    first, second = (pod_json(name, cpu="2", priority=100, schedulingGroup={"podGroupName": "g"}) for name in "ab")
+    full = N1, N2, ours(), ours("other", "n2", priority=5)
+    harness = await started(*full, pod_group("g", 1, priority=100), first, guard="taint")
+    harness.put(second)
+    await harness.delete("Pod", "low")
+    harness.pump()
+    for _ in range(2):
+        await harness.driver.step(wait=0)
+        await harness.driver.settle()
+        if is_seen:
+            harness.pump()
+    await harness.run_for(1)
+    await harness.terminate("other")
+    await harness.run_for(LINGER_SECONDS + 1)
+    assert (node_of(harness, "a"), node_of(harness, "b")) == ("n1", "n2")
+    assert (taints(harness), taints(harness, "n2")) == ([], [])
+    assert harness.metric("berth_preemptions_total", result="scheduled") == 2
