@@ -60,7 +60,7 @@ def paragraph(
         yield f"It is a member of group {outcome.group}, and is placed only with that group."
     yield from map(caveat, diagnosis.caveats)
     yield from answer.notes
-    yield from status(answer)
+    yield from status(answer, preemption)
 
 
 def cause(answer: "inspection_pb.ExplainResponse", name: str) -> Iterator[str]:
@@ -115,7 +115,7 @@ def caveat(text: str) -> str:
     return Line(f"Not evaluated: {text.removeprefix(CAVEAT_PREFIX)}", "caveat")
 
 
-def status(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
+def status(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str] = ()) -> Iterator[str]:
     """Yield an existing item's phase, age and queue position, and a note if the server's cluster state is stale."""
     if answer.phase:
         parts = [answer.phase]
@@ -123,14 +123,14 @@ def status(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
             parts.append(f"created {span(answer.now.seconds - answer.created_at.seconds)} ago")
         if answer.HasField("queue"):
             parts += _queued(answer.queue, answer.plan.pool)
-        yield from _wait(answer)
+        yield from _wait(answer, preemption)
         yield Line(f"Status: {', '.join(parts)}", "status")
     age = answer.plan.snapshot.view_age.seconds
     if age > _STALE_SECONDS:
         yield f"The server's view of the cluster is {span(age)} old."
 
 
-def _wait(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
+def _wait(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str]) -> Iterator[str]:
     """Yield what holds the item back in the queue, unless the cause above has said so."""
     item, now = answer.queue.item, answer.now.seconds
     if item.wait_reason in (*_EXPLAINED, answer.reason) or item.message in answer.message:
@@ -138,7 +138,8 @@ def _wait(answer: "inspection_pb.ExplainResponse") -> Iterator[str]:
     # The message of a preemptor begins with the rejections, which are shown already.
     detail = item.message.rpartition("preemption: ")[2].removesuffix(".")
     again = f" Next check within {span(max(item.wait_until.seconds - now, 1))}." if item.HasField("wait_until") else ""
-    yield f"Waiting ({item.wait_reason}): {detail}.{again}"
+    is_shown = any(detail.rpartition(": ")[2] in line for line in preemption)
+    yield f"Waiting ({item.wait_reason}).{again}" if is_shown else f"Waiting ({item.wait_reason}): {detail}.{again}"
 
 
 def _queued(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") -> Iterator[str]:

@@ -98,6 +98,14 @@ async def test_a_dump_has_the_wait_and_gives_the_same_preview(stage, reason, tex
     assert await preview(other.service) == await preview(harness.service)
 
 
+async def test_why_does_not_repeat_what_the_preview_says():
+    harness = await started(N1, ours(), rival(), URGENT)
+    answer = await harness.inspector.explain(ExplainRequest(ExistingItem("Pod", "ns", "urgent")))
+    said = f"Nothing would be evicted: {(await preview(harness.service)).message}."
+    lines = list(item_text.paragraph(encoded(pb.ExplainResponse, answer), [said]))
+    assert "Waiting (PreemptionContested). Next check within 14s." in lines
+
+
 async def preview(service):
     plan = await service.preemption.planner.for_item(service.state.items["ns/urgent"])
     return plan if isinstance(plan, NoPreemption) else [victim.name for victim in plan.items]

@@ -179,7 +179,7 @@ class PreemptionPlanner:
         else:
             advice = " (set preemption.taintNodes, or use Berth's extender)"
         if contest.paused_until:
-            end = format_time(instant(contest.paused_until))
+            end = format_time(instant(contest.paused_until).replace(microsecond=0))
             message = f"paused until {end} on the Nodes where another scheduler took the freed capacity{advice}"
             return NoPreemption(Obstacle.CONTESTED, message, is_paused=True)
         return NoPreemption(Obstacle.CONTESTED, f"another scheduler would take the freed capacity{advice}")
