@@ -127,7 +127,14 @@ class Harness:
         for kind in self.kinds.followed:
             await self.relist(kind)
         self._time = asyncio.create_task(self.service.timers.keep(), name="time")
+        self._time.add_done_callback(lambda _: self.kill())
         return self
+
+    def kill(self) -> None:
+        """Stop the timers and the writes, as the end of the process would. The end of a test does this too."""
+        self._time.cancel()
+        self.service.writes.reconciler.stop()
+        self.service.writes.dispatcher.tasks.cancel()
 
     # --- from the API to the view ------------------------------------------------------------------------------
 

@@ -71,8 +71,7 @@ class Preempting(Harness):
         self.events = Events()
         if after is not None:
             after.service.reader.replica.leader = False
-            after._time.cancel()
-            after.service.writes.dispatcher.tasks.cancel()
+            after.kill()
         super().__init__(
             *things,
             kinds=kinds,

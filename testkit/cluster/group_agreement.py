@@ -58,7 +58,7 @@ async def served(objects: Sequence[JSON], *, driven: bool = True) -> Result:
         await harness.advance(2)
         await harness.service.drain()
         harness.pump()
-    harness._time.cancel()
+    harness.kill()
     names = ((each["kind"], each["metadata"]["name"], each["metadata"].get("namespace", "")) for each in objects)
     return result_of(harness.api.get(harness.ref(*name)) for name in names)
 

@@ -128,8 +128,11 @@ class Kubelet:
 
     async def _stop_pod(self, pod: JSON) -> None:
         metadata = pod["metadata"]
-        if pod["status"]["phase"] not in _ENDED:
-            await asyncio.sleep(min(self._stop_seconds(pod), metadata.get("deletionGracePeriodSeconds", 0)))
+        grace = metadata.get("deletionGracePeriodSeconds", 0)
+        # The API server turns a patch of a Pod that nothing keeps into a deletion by name, which can hit a new Pod.
+        is_kept = grace or metadata.get("finalizers")
+        if is_kept and pod["status"]["phase"] not in _ENDED:
+            await asyncio.sleep(min(self._stop_seconds(pod), grace))
             # The Job controller keeps its finalizer on a Pod until the Pod has ended.
             await self._report(pod, 0)
         await self._write("DELETE", _path(pod), {"gracePeriodSeconds": 0, "preconditions": {"uid": metadata["uid"]}})

@@ -16,6 +16,9 @@ from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.resources import Identity, ObjectMeta, Resource
 from berth_server.objects.writes import ObjectWrite
 
+_UNANSWERED: set[asyncio.Future[Resource]] = set()
+"""Keeps the waiting tasks of a dropped store from the garbage collector, until their loop cancels them."""
+
 
 @dataclass(eq=False)
 class HeldWrite:
@@ -75,8 +78,7 @@ class GatedStore:
         if not self.held:
             return await self._patch(ref, status, version)
         write = HeldWrite(ref, dict(status), version, asyncio.get_running_loop().create_future())
-        self.writes.append(write)
-        return await write.answer
+        return await self._hold(write)
 
     async def minor(self) -> int:
         return await self.api.minor()
@@ -93,8 +95,7 @@ class GatedStore:
             await self._bind(ref, target, version)
             return
         write = HeldWrite(ref, {}, version, asyncio.get_running_loop().create_future(), target)
-        self.writes.append(write)
-        await write.answer
+        await self._hold(write)
 
     async def apply(self, write: ObjectWrite) -> Identity:
         if self.failures:
@@ -103,8 +104,13 @@ class GatedStore:
             return await self.api.apply(write)
         ref = ObjectRef(write.kind, write.namespace, write.name, write.uid)
         held = HeldWrite(ref, {}, write.version, asyncio.get_running_loop().create_future(), related=write)
-        self.writes.append(held)
-        return (await held.answer).metadata
+        return (await self._hold(held)).metadata
+
+    async def _hold(self, write: HeldWrite) -> Resource:
+        self.writes.append(write)
+        _UNANSWERED.add(write.answer)
+        write.answer.add_done_callback(_UNANSWERED.discard)
+        return await write.answer
 
     # --- what the test decides ---------------------------------------------------------------------------------
 

@@ -51,7 +51,7 @@ async def test_simulate_equals_reality(make: Callable[[Random], Scenario], world
             want = await _submit(harness, submission, f"s{index}", 1000 if count == "max" else count or 1)
             assert (result.placed, placements(result)) == want, f"world {number}, step {index}"
             seen[result.fits] += 1
-        harness._time.cancel()
+        harness.kill()
     assert min(seen[True], seen[False]) > worlds / 10, seen
 
 
