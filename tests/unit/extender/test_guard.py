@@ -7,6 +7,7 @@ from berth_server.api.ports import RefusedError
 from berth_server.placement.extender.guard import CONFLICTS, RESERVED
 from berth_server.placement.extender.waker import MIN_SAMPLE
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
+from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
 from testkit.pods import node_json, pod_json
 from tests.unit.extender.rig import Rig, rig_of, theirs
 from tests.unit.placement.test_holds import NEEDS, ON_N2, nominate, retry, wait_long, waiting
@@ -130,6 +131,18 @@ async def test_what_wakes_a_pod(event, want):
         await (rig.harness.advance(31) if event in ("expired", "bound") else rig.harness.delete("Pod", event))
         assert await rig.is_woken() is want
     assert rig.harness.metric("berth_extender_waiting_pods") == (event in ("smaller", "elsewhere"))
+
+
+async def test_a_wake_up_overtakes_a_backlog_of_messages():
+    backlog = [pod_json(f"large{number}", cpu=f"{9000 + number}m") for number in range(4 * MESSAGES_A_SECOND)]
+    rig = await rig_of(*NODES, HELD, theirs(cpu="2"), *backlog)
+    reservation = await rig.reserve()
+    rig.filter("n1")
+    async with rig.waking():
+        await rig.harness.drive()
+        await rig.release(reservation)
+        await rig.harness.advance(1)
+        assert await rig.is_woken()
 
 
 async def test_a_failed_wake_up_is_repeated():

@@ -4,9 +4,12 @@ import asyncio
 
 import pytest
 
+from berth.v1.queue_service_pb2 import DriveCall
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import HypotheticalItem, PlanRequest
 from berth_server.objects.steps import STEP_SECONDS, ShortSteps
 from berth_server.rpc.read_throttle import ReadThrottle
+from berth_server.rpc.stream.call import Call
 from testkit.fakes.clock import FakeClock
 
 
@@ -77,6 +80,14 @@ async def test_reads_are_sent_away_while_turns_are_long() -> None:
     await turned()
     await asyncio.gather(*(read(turns, name, said) for name in "ab"))
     assert said == ["waits", "a", "b"]
+
+
+@pytest.mark.parametrize(("verb", "rejected"), [("filter", 2), ("score", 2), ("plan", 0), ("bind", 0)])
+async def test_a_stream_rejects_only_what_a_unary_call_would(verb, rejected):
+    turns, call = ReadThrottle(FakeClock(), most=2), Call(DriveCall(**{verb: {}}), 0.0, 1.0)
+    call.question = PlanRequest(HypotheticalItem("Pod", b"{}"), "caller", dry_run=True)
+    results = await asyncio.gather(*(call.wait_for_turn(turns) for _ in range(5)), return_exceptions=True)
+    assert [error.reason for error in results if error] == [Reason.OVER_LIMIT] * rejected
 
 
 async def test_the_queue_is_bounded() -> None:

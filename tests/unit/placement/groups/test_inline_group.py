@@ -8,6 +8,8 @@ import berth
 from berth.v1.group_service_pb2 import PlanGroupResponse
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.group_results import GroupOutcome, PlanGroupResult
+from berth_server.objects.admission import Admitted
+from berth_server.placement.groups.inline_group import Draft
 from berth_server.rpc.codec.decode_groups import plan_group_question
 from berth_server.rpc.codec.responses import encoded
 from testkit.builders import Json
@@ -188,3 +190,12 @@ async def test_pods_of_a_job_carry_its_name(label: str) -> None:
     apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     job["spec"]["template"]["spec"]["affinity"] = apart
     assert (await asked(await stage(node_json(cpu="9")), job)).outcome is GroupOutcome.UNSCHEDULABLE
+
+
+@pytest.mark.parametrize(
+    ("count", "last"),
+    [pytest.param(16, "class 15", id="all fit"), pytest.param(17, "2 more constraints of its members", id="too many")],
+)
+def test_caveats_that_are_left_out_are_counted(count, last):
+    caveats = Draft(None, None, [Admitted(b"", caveats=(f"class {number}",)) for number in range(count)]).caveats()
+    assert caveats == [*(f"class {number}" for number in range(15)), last]
