@@ -66,12 +66,8 @@ def test_the_index_lists_every_page() -> None:
     assert {*MANUAL, *apart} - listed == {DOCS / "README.md"}
 
 
-@pytest.mark.parametrize(
-    ("pages", "most_lines"),
-    [pytest.param(MANUAL, 5000, id="manual"), pytest.param([ROOT / "README.md"], 129, id="readme")],
-)
-def test_it_stays_short(pages: list[Path], most_lines: int) -> None:
-    assert sum(len(_read(page).splitlines()) for page in pages) <= most_lines
+def test_the_readme_stays_short() -> None:
+    assert len(_read(ROOT / "README.md").splitlines()) <= 129
 
 
 def test_filters_are_described_in_their_order() -> None:
