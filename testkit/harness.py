@@ -126,6 +126,7 @@ class Harness:
         """List every kind, as the service does at startup, but start no watches."""
         for kind in self.kinds.followed:
             await self.relist(kind)
+        self.service.callers.records.take_over()
         self._time = asyncio.create_task(self.service.timers.keep(), name="time")
         self._time.add_done_callback(lambda _: self.kill())
         return self

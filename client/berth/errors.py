@@ -62,6 +62,11 @@ class BerthError(Exception):
         self.violations = tuple(violations)
         self.retry_after = retry_after
 
+    @property
+    def cause(self) -> str:
+        """Why the reservation of this call has ended, such as Expired or Revoked. Empty if none is known to have."""
+        return self.metadata.get("cause", "")
+
     def __reduce__(self) -> tuple[Any, ...]:
         # Exception.__reduce__ would call the constructor with only the message.
         return type(self), (self.code, self.message), vars(self)
@@ -108,6 +113,10 @@ class NotFoundError(BerthError):
 
 class FailedPreconditionError(BerthError):
     """The call is not possible in the current state; repeating it unchanged does not help."""
+
+
+class NotPlacedError(FailedPreconditionError):
+    """`hold` or `hold_group` reserved nothing. The message says why, and `metadata["why"]` has it as a word."""
 
 
 class AbortedError(BerthError):

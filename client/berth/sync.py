@@ -11,16 +11,23 @@ import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from functools import wraps
 from types import TracebackType
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
 import grpc
 
 from berth.channel import DEFAULT_TARGET
 from berth.client import Client
+from berth.client.holding import Held, HeldGroup, HeldItem
+from berth.client.placement import CandidateLike
 from berth.client.transport import DEFAULT_DEADLINE, check_process
+from berth.durations import DurationLike
+from berth.items import GroupLike, ItemLike
 from berth.loop_thread import LoopThread
+from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import history_pb2 as history_pb
+from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import queue_service_pb2 as queue_pb
+from berth.v1 import resources_pb2 as pb
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -125,6 +132,24 @@ class SyncClient:
         """Yield the chunks of a dump of the server's state, as `Client.dump` does."""
         return self.each(Client.dump, redact=redact)
 
+    def hold(
+        self,
+        item: ItemLike,
+        candidate: CandidateLike | None = None,
+        *,
+        hold: DurationLike | None = None,
+        owner_token: str = "",
+        profile: str = "",
+    ) -> "SyncHeld[placement_pb.BindResponse]":
+        """Like `Client.hold`, for a `with` block. A loss cannot cancel that, so `check` and `bind` raise it."""
+        return SyncHeld(self, HeldItem(self._client, hold, owner_token, profile, item, candidate))
+
+    def hold_group(
+        self, group: GroupLike, *, hold: DurationLike | None = None, owner_token: str = "", profile: str = ""
+    ) -> "SyncHeld[group_pb.BindGroupResponse]":
+        """Like `hold`, for the whole tree of a group or member."""
+        return SyncHeld(self, HeldGroup(self._client, hold, owner_token, profile, group))
+
     filter = _waiting(Client.filter)
     score = _waiting(Client.score)
     plan = _waiting(Client.plan)
@@ -134,6 +159,8 @@ class SyncClient:
     bind_group = _waiting(Client.bind_group)
     release_group = _waiting(Client.release_group)
     reserve = _waiting(Client.reserve)
+    renew_reservation = _waiting(Client.renew_reservation)
+    get_reservation = _waiting(Client.get_reservation)
     release = _waiting(Client.release)
     bind = _waiting(Client.bind)
     explain = _waiting(Client.explain)
@@ -149,3 +176,42 @@ class SyncClient:
     pop = _waiting(Client.pop)
     done = _waiting(Client.done)
     server_info = _waiting(Client.server_info)
+
+
+class SyncHeld(Generic[R]):
+    """The blocking version of `Held`. The client's thread renews the reservation."""
+
+    def __init__(self, client: SyncClient, held: Held[R]) -> None:
+        self._client = client
+        self._held = held
+
+    def __enter__(self) -> Self:
+        self._client.ask(lambda _: self._held.acquire())
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._client.ask(lambda _: self._held.release())
+
+    @property
+    def reservations(self) -> Sequence[pb.Reservation]:
+        """One for each member."""
+        return self._held.reservations
+
+    @property
+    def reservation(self) -> pb.Reservation:
+        """The item's reservation, or that of the group's first member."""
+        return self._held.reservation
+
+    @property
+    def candidate(self) -> pb.CandidateRef:
+        """The candidate of `reservation`."""
+        return self._held.candidate
+
+    def check(self) -> None:
+        """Raise BerthError if a renewal has found the reservation lost. It makes no call, so use it in long loops."""
+        if self._held.lost is not None:
+            raise self._held.lost
+
+    def bind(self) -> R:
+        """Assign the item, or every member."""
+        return self._client.ask(lambda _: self._held.bind())

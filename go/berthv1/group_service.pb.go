@@ -1052,7 +1052,9 @@ type ReserveGroupResponse struct {
 	// One reservation for each of those members.
 	Reservations []*Reservation `protobuf:"bytes,3,rep,name=reservations,proto3" json:"reservations,omitempty"`
 	// True if the owner already had this hold and the call renewed it.
-	Renewed       bool `protobuf:"varint,4,opt,name=renewed,proto3" json:"renewed,omitempty"`
+	Renewed bool `protobuf:"varint,4,opt,name=renewed,proto3" json:"renewed,omitempty"`
+	// The ID for PlacementService.RenewReservation and GetReservation, also with `brief`. Empty if nothing is held.
+	ReservationId string `protobuf:"bytes,5,opt,name=reservation_id,json=reservationId,proto3" json:"reservation_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1113,6 +1115,13 @@ func (x *ReserveGroupResponse) GetRenewed() bool {
 		return x.Renewed
 	}
 	return false
+}
+
+func (x *ReserveGroupResponse) GetReservationId() string {
+	if x != nil {
+		return x.ReservationId
+	}
+	return ""
 }
 
 // Names the tree of groups whose reserved members are to be assigned.
@@ -1625,12 +1634,13 @@ const file_berth_v1_group_service_proto_rawDesc = "" +
 	"\x04hold\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x04hold\x12)\n" +
 	"\x04read\x18\a \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12\x14\n" +
 	"\x05brief\x18\b \x01(\bR\x05briefB\x06\n" +
-	"\x04what\"\xb0\x01\n" +
+	"\x04what\"\xd7\x01\n" +
 	"\x14ReserveGroupResponse\x12/\n" +
 	"\x04plan\x18\x01 \x01(\v2\x1b.berth.v1.PlanGroupResponseR\x04plan\x12\x12\n" +
 	"\x04held\x18\x02 \x01(\x05R\x04held\x129\n" +
 	"\freservations\x18\x03 \x03(\v2\x15.berth.v1.ReservationR\freservations\x12\x18\n" +
-	"\arenewed\x18\x04 \x01(\bR\arenewed\"\xff\x01\n" +
+	"\arenewed\x18\x04 \x01(\bR\arenewed\x12%\n" +
+	"\x0ereservation_id\x18\x05 \x01(\tR\rreservationId\"\xff\x01\n" +
 	"\x10BindGroupRequest\x122\n" +
 	"\tpod_group\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\bpodGroup\x12E\n" +
 	"\x13composite_pod_group\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\x11compositePodGroup\x12(\n" +

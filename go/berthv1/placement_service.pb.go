@@ -306,6 +306,8 @@ type FilterResponse struct {
 	// Empty on the last page.
 	NextPageToken string   `protobuf:"bytes,5,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	Verdict       *Verdict `protobuf:"bytes,6,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	// Set if `rows` is withheld, because the caller lacks this right. `diagnosis` still has the counts.
+	MissingRight  string `protobuf:"bytes,7,opt,name=missing_right,json=missingRight,proto3" json:"missing_right,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -380,6 +382,13 @@ func (x *FilterResponse) GetVerdict() *Verdict {
 		return x.Verdict
 	}
 	return nil
+}
+
+func (x *FilterResponse) GetMissingRight() string {
+	if x != nil {
+		return x.MissingRight
+	}
+	return ""
 }
 
 // Names the item to rank the candidates for.
@@ -465,8 +474,10 @@ type ScoreResponse struct {
 	// The requested names that are not in the pool.
 	UnknownCandidates []string `protobuf:"bytes,6,rep,name=unknown_candidates,json=unknownCandidates,proto3" json:"unknown_candidates,omitempty"`
 	Verdict           *Verdict `protobuf:"bytes,7,opt,name=verdict,proto3" json:"verdict,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Set if `chosen` and `rows` are withheld, because the caller lacks this right. `diagnosis` still has the counts.
+	MissingRight  string `protobuf:"bytes,8,opt,name=missing_right,json=missingRight,proto3" json:"missing_right,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScoreResponse) Reset() {
@@ -546,6 +557,13 @@ func (x *ScoreResponse) GetVerdict() *Verdict {
 		return x.Verdict
 	}
 	return nil
+}
+
+func (x *ScoreResponse) GetMissingRight() string {
+	if x != nil {
+		return x.MissingRight
+	}
+	return ""
 }
 
 // Names the item to place.
@@ -1567,6 +1585,215 @@ func (x *ReserveResponse) GetReservation() *Reservation {
 	return nil
 }
 
+// Names the reservation to extend.
+type RenewReservationRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The `id` of a reservation. That of any member stands for its group.
+	ReservationId string `protobuf:"bytes,1,opt,name=reservation_id,json=reservationId,proto3" json:"reservation_id,omitempty"`
+	// How long the reservation is held from now on, at least. Defaults to 30 s; at most 120 s.
+	Hold *durationpb.Duration `protobuf:"bytes,2,opt,name=hold,proto3" json:"hold,omitempty"`
+	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
+	OwnerToken    string `protobuf:"bytes,3,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewReservationRequest) Reset() {
+	*x = RenewReservationRequest{}
+	mi := &file_berth_v1_placement_service_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewReservationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewReservationRequest) ProtoMessage() {}
+
+func (x *RenewReservationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_placement_service_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewReservationRequest.ProtoReflect.Descriptor instead.
+func (*RenewReservationRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *RenewReservationRequest) GetReservationId() string {
+	if x != nil {
+		return x.ReservationId
+	}
+	return ""
+}
+
+func (x *RenewReservationRequest) GetHold() *durationpb.Duration {
+	if x != nil {
+		return x.Hold
+	}
+	return nil
+}
+
+func (x *RenewReservationRequest) GetOwnerToken() string {
+	if x != nil {
+		return x.OwnerToken
+	}
+	return ""
+}
+
+// The reservation with its new end.
+type RenewReservationResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reservation   *Reservation           `protobuf:"bytes,1,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewReservationResponse) Reset() {
+	*x = RenewReservationResponse{}
+	mi := &file_berth_v1_placement_service_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewReservationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewReservationResponse) ProtoMessage() {}
+
+func (x *RenewReservationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_placement_service_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewReservationResponse.ProtoReflect.Descriptor instead.
+func (*RenewReservationResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *RenewReservationResponse) GetReservation() *Reservation {
+	if x != nil {
+		return x.Reservation
+	}
+	return nil
+}
+
+// Names the reservation to read.
+type GetReservationRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The `id` of a reservation. That of any member stands for its group.
+	ReservationId string `protobuf:"bytes,1,opt,name=reservation_id,json=reservationId,proto3" json:"reservation_id,omitempty"`
+	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
+	OwnerToken    string `protobuf:"bytes,2,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetReservationRequest) Reset() {
+	*x = GetReservationRequest{}
+	mi := &file_berth_v1_placement_service_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetReservationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetReservationRequest) ProtoMessage() {}
+
+func (x *GetReservationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_placement_service_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetReservationRequest.ProtoReflect.Descriptor instead.
+func (*GetReservationRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *GetReservationRequest) GetReservationId() string {
+	if x != nil {
+		return x.ReservationId
+	}
+	return ""
+}
+
+func (x *GetReservationRequest) GetOwnerToken() string {
+	if x != nil {
+		return x.OwnerToken
+	}
+	return ""
+}
+
+// A reservation that is still valid.
+type GetReservationResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reservation   *Reservation           `protobuf:"bytes,1,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetReservationResponse) Reset() {
+	*x = GetReservationResponse{}
+	mi := &file_berth_v1_placement_service_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetReservationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetReservationResponse) ProtoMessage() {}
+
+func (x *GetReservationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_placement_service_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetReservationResponse.ProtoReflect.Descriptor instead.
+func (*GetReservationResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *GetReservationResponse) GetReservation() *Reservation {
+	if x != nil {
+		return x.Reservation
+	}
+	return nil
+}
+
 // Names the reservation to release.
 type ReleaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1580,7 +1807,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_berth_v1_placement_service_proto_msgTypes[19]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1592,7 +1819,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_placement_service_proto_msgTypes[19]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1605,7 +1832,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReleaseRequest) GetReservationId() string {
@@ -1632,7 +1859,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_berth_v1_placement_service_proto_msgTypes[20]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1644,7 +1871,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_placement_service_proto_msgTypes[20]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1657,7 +1884,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReleaseResponse) GetReleased() bool {
@@ -1679,7 +1906,7 @@ type BindTarget struct {
 
 func (x *BindTarget) Reset() {
 	*x = BindTarget{}
-	mi := &file_berth_v1_placement_service_proto_msgTypes[21]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1691,7 +1918,7 @@ func (x *BindTarget) String() string {
 func (*BindTarget) ProtoMessage() {}
 
 func (x *BindTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_placement_service_proto_msgTypes[21]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1704,7 +1931,7 @@ func (x *BindTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindTarget.ProtoReflect.Descriptor instead.
 func (*BindTarget) Descriptor() ([]byte, []int) {
-	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *BindTarget) GetItem() *Item {
@@ -1741,7 +1968,7 @@ type BindRequest struct {
 
 func (x *BindRequest) Reset() {
 	*x = BindRequest{}
-	mi := &file_berth_v1_placement_service_proto_msgTypes[22]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1753,7 +1980,7 @@ func (x *BindRequest) String() string {
 func (*BindRequest) ProtoMessage() {}
 
 func (x *BindRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_placement_service_proto_msgTypes[22]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1766,7 +1993,7 @@ func (x *BindRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindRequest.ProtoReflect.Descriptor instead.
 func (*BindRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BindRequest) GetWhat() isBindRequest_What {
@@ -1840,7 +2067,7 @@ type BindResponse struct {
 
 func (x *BindResponse) Reset() {
 	*x = BindResponse{}
-	mi := &file_berth_v1_placement_service_proto_msgTypes[23]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1852,7 +2079,7 @@ func (x *BindResponse) String() string {
 func (*BindResponse) ProtoMessage() {}
 
 func (x *BindResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_placement_service_proto_msgTypes[23]
+	mi := &file_berth_v1_placement_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1865,7 +2092,7 @@ func (x *BindResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindResponse.ProtoReflect.Descriptor instead.
 func (*BindResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_placement_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *BindResponse) GetOutcome() BindOutcome {
@@ -1907,21 +2134,22 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\bfeasible\x18\x02 \x01(\bR\bfeasible\x123\n" +
 	"\n" +
 	"rejections\x18\x03 \x03(\v2\x13.berth.v1.RejectionR\n" +
-	"rejections\"\x95\x02\n" +
+	"rejections\"\xba\x02\n" +
 	"\x0eFilterResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\"\n" +
 	"\x04pool\x18\x02 \x01(\v2\x0e.berth.v1.PoolR\x04pool\x121\n" +
 	"\tdiagnosis\x18\x03 \x01(\v2\x13.berth.v1.DiagnosisR\tdiagnosis\x12'\n" +
 	"\x04rows\x18\x04 \x03(\v2\x13.berth.v1.FilterRowR\x04rows\x12&\n" +
 	"\x0fnext_page_token\x18\x05 \x01(\tR\rnextPageToken\x12+\n" +
-	"\averdict\x18\x06 \x01(\v2\x11.berth.v1.VerdictR\averdict\"\x93\x01\n" +
+	"\averdict\x18\x06 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12#\n" +
+	"\rmissing_right\x18\a \x01(\tR\fmissingRight\"\x93\x01\n" +
 	"\fScoreRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\x05R\x05limit\x12\x1e\n" +
 	"\n" +
 	"candidates\x18\x04 \x03(\tR\n" +
-	"candidates\"\xd1\x02\n" +
+	"candidates\"\xf6\x02\n" +
 	"\rScoreResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\"\n" +
 	"\x04pool\x18\x02 \x01(\v2\x0e.berth.v1.PoolR\x04pool\x121\n" +
@@ -1929,7 +2157,8 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\x06chosen\x18\x04 \x01(\v2\x16.berth.v1.CandidateRefR\x06chosen\x12-\n" +
 	"\x04rows\x18\x05 \x03(\v2\x19.berth.v1.ScoredCandidateR\x04rows\x12-\n" +
 	"\x12unknown_candidates\x18\x06 \x03(\tR\x11unknownCandidates\x12+\n" +
-	"\averdict\x18\a \x01(\v2\x11.berth.v1.VerdictR\averdict\"\xe4\x01\n" +
+	"\averdict\x18\a \x01(\v2\x11.berth.v1.VerdictR\averdict\x12#\n" +
+	"\rmissing_right\x18\b \x01(\tR\fmissingRight\"\xe4\x01\n" +
 	"\vPlanRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12-\n" +
@@ -2004,7 +2233,20 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\aprofile\x18\x05 \x01(\tR\aprofile\"z\n" +
 	"\x0fReserveResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x127\n" +
-	"\vreservation\x18\x02 \x01(\v2\x15.berth.v1.ReservationR\vreservation\"X\n" +
+	"\vreservation\x18\x02 \x01(\v2\x15.berth.v1.ReservationR\vreservation\"\x90\x01\n" +
+	"\x17RenewReservationRequest\x12%\n" +
+	"\x0ereservation_id\x18\x01 \x01(\tR\rreservationId\x12-\n" +
+	"\x04hold\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04hold\x12\x1f\n" +
+	"\vowner_token\x18\x03 \x01(\tR\n" +
+	"ownerToken\"S\n" +
+	"\x18RenewReservationResponse\x127\n" +
+	"\vreservation\x18\x01 \x01(\v2\x15.berth.v1.ReservationR\vreservation\"_\n" +
+	"\x15GetReservationRequest\x12%\n" +
+	"\x0ereservation_id\x18\x01 \x01(\tR\rreservationId\x12\x1f\n" +
+	"\vowner_token\x18\x02 \x01(\tR\n" +
+	"ownerToken\"Q\n" +
+	"\x16GetReservationResponse\x127\n" +
+	"\vreservation\x18\x01 \x01(\v2\x15.berth.v1.ReservationR\vreservation\"X\n" +
 	"\x0eReleaseRequest\x12%\n" +
 	"\x0ereservation_id\x18\x01 \x01(\tR\rreservationId\x12\x1f\n" +
 	"\vowner_token\x18\x02 \x01(\tR\n" +
@@ -2041,13 +2283,15 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\vBindOutcome\x12\x1c\n" +
 	"\x18BIND_OUTCOME_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12BIND_OUTCOME_BOUND\x10\x01\x12\x1e\n" +
-	"\x1aBIND_OUTCOME_ALREADY_BOUND\x10\x022\xbd\x03\n" +
+	"\x1aBIND_OUTCOME_ALREADY_BOUND\x10\x022\xed\x04\n" +
 	"\x10PlacementService\x12;\n" +
 	"\x06Filter\x12\x17.berth.v1.FilterRequest\x1a\x18.berth.v1.FilterResponse\x128\n" +
 	"\x05Score\x12\x16.berth.v1.ScoreRequest\x1a\x17.berth.v1.ScoreResponse\x125\n" +
 	"\x04Plan\x12\x15.berth.v1.PlanRequest\x1a\x16.berth.v1.PlanResponse\x12D\n" +
 	"\tPlanBatch\x12\x1a.berth.v1.PlanBatchRequest\x1a\x1b.berth.v1.PlanBatchResponse\x12>\n" +
-	"\aReserve\x12\x18.berth.v1.ReserveRequest\x1a\x19.berth.v1.ReserveResponse\x12>\n" +
+	"\aReserve\x12\x18.berth.v1.ReserveRequest\x1a\x19.berth.v1.ReserveResponse\x12Y\n" +
+	"\x10RenewReservation\x12!.berth.v1.RenewReservationRequest\x1a\".berth.v1.RenewReservationResponse\x12S\n" +
+	"\x0eGetReservation\x12\x1f.berth.v1.GetReservationRequest\x1a .berth.v1.GetReservationResponse\x12>\n" +
 	"\aRelease\x12\x18.berth.v1.ReleaseRequest\x1a\x19.berth.v1.ReleaseResponse\x125\n" +
 	"\x04Bind\x12\x15.berth.v1.BindRequest\x1a\x16.berth.v1.BindResponseb\x06proto3"
 
@@ -2064,122 +2308,133 @@ func file_berth_v1_placement_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_placement_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_placement_service_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_berth_v1_placement_service_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_berth_v1_placement_service_proto_goTypes = []any{
-	(IneligibleReason)(0),         // 0: berth.v1.IneligibleReason
-	(BindOutcome)(0),              // 1: berth.v1.BindOutcome
-	(*FilterRequest)(nil),         // 2: berth.v1.FilterRequest
-	(*FilterRow)(nil),             // 3: berth.v1.FilterRow
-	(*FilterResponse)(nil),        // 4: berth.v1.FilterResponse
-	(*ScoreRequest)(nil),          // 5: berth.v1.ScoreRequest
-	(*ScoreResponse)(nil),         // 6: berth.v1.ScoreResponse
-	(*PlanRequest)(nil),           // 7: berth.v1.PlanRequest
-	(*Fits)(nil),                  // 8: berth.v1.Fits
-	(*Unschedulable)(nil),         // 9: berth.v1.Unschedulable
-	(*Ineligible)(nil),            // 10: berth.v1.Ineligible
-	(*AlreadyAssigned)(nil),       // 11: berth.v1.AlreadyAssigned
-	(*Invalid)(nil),               // 12: berth.v1.Invalid
-	(*Violation)(nil),             // 13: berth.v1.Violation
-	(*PlanResponse)(nil),          // 14: berth.v1.PlanResponse
-	(*PlanBatchRequest)(nil),      // 15: berth.v1.PlanBatchRequest
-	(*Failure)(nil),               // 16: berth.v1.Failure
-	(*PlanBatchResult)(nil),       // 17: berth.v1.PlanBatchResult
-	(*PlanBatchResponse)(nil),     // 18: berth.v1.PlanBatchResponse
-	(*ReserveRequest)(nil),        // 19: berth.v1.ReserveRequest
-	(*ReserveResponse)(nil),       // 20: berth.v1.ReserveResponse
-	(*ReleaseRequest)(nil),        // 21: berth.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),       // 22: berth.v1.ReleaseResponse
-	(*BindTarget)(nil),            // 23: berth.v1.BindTarget
-	(*BindRequest)(nil),           // 24: berth.v1.BindRequest
-	(*BindResponse)(nil),          // 25: berth.v1.BindResponse
-	nil,                           // 26: berth.v1.Failure.MetadataEntry
-	(*Item)(nil),                  // 27: berth.v1.Item
-	(*ReadOptions)(nil),           // 28: berth.v1.ReadOptions
-	(*CandidateRef)(nil),          // 29: berth.v1.CandidateRef
-	(*Rejection)(nil),             // 30: berth.v1.Rejection
-	(*Snapshot)(nil),              // 31: berth.v1.Snapshot
-	(*Pool)(nil),                  // 32: berth.v1.Pool
-	(*Diagnosis)(nil),             // 33: berth.v1.Diagnosis
-	(*Verdict)(nil),               // 34: berth.v1.Verdict
-	(*ScoredCandidate)(nil),       // 35: berth.v1.ScoredCandidate
-	(*durationpb.Duration)(nil),   // 36: google.protobuf.Duration
-	(*Reservation)(nil),           // 37: berth.v1.Reservation
-	(*timestamppb.Timestamp)(nil), // 38: google.protobuf.Timestamp
+	(IneligibleReason)(0),            // 0: berth.v1.IneligibleReason
+	(BindOutcome)(0),                 // 1: berth.v1.BindOutcome
+	(*FilterRequest)(nil),            // 2: berth.v1.FilterRequest
+	(*FilterRow)(nil),                // 3: berth.v1.FilterRow
+	(*FilterResponse)(nil),           // 4: berth.v1.FilterResponse
+	(*ScoreRequest)(nil),             // 5: berth.v1.ScoreRequest
+	(*ScoreResponse)(nil),            // 6: berth.v1.ScoreResponse
+	(*PlanRequest)(nil),              // 7: berth.v1.PlanRequest
+	(*Fits)(nil),                     // 8: berth.v1.Fits
+	(*Unschedulable)(nil),            // 9: berth.v1.Unschedulable
+	(*Ineligible)(nil),               // 10: berth.v1.Ineligible
+	(*AlreadyAssigned)(nil),          // 11: berth.v1.AlreadyAssigned
+	(*Invalid)(nil),                  // 12: berth.v1.Invalid
+	(*Violation)(nil),                // 13: berth.v1.Violation
+	(*PlanResponse)(nil),             // 14: berth.v1.PlanResponse
+	(*PlanBatchRequest)(nil),         // 15: berth.v1.PlanBatchRequest
+	(*Failure)(nil),                  // 16: berth.v1.Failure
+	(*PlanBatchResult)(nil),          // 17: berth.v1.PlanBatchResult
+	(*PlanBatchResponse)(nil),        // 18: berth.v1.PlanBatchResponse
+	(*ReserveRequest)(nil),           // 19: berth.v1.ReserveRequest
+	(*ReserveResponse)(nil),          // 20: berth.v1.ReserveResponse
+	(*RenewReservationRequest)(nil),  // 21: berth.v1.RenewReservationRequest
+	(*RenewReservationResponse)(nil), // 22: berth.v1.RenewReservationResponse
+	(*GetReservationRequest)(nil),    // 23: berth.v1.GetReservationRequest
+	(*GetReservationResponse)(nil),   // 24: berth.v1.GetReservationResponse
+	(*ReleaseRequest)(nil),           // 25: berth.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),          // 26: berth.v1.ReleaseResponse
+	(*BindTarget)(nil),               // 27: berth.v1.BindTarget
+	(*BindRequest)(nil),              // 28: berth.v1.BindRequest
+	(*BindResponse)(nil),             // 29: berth.v1.BindResponse
+	nil,                              // 30: berth.v1.Failure.MetadataEntry
+	(*Item)(nil),                     // 31: berth.v1.Item
+	(*ReadOptions)(nil),              // 32: berth.v1.ReadOptions
+	(*CandidateRef)(nil),             // 33: berth.v1.CandidateRef
+	(*Rejection)(nil),                // 34: berth.v1.Rejection
+	(*Snapshot)(nil),                 // 35: berth.v1.Snapshot
+	(*Pool)(nil),                     // 36: berth.v1.Pool
+	(*Diagnosis)(nil),                // 37: berth.v1.Diagnosis
+	(*Verdict)(nil),                  // 38: berth.v1.Verdict
+	(*ScoredCandidate)(nil),          // 39: berth.v1.ScoredCandidate
+	(*durationpb.Duration)(nil),      // 40: google.protobuf.Duration
+	(*Reservation)(nil),              // 41: berth.v1.Reservation
+	(*timestamppb.Timestamp)(nil),    // 42: google.protobuf.Timestamp
 }
 var file_berth_v1_placement_service_proto_depIdxs = []int32{
-	27, // 0: berth.v1.FilterRequest.item:type_name -> berth.v1.Item
-	28, // 1: berth.v1.FilterRequest.read:type_name -> berth.v1.ReadOptions
-	29, // 2: berth.v1.FilterRow.candidate:type_name -> berth.v1.CandidateRef
-	30, // 3: berth.v1.FilterRow.rejections:type_name -> berth.v1.Rejection
-	31, // 4: berth.v1.FilterResponse.snapshot:type_name -> berth.v1.Snapshot
-	32, // 5: berth.v1.FilterResponse.pool:type_name -> berth.v1.Pool
-	33, // 6: berth.v1.FilterResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	31, // 0: berth.v1.FilterRequest.item:type_name -> berth.v1.Item
+	32, // 1: berth.v1.FilterRequest.read:type_name -> berth.v1.ReadOptions
+	33, // 2: berth.v1.FilterRow.candidate:type_name -> berth.v1.CandidateRef
+	34, // 3: berth.v1.FilterRow.rejections:type_name -> berth.v1.Rejection
+	35, // 4: berth.v1.FilterResponse.snapshot:type_name -> berth.v1.Snapshot
+	36, // 5: berth.v1.FilterResponse.pool:type_name -> berth.v1.Pool
+	37, // 6: berth.v1.FilterResponse.diagnosis:type_name -> berth.v1.Diagnosis
 	3,  // 7: berth.v1.FilterResponse.rows:type_name -> berth.v1.FilterRow
-	34, // 8: berth.v1.FilterResponse.verdict:type_name -> berth.v1.Verdict
-	27, // 9: berth.v1.ScoreRequest.item:type_name -> berth.v1.Item
-	28, // 10: berth.v1.ScoreRequest.read:type_name -> berth.v1.ReadOptions
-	31, // 11: berth.v1.ScoreResponse.snapshot:type_name -> berth.v1.Snapshot
-	32, // 12: berth.v1.ScoreResponse.pool:type_name -> berth.v1.Pool
-	33, // 13: berth.v1.ScoreResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	29, // 14: berth.v1.ScoreResponse.chosen:type_name -> berth.v1.CandidateRef
-	35, // 15: berth.v1.ScoreResponse.rows:type_name -> berth.v1.ScoredCandidate
-	34, // 16: berth.v1.ScoreResponse.verdict:type_name -> berth.v1.Verdict
-	27, // 17: berth.v1.PlanRequest.item:type_name -> berth.v1.Item
-	28, // 18: berth.v1.PlanRequest.read:type_name -> berth.v1.ReadOptions
-	36, // 19: berth.v1.PlanRequest.hold:type_name -> google.protobuf.Duration
-	29, // 20: berth.v1.Fits.candidate:type_name -> berth.v1.CandidateRef
-	37, // 21: berth.v1.Fits.reservation:type_name -> berth.v1.Reservation
-	37, // 22: berth.v1.Unschedulable.reservation:type_name -> berth.v1.Reservation
+	38, // 8: berth.v1.FilterResponse.verdict:type_name -> berth.v1.Verdict
+	31, // 9: berth.v1.ScoreRequest.item:type_name -> berth.v1.Item
+	32, // 10: berth.v1.ScoreRequest.read:type_name -> berth.v1.ReadOptions
+	35, // 11: berth.v1.ScoreResponse.snapshot:type_name -> berth.v1.Snapshot
+	36, // 12: berth.v1.ScoreResponse.pool:type_name -> berth.v1.Pool
+	37, // 13: berth.v1.ScoreResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	33, // 14: berth.v1.ScoreResponse.chosen:type_name -> berth.v1.CandidateRef
+	39, // 15: berth.v1.ScoreResponse.rows:type_name -> berth.v1.ScoredCandidate
+	38, // 16: berth.v1.ScoreResponse.verdict:type_name -> berth.v1.Verdict
+	31, // 17: berth.v1.PlanRequest.item:type_name -> berth.v1.Item
+	32, // 18: berth.v1.PlanRequest.read:type_name -> berth.v1.ReadOptions
+	40, // 19: berth.v1.PlanRequest.hold:type_name -> google.protobuf.Duration
+	33, // 20: berth.v1.Fits.candidate:type_name -> berth.v1.CandidateRef
+	41, // 21: berth.v1.Fits.reservation:type_name -> berth.v1.Reservation
+	41, // 22: berth.v1.Unschedulable.reservation:type_name -> berth.v1.Reservation
 	0,  // 23: berth.v1.Ineligible.why:type_name -> berth.v1.IneligibleReason
-	38, // 24: berth.v1.Ineligible.until:type_name -> google.protobuf.Timestamp
-	29, // 25: berth.v1.AlreadyAssigned.candidate:type_name -> berth.v1.CandidateRef
+	42, // 24: berth.v1.Ineligible.until:type_name -> google.protobuf.Timestamp
+	33, // 25: berth.v1.AlreadyAssigned.candidate:type_name -> berth.v1.CandidateRef
 	13, // 26: berth.v1.Invalid.violations:type_name -> berth.v1.Violation
-	31, // 27: berth.v1.PlanResponse.snapshot:type_name -> berth.v1.Snapshot
-	32, // 28: berth.v1.PlanResponse.pool:type_name -> berth.v1.Pool
-	33, // 29: berth.v1.PlanResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	35, // 30: berth.v1.PlanResponse.best:type_name -> berth.v1.ScoredCandidate
-	37, // 31: berth.v1.PlanResponse.reserved:type_name -> berth.v1.Reservation
+	35, // 27: berth.v1.PlanResponse.snapshot:type_name -> berth.v1.Snapshot
+	36, // 28: berth.v1.PlanResponse.pool:type_name -> berth.v1.Pool
+	37, // 29: berth.v1.PlanResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	39, // 30: berth.v1.PlanResponse.best:type_name -> berth.v1.ScoredCandidate
+	41, // 31: berth.v1.PlanResponse.reserved:type_name -> berth.v1.Reservation
 	8,  // 32: berth.v1.PlanResponse.fits:type_name -> berth.v1.Fits
 	9,  // 33: berth.v1.PlanResponse.unschedulable:type_name -> berth.v1.Unschedulable
 	10, // 34: berth.v1.PlanResponse.ineligible:type_name -> berth.v1.Ineligible
-	37, // 35: berth.v1.PlanResponse.already_reserved:type_name -> berth.v1.Reservation
+	41, // 35: berth.v1.PlanResponse.already_reserved:type_name -> berth.v1.Reservation
 	11, // 36: berth.v1.PlanResponse.already_assigned:type_name -> berth.v1.AlreadyAssigned
 	12, // 37: berth.v1.PlanResponse.invalid:type_name -> berth.v1.Invalid
-	34, // 38: berth.v1.PlanResponse.verdict:type_name -> berth.v1.Verdict
+	38, // 38: berth.v1.PlanResponse.verdict:type_name -> berth.v1.Verdict
 	7,  // 39: berth.v1.PlanBatchRequest.plans:type_name -> berth.v1.PlanRequest
-	26, // 40: berth.v1.Failure.metadata:type_name -> berth.v1.Failure.MetadataEntry
+	30, // 40: berth.v1.Failure.metadata:type_name -> berth.v1.Failure.MetadataEntry
 	14, // 41: berth.v1.PlanBatchResult.response:type_name -> berth.v1.PlanResponse
 	16, // 42: berth.v1.PlanBatchResult.failure:type_name -> berth.v1.Failure
 	17, // 43: berth.v1.PlanBatchResponse.results:type_name -> berth.v1.PlanBatchResult
-	27, // 44: berth.v1.ReserveRequest.item:type_name -> berth.v1.Item
-	29, // 45: berth.v1.ReserveRequest.candidate:type_name -> berth.v1.CandidateRef
-	36, // 46: berth.v1.ReserveRequest.hold:type_name -> google.protobuf.Duration
-	31, // 47: berth.v1.ReserveResponse.snapshot:type_name -> berth.v1.Snapshot
-	37, // 48: berth.v1.ReserveResponse.reservation:type_name -> berth.v1.Reservation
-	27, // 49: berth.v1.BindTarget.item:type_name -> berth.v1.Item
-	29, // 50: berth.v1.BindTarget.candidate:type_name -> berth.v1.CandidateRef
-	23, // 51: berth.v1.BindRequest.target:type_name -> berth.v1.BindTarget
-	1,  // 52: berth.v1.BindResponse.outcome:type_name -> berth.v1.BindOutcome
-	29, // 53: berth.v1.BindResponse.candidate:type_name -> berth.v1.CandidateRef
-	2,  // 54: berth.v1.PlacementService.Filter:input_type -> berth.v1.FilterRequest
-	5,  // 55: berth.v1.PlacementService.Score:input_type -> berth.v1.ScoreRequest
-	7,  // 56: berth.v1.PlacementService.Plan:input_type -> berth.v1.PlanRequest
-	15, // 57: berth.v1.PlacementService.PlanBatch:input_type -> berth.v1.PlanBatchRequest
-	19, // 58: berth.v1.PlacementService.Reserve:input_type -> berth.v1.ReserveRequest
-	21, // 59: berth.v1.PlacementService.Release:input_type -> berth.v1.ReleaseRequest
-	24, // 60: berth.v1.PlacementService.Bind:input_type -> berth.v1.BindRequest
-	4,  // 61: berth.v1.PlacementService.Filter:output_type -> berth.v1.FilterResponse
-	6,  // 62: berth.v1.PlacementService.Score:output_type -> berth.v1.ScoreResponse
-	14, // 63: berth.v1.PlacementService.Plan:output_type -> berth.v1.PlanResponse
-	18, // 64: berth.v1.PlacementService.PlanBatch:output_type -> berth.v1.PlanBatchResponse
-	20, // 65: berth.v1.PlacementService.Reserve:output_type -> berth.v1.ReserveResponse
-	22, // 66: berth.v1.PlacementService.Release:output_type -> berth.v1.ReleaseResponse
-	25, // 67: berth.v1.PlacementService.Bind:output_type -> berth.v1.BindResponse
-	61, // [61:68] is the sub-list for method output_type
-	54, // [54:61] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	31, // 44: berth.v1.ReserveRequest.item:type_name -> berth.v1.Item
+	33, // 45: berth.v1.ReserveRequest.candidate:type_name -> berth.v1.CandidateRef
+	40, // 46: berth.v1.ReserveRequest.hold:type_name -> google.protobuf.Duration
+	35, // 47: berth.v1.ReserveResponse.snapshot:type_name -> berth.v1.Snapshot
+	41, // 48: berth.v1.ReserveResponse.reservation:type_name -> berth.v1.Reservation
+	40, // 49: berth.v1.RenewReservationRequest.hold:type_name -> google.protobuf.Duration
+	41, // 50: berth.v1.RenewReservationResponse.reservation:type_name -> berth.v1.Reservation
+	41, // 51: berth.v1.GetReservationResponse.reservation:type_name -> berth.v1.Reservation
+	31, // 52: berth.v1.BindTarget.item:type_name -> berth.v1.Item
+	33, // 53: berth.v1.BindTarget.candidate:type_name -> berth.v1.CandidateRef
+	27, // 54: berth.v1.BindRequest.target:type_name -> berth.v1.BindTarget
+	1,  // 55: berth.v1.BindResponse.outcome:type_name -> berth.v1.BindOutcome
+	33, // 56: berth.v1.BindResponse.candidate:type_name -> berth.v1.CandidateRef
+	2,  // 57: berth.v1.PlacementService.Filter:input_type -> berth.v1.FilterRequest
+	5,  // 58: berth.v1.PlacementService.Score:input_type -> berth.v1.ScoreRequest
+	7,  // 59: berth.v1.PlacementService.Plan:input_type -> berth.v1.PlanRequest
+	15, // 60: berth.v1.PlacementService.PlanBatch:input_type -> berth.v1.PlanBatchRequest
+	19, // 61: berth.v1.PlacementService.Reserve:input_type -> berth.v1.ReserveRequest
+	21, // 62: berth.v1.PlacementService.RenewReservation:input_type -> berth.v1.RenewReservationRequest
+	23, // 63: berth.v1.PlacementService.GetReservation:input_type -> berth.v1.GetReservationRequest
+	25, // 64: berth.v1.PlacementService.Release:input_type -> berth.v1.ReleaseRequest
+	28, // 65: berth.v1.PlacementService.Bind:input_type -> berth.v1.BindRequest
+	4,  // 66: berth.v1.PlacementService.Filter:output_type -> berth.v1.FilterResponse
+	6,  // 67: berth.v1.PlacementService.Score:output_type -> berth.v1.ScoreResponse
+	14, // 68: berth.v1.PlacementService.Plan:output_type -> berth.v1.PlanResponse
+	18, // 69: berth.v1.PlacementService.PlanBatch:output_type -> berth.v1.PlanBatchResponse
+	20, // 70: berth.v1.PlacementService.Reserve:output_type -> berth.v1.ReserveResponse
+	22, // 71: berth.v1.PlacementService.RenewReservation:output_type -> berth.v1.RenewReservationResponse
+	24, // 72: berth.v1.PlacementService.GetReservation:output_type -> berth.v1.GetReservationResponse
+	26, // 73: berth.v1.PlacementService.Release:output_type -> berth.v1.ReleaseResponse
+	29, // 74: berth.v1.PlacementService.Bind:output_type -> berth.v1.BindResponse
+	66, // [66:75] is the sub-list for method output_type
+	57, // [57:66] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_placement_service_proto_init() }
@@ -2201,7 +2456,7 @@ func file_berth_v1_placement_service_proto_init() {
 		(*PlanBatchResult_Response)(nil),
 		(*PlanBatchResult_Failure)(nil),
 	}
-	file_berth_v1_placement_service_proto_msgTypes[22].OneofWrappers = []any{
+	file_berth_v1_placement_service_proto_msgTypes[26].OneofWrappers = []any{
 		(*BindRequest_ReservationId)(nil),
 		(*BindRequest_Target)(nil),
 	}
@@ -2211,7 +2466,7 @@ func file_berth_v1_placement_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_placement_service_proto_rawDesc), len(file_berth_v1_placement_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   25,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,13 +19,15 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	PlacementService_Filter_FullMethodName    = "/berth.v1.PlacementService/Filter"
-	PlacementService_Score_FullMethodName     = "/berth.v1.PlacementService/Score"
-	PlacementService_Plan_FullMethodName      = "/berth.v1.PlacementService/Plan"
-	PlacementService_PlanBatch_FullMethodName = "/berth.v1.PlacementService/PlanBatch"
-	PlacementService_Reserve_FullMethodName   = "/berth.v1.PlacementService/Reserve"
-	PlacementService_Release_FullMethodName   = "/berth.v1.PlacementService/Release"
-	PlacementService_Bind_FullMethodName      = "/berth.v1.PlacementService/Bind"
+	PlacementService_Filter_FullMethodName           = "/berth.v1.PlacementService/Filter"
+	PlacementService_Score_FullMethodName            = "/berth.v1.PlacementService/Score"
+	PlacementService_Plan_FullMethodName             = "/berth.v1.PlacementService/Plan"
+	PlacementService_PlanBatch_FullMethodName        = "/berth.v1.PlacementService/PlanBatch"
+	PlacementService_Reserve_FullMethodName          = "/berth.v1.PlacementService/Reserve"
+	PlacementService_RenewReservation_FullMethodName = "/berth.v1.PlacementService/RenewReservation"
+	PlacementService_GetReservation_FullMethodName   = "/berth.v1.PlacementService/GetReservation"
+	PlacementService_Release_FullMethodName          = "/berth.v1.PlacementService/Release"
+	PlacementService_Bind_FullMethodName             = "/berth.v1.PlacementService/Bind"
 )
 
 // PlacementServiceClient is the client API for PlacementService service.
@@ -46,6 +48,11 @@ type PlacementServiceClient interface {
 	PlanBatch(ctx context.Context, in *PlanBatchRequest, opts ...grpc.CallOption) (*PlanBatchResponse, error)
 	// Reserve runs the filters again and reserves capacity on the named candidate. Repeating the call renews the hold.
 	Reserve(ctx context.Context, in *ReserveRequest, opts ...grpc.CallOption) (*ReserveResponse, error)
+	// RenewReservation checks a reservation again and extends it, with those of its whole group. It never makes a new
+	// one: if the reservation has ended, it fails with UNKNOWN_RESERVATION, and the metadata `cause` says why.
+	RenewReservation(ctx context.Context, in *RenewReservationRequest, opts ...grpc.CallOption) (*RenewReservationResponse, error)
+	// GetReservation is like RenewReservation, but does not extend the reservation.
+	GetReservation(ctx context.Context, in *GetReservationRequest, opts ...grpc.CallOption) (*GetReservationResponse, error)
 	// Release frees the capacity of a held reservation.
 	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error)
 	// Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
@@ -111,6 +118,26 @@ func (c *placementServiceClient) Reserve(ctx context.Context, in *ReserveRequest
 	return out, nil
 }
 
+func (c *placementServiceClient) RenewReservation(ctx context.Context, in *RenewReservationRequest, opts ...grpc.CallOption) (*RenewReservationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RenewReservationResponse)
+	err := c.cc.Invoke(ctx, PlacementService_RenewReservation_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *placementServiceClient) GetReservation(ctx context.Context, in *GetReservationRequest, opts ...grpc.CallOption) (*GetReservationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetReservationResponse)
+	err := c.cc.Invoke(ctx, PlacementService_GetReservation_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *placementServiceClient) Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReleaseResponse)
@@ -149,6 +176,11 @@ type PlacementServiceServer interface {
 	PlanBatch(context.Context, *PlanBatchRequest) (*PlanBatchResponse, error)
 	// Reserve runs the filters again and reserves capacity on the named candidate. Repeating the call renews the hold.
 	Reserve(context.Context, *ReserveRequest) (*ReserveResponse, error)
+	// RenewReservation checks a reservation again and extends it, with those of its whole group. It never makes a new
+	// one: if the reservation has ended, it fails with UNKNOWN_RESERVATION, and the metadata `cause` says why.
+	RenewReservation(context.Context, *RenewReservationRequest) (*RenewReservationResponse, error)
+	// GetReservation is like RenewReservation, but does not extend the reservation.
+	GetReservation(context.Context, *GetReservationRequest) (*GetReservationResponse, error)
 	// Release frees the capacity of a held reservation.
 	Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error)
 	// Bind checks the reservation again, writes the assignment, and returns when the outcome is known. A repeated call
@@ -178,6 +210,12 @@ func (UnimplementedPlacementServiceServer) PlanBatch(context.Context, *PlanBatch
 }
 func (UnimplementedPlacementServiceServer) Reserve(context.Context, *ReserveRequest) (*ReserveResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Reserve not implemented")
+}
+func (UnimplementedPlacementServiceServer) RenewReservation(context.Context, *RenewReservationRequest) (*RenewReservationResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method RenewReservation not implemented")
+}
+func (UnimplementedPlacementServiceServer) GetReservation(context.Context, *GetReservationRequest) (*GetReservationResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method GetReservation not implemented")
 }
 func (UnimplementedPlacementServiceServer) Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method Release not implemented")
@@ -296,6 +334,42 @@ func _PlacementService_Reserve_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _PlacementService_RenewReservation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RenewReservationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PlacementServiceServer).RenewReservation(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PlacementService_RenewReservation_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PlacementServiceServer).RenewReservation(ctx, req.(*RenewReservationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _PlacementService_GetReservation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetReservationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PlacementServiceServer).GetReservation(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PlacementService_GetReservation_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PlacementServiceServer).GetReservation(ctx, req.(*GetReservationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _PlacementService_Release_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ReleaseRequest)
 	if err := dec(in); err != nil {
@@ -358,6 +432,14 @@ var PlacementService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Reserve",
 			Handler:    _PlacementService_Reserve_Handler,
+		},
+		{
+			MethodName: "RenewReservation",
+			Handler:    _PlacementService_RenewReservation_Handler,
+		},
+		{
+			MethodName: "GetReservation",
+			Handler:    _PlacementService_GetReservation_Handler,
 		},
 		{
 			MethodName: "Release",

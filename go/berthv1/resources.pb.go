@@ -1131,7 +1131,8 @@ type Diagnosis struct {
 	Feasible   int32                  `protobuf:"varint,2,opt,name=feasible,proto3" json:"feasible,omitempty"`
 	// Most frequent first.
 	Reasons []*ReasonCount `protobuf:"bytes,3,rep,name=reasons,proto3" json:"reasons,omitempty"`
-	// The status message of a waiting item, with reasons and counts only. Empty if a candidate is feasible.
+	// The status message of a waiting item, with reasons and counts only. If a candidate is feasible, it is empty, or
+	// names the right that the caller lacks to see the rows.
 	Message string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	// Scheduling constraints of the item that Berth does not evaluate, so a `feasible` candidate may still not fit.
 	// Example: `not_judged: VolumeBinding (1 unbound claim)`. The word after `not_judged:` names the plugin or, for a

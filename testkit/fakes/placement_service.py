@@ -179,6 +179,10 @@ class FakeService:
         await self._meet(question)
         return results.ReserveResult(make_snapshot(), make_reservation())
 
+    async def renew(self, question: requests.RenewRequest) -> results.ReservationInfo:
+        await self._meet(question)
+        return make_reservation()
+
     async def release(self, question: requests.ReleaseRequest) -> bool:
         """Report that the reservation was released."""
         await self._meet(question)

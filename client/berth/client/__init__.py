@@ -7,13 +7,12 @@
 The client makes no scheduling decisions and caches no results.
 """
 
-from berth.client.groups import GroupCalls
+from berth.client.holding import HoldingCalls
 from berth.client.inspection import InspectionCalls
-from berth.client.placement import PlacementCalls
 from berth.client.queue import QueueCalls
 
 
-class Client(PlacementCalls, GroupCalls, InspectionCalls, QueueCalls):
+class Client(HoldingCalls, InspectionCalls, QueueCalls):
     """A connection to one server. Open it with `async with`; concurrent calls on one event loop are safe.
 
     An item is a Run or a Pod. A candidate is where an item can go: a Runtime Pod for a Run, a Node for a Pod.

@@ -9,12 +9,19 @@ from berth.durations import DurationLike
 from berth.errors import BerthError, DeadlineExceededError, NotFoundError, UnavailableError
 from berth.items import ItemLike, to_item
 from berth.outcomes import AlreadyReserved, Reserved, outcome
+from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 
 CandidateLike = str | pb.CandidateRef | pb.ScoredCandidate | placement_pb.FilterRow
 ReservationLike = (
-    str | pb.Reservation | placement_pb.ReserveResponse | placement_pb.PlanResponse | Reserved | AlreadyReserved
+    str
+    | pb.Reservation
+    | placement_pb.ReserveResponse
+    | placement_pb.PlanResponse
+    | group_pb.ReserveGroupResponse
+    | Reserved
+    | AlreadyReserved
 )
 
 
@@ -121,6 +128,27 @@ class PlacementCalls(Transport):
             set_duration(request, "hold", hold)
         return await self._call(lambda to: to.placement.Reserve, request)
 
+    async def renew_reservation(
+        self, reservation: ReservationLike, *, hold: DurationLike | None = None, owner_token: str = ""
+    ) -> pb.Reservation:
+        """Check a reservation, and keep it and those of its group for `hold` more seconds (default 30).
+
+        If it has ended, this raises NotFoundError, whose `cause` says why.
+        """
+        request = placement_pb.RenewReservationRequest(
+            reservation_id=_reservation_of(reservation).id, owner_token=owner_token
+        )
+        if hold is not None:
+            set_duration(request, "hold", hold)
+        return (await self._call(lambda to: to.placement.RenewReservation, request)).reservation
+
+    async def get_reservation(self, reservation: ReservationLike, *, owner_token: str = "") -> pb.Reservation:
+        """Like `renew_reservation`, but do not extend the reservation."""
+        request = placement_pb.GetReservationRequest(
+            reservation_id=_reservation_of(reservation).id, owner_token=owner_token
+        )
+        return (await self._call(lambda to: to.placement.GetReservation, request)).reservation
+
     async def release(self, reservation_id: ReservationLike, *, owner_token: str = "") -> bool:
         """Release a held reservation. Return False if it did not exist."""
         request = placement_pb.ReleaseRequest(
@@ -177,13 +205,19 @@ class PlacementCalls(Transport):
         if candidate in ("", pb.CandidateRef()):
             # The server would raise the same class, but it cannot know where the empty value came from.
             message = "no Node or Runtime Pod was chosen: `chosen` is empty if nothing fits, and `explain` says why."
+            message += " It is also empty if the response has a `missing_right`."
             raise BerthError(grpc.StatusCode.INVALID_ARGUMENT, message, reason="INVALID_FIELD")
         if isinstance(candidate, pb.ScoredCandidate | placement_pb.FilterRow):
             return candidate.candidate
         if not isinstance(candidate, str):
             return candidate
-        for row in (await self.score(item, candidates=[candidate])).rows:
+        scores = await self.score(item, candidates=[candidate])
+        for row in scores.rows:
             return row.candidate
+        if scores.missing_right:
+            message = f"naming a Node or Runtime Pod needs the right to {scores.missing_right}. `plan` does not."
+            metadata = {"verb": "list", "resource": "candidates", "namespace": scores.pool.namespace}
+            raise BerthError(grpc.StatusCode.PERMISSION_DENIED, message, reason="PERMISSION_DENIED", metadata=metadata)
         raise ValueError(f"there is no Node or Runtime Pod named {candidate!r} for this item")
 
 
@@ -196,6 +230,8 @@ def _reservation_of(reservation: ReservationLike) -> pb.Reservation:
             return reservation
         case placement_pb.ReserveResponse() | Reserved() | AlreadyReserved():
             return reservation.reservation
+        case group_pb.ReserveGroupResponse():
+            return pb.Reservation(id=reservation.reservation_id)
         case placement_pb.PlanResponse():
             if isinstance(result := outcome(reservation), Reserved | AlreadyReserved):
                 return result.reservation

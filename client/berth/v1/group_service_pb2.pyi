@@ -522,10 +522,13 @@ class ReserveGroupResponse(_message.Message):
     HELD_FIELD_NUMBER: _builtins.int
     RESERVATIONS_FIELD_NUMBER: _builtins.int
     RENEWED_FIELD_NUMBER: _builtins.int
+    RESERVATION_ID_FIELD_NUMBER: _builtins.int
     held: _builtins.int
     """The number of members with a reservation. 0 unless the outcome is FITS."""
     renewed: _builtins.bool
     """True if the owner already had this hold and the call renewed it."""
+    reservation_id: _builtins.str
+    """The ID for PlacementService.RenewReservation and GetReservation, also with `brief`. Empty if nothing is held."""
     @_builtins.property
     def plan(self) -> Global___PlanGroupResponse:
         """The decision. A renewal makes no new decision, so `plan.root` is then unset."""
@@ -541,10 +544,11 @@ class ReserveGroupResponse(_message.Message):
         held: _builtins.int = ...,
         reservations: _abc.Iterable[_resources_pb2.Reservation] | None = ...,
         renewed: _builtins.bool = ...,
+        reservation_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["plan", b"plan"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["held", b"held", "plan", b"plan", "renewed", b"renewed", "reservations", b"reservations"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["held", b"held", "plan", b"plan", "renewed", b"renewed", "reservation_id", b"reservation_id", "reservations", b"reservations"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

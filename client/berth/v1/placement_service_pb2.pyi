@@ -173,8 +173,11 @@ class FilterResponse(_message.Message):
     ROWS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     VERDICT_FIELD_NUMBER: _builtins.int
+    MISSING_RIGHT_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
     """Empty on the last page."""
+    missing_right: _builtins.str
+    """Set if `rows` is withheld, because the caller lacks this right. `diagnosis` still has the counts."""
     @_builtins.property
     def snapshot(self) -> _resources_pb2.Snapshot: ...
     @_builtins.property
@@ -194,10 +197,11 @@ class FilterResponse(_message.Message):
         rows: _abc.Iterable[Global___FilterRow] | None = ...,
         next_page_token: _builtins.str = ...,
         verdict: _resources_pb2.Verdict | None = ...,
+        missing_right: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "pool", b"pool", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "next_page_token", b"next_page_token", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "missing_right", b"missing_right", "next_page_token", b"next_page_token", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -252,6 +256,9 @@ class ScoreResponse(_message.Message):
     ROWS_FIELD_NUMBER: _builtins.int
     UNKNOWN_CANDIDATES_FIELD_NUMBER: _builtins.int
     VERDICT_FIELD_NUMBER: _builtins.int
+    MISSING_RIGHT_FIELD_NUMBER: _builtins.int
+    missing_right: _builtins.str
+    """Set if `chosen` and `rows` are withheld, because the caller lacks this right. `diagnosis` still has the counts."""
     @_builtins.property
     def snapshot(self) -> _resources_pb2.Snapshot: ...
     @_builtins.property
@@ -280,10 +287,11 @@ class ScoreResponse(_message.Message):
         rows: _abc.Iterable[_resources_pb2.ScoredCandidate] | None = ...,
         unknown_candidates: _abc.Iterable[_builtins.str] | None = ...,
         verdict: _resources_pb2.Verdict | None = ...,
+        missing_right: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "diagnosis", b"diagnosis", "pool", b"pool", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "diagnosis", b"diagnosis", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "unknown_candidates", b"unknown_candidates", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "diagnosis", b"diagnosis", "missing_right", b"missing_right", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "unknown_candidates", b"unknown_candidates", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -766,6 +774,108 @@ class ReserveResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReserveResponse: _TypeAlias = ReserveResponse  # noqa: Y015
+
+@_typing.final
+class RenewReservationRequest(_message.Message):
+    """Names the reservation to extend."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESERVATION_ID_FIELD_NUMBER: _builtins.int
+    HOLD_FIELD_NUMBER: _builtins.int
+    OWNER_TOKEN_FIELD_NUMBER: _builtins.int
+    reservation_id: _builtins.str
+    """The `id` of a reservation. That of any member stands for its group."""
+    owner_token: _builtins.str
+    """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
+    @_builtins.property
+    def hold(self) -> _duration_pb2.Duration:
+        """How long the reservation is held from now on, at least. Defaults to 30 s; at most 120 s."""
+
+    def __init__(
+        self,
+        *,
+        reservation_id: _builtins.str = ...,
+        hold: _duration_pb2.Duration | None = ...,
+        owner_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["hold", b"hold"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hold", b"hold", "owner_token", b"owner_token", "reservation_id", b"reservation_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RenewReservationRequest: _TypeAlias = RenewReservationRequest  # noqa: Y015
+
+@_typing.final
+class RenewReservationResponse(_message.Message):
+    """The reservation with its new end."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESERVATION_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def reservation(self) -> _resources_pb2.Reservation: ...
+    def __init__(
+        self,
+        *,
+        reservation: _resources_pb2.Reservation | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["reservation", b"reservation"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["reservation", b"reservation"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RenewReservationResponse: _TypeAlias = RenewReservationResponse  # noqa: Y015
+
+@_typing.final
+class GetReservationRequest(_message.Message):
+    """Names the reservation to read."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESERVATION_ID_FIELD_NUMBER: _builtins.int
+    OWNER_TOKEN_FIELD_NUMBER: _builtins.int
+    reservation_id: _builtins.str
+    """The `id` of a reservation. That of any member stands for its group."""
+    owner_token: _builtins.str
+    """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
+    def __init__(
+        self,
+        *,
+        reservation_id: _builtins.str = ...,
+        owner_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["owner_token", b"owner_token", "reservation_id", b"reservation_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetReservationRequest: _TypeAlias = GetReservationRequest  # noqa: Y015
+
+@_typing.final
+class GetReservationResponse(_message.Message):
+    """A reservation that is still valid."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESERVATION_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def reservation(self) -> _resources_pb2.Reservation: ...
+    def __init__(
+        self,
+        *,
+        reservation: _resources_pb2.Reservation | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["reservation", b"reservation"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["reservation", b"reservation"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetReservationResponse: _TypeAlias = GetReservationResponse  # noqa: Y015
 
 @_typing.final
 class ReleaseRequest(_message.Message):

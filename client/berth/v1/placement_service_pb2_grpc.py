@@ -61,6 +61,16 @@ class PlacementServiceStub(object):
                 request_serializer=berth_dot_v1_dot_placement__service__pb2.ReserveRequest.SerializeToString,
                 response_deserializer=berth_dot_v1_dot_placement__service__pb2.ReserveResponse.FromString,
                 _registered_method=True)
+        self.RenewReservation = channel.unary_unary(
+                '/berth.v1.PlacementService/RenewReservation',
+                request_serializer=berth_dot_v1_dot_placement__service__pb2.RenewReservationRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_placement__service__pb2.RenewReservationResponse.FromString,
+                _registered_method=True)
+        self.GetReservation = channel.unary_unary(
+                '/berth.v1.PlacementService/GetReservation',
+                request_serializer=berth_dot_v1_dot_placement__service__pb2.GetReservationRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_placement__service__pb2.GetReservationResponse.FromString,
+                _registered_method=True)
         self.Release = channel.unary_unary(
                 '/berth.v1.PlacementService/Release',
                 request_serializer=berth_dot_v1_dot_placement__service__pb2.ReleaseRequest.SerializeToString,
@@ -114,6 +124,21 @@ class PlacementServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RenewReservation(self, request, context):
+        """RenewReservation checks a reservation again and extends it, with those of its whole group. It never makes a new
+        one: if the reservation has ended, it fails with UNKNOWN_RESERVATION, and the metadata `cause` says why.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetReservation(self, request, context):
+        """GetReservation is like RenewReservation, but does not extend the reservation.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Release(self, request, context):
         """Release frees the capacity of a held reservation.
         """
@@ -156,6 +181,16 @@ def add_PlacementServiceServicer_to_server(servicer, server):
                     servicer.Reserve,
                     request_deserializer=berth_dot_v1_dot_placement__service__pb2.ReserveRequest.FromString,
                     response_serializer=berth_dot_v1_dot_placement__service__pb2.ReserveResponse.SerializeToString,
+            ),
+            'RenewReservation': grpc.unary_unary_rpc_method_handler(
+                    servicer.RenewReservation,
+                    request_deserializer=berth_dot_v1_dot_placement__service__pb2.RenewReservationRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_placement__service__pb2.RenewReservationResponse.SerializeToString,
+            ),
+            'GetReservation': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetReservation,
+                    request_deserializer=berth_dot_v1_dot_placement__service__pb2.GetReservationRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_placement__service__pb2.GetReservationResponse.SerializeToString,
             ),
             'Release': grpc.unary_unary_rpc_method_handler(
                     servicer.Release,
@@ -305,6 +340,60 @@ class PlacementService(object):
             '/berth.v1.PlacementService/Reserve',
             berth_dot_v1_dot_placement__service__pb2.ReserveRequest.SerializeToString,
             berth_dot_v1_dot_placement__service__pb2.ReserveResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RenewReservation(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.PlacementService/RenewReservation',
+            berth_dot_v1_dot_placement__service__pb2.RenewReservationRequest.SerializeToString,
+            berth_dot_v1_dot_placement__service__pb2.RenewReservationResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetReservation(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.PlacementService/GetReservation',
+            berth_dot_v1_dot_placement__service__pb2.GetReservationRequest.SerializeToString,
+            berth_dot_v1_dot_placement__service__pb2.GetReservationResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -30,6 +30,12 @@ class PlacementServiceStub:
     """PlanBatch runs plans in order, each as its own transaction. A failed plan does not stop the others."""
     Reserve: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.ReserveRequest, _placement_service_pb2.ReserveResponse]
     """Reserve runs the filters again and reserves capacity on the named candidate. Repeating the call renews the hold."""
+    RenewReservation: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.RenewReservationRequest, _placement_service_pb2.RenewReservationResponse]
+    """RenewReservation checks a reservation again and extends it, with those of its whole group. It never makes a new
+    one: if the reservation has ended, it fails with UNKNOWN_RESERVATION, and the metadata `cause` says why.
+    """
+    GetReservation: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.GetReservationRequest, _placement_service_pb2.GetReservationResponse]
+    """GetReservation is like RenewReservation, but does not extend the reservation."""
     Release: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.ReleaseRequest, _placement_service_pb2.ReleaseResponse]
     """Release frees the capacity of a held reservation."""
     Bind: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.BindRequest, _placement_service_pb2.BindResponse]
@@ -83,6 +89,24 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_placement_service_pb2.ReserveRequest, _abc.Awaitable[_placement_service_pb2.ReserveResponse]],
     ) -> _abc.Awaitable[_placement_service_pb2.ReserveResponse]:
         """Reserve runs the filters again and reserves capacity on the named candidate. Repeating the call renews the hold."""
+
+    @_abc_1.abstractmethod
+    def RenewReservation(
+        self,
+        request: _placement_service_pb2.RenewReservationRequest,
+        context: _aio.ServicerContext[_placement_service_pb2.RenewReservationRequest, _abc.Awaitable[_placement_service_pb2.RenewReservationResponse]],
+    ) -> _abc.Awaitable[_placement_service_pb2.RenewReservationResponse]:
+        """RenewReservation checks a reservation again and extends it, with those of its whole group. It never makes a new
+        one: if the reservation has ended, it fails with UNKNOWN_RESERVATION, and the metadata `cause` says why.
+        """
+
+    @_abc_1.abstractmethod
+    def GetReservation(
+        self,
+        request: _placement_service_pb2.GetReservationRequest,
+        context: _aio.ServicerContext[_placement_service_pb2.GetReservationRequest, _abc.Awaitable[_placement_service_pb2.GetReservationResponse]],
+    ) -> _abc.Awaitable[_placement_service_pb2.GetReservationResponse]:
+        """GetReservation is like RenewReservation, but does not extend the reservation."""
 
     @_abc_1.abstractmethod
     def Release(

@@ -575,7 +575,9 @@ class Diagnosis(_message.Message):
     considered: _builtins.int
     feasible: _builtins.int
     message: _builtins.str
-    """The status message of a waiting item, with reasons and counts only. Empty if a candidate is feasible."""
+    """The status message of a waiting item, with reasons and counts only. If a candidate is feasible, it is empty, or
+    names the right that the caller lacks to see the rows.
+    """
     @_builtins.property
     def reasons(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReasonCount]:
         """Most frequent first."""

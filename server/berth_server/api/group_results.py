@@ -153,6 +153,7 @@ class ReserveGroupResult:
     """The members' reservations. They and `plan.root` are set only if the request set `explained`."""
     renewed: bool = False
     """Whether the owner had already reserved the tree, so that this call only renewed the reservations."""
+    reservation_id: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,6 +19,8 @@ MAX_VALUES: Final = 5000
 
 A manifest is decoded, admitted and evaluated without a pause, so this bounds a step of the event loop.
 """
+MAX_HOLD: Final = 120
+"""The longest term of a reservation, in seconds."""
 MAX_CREATED_BYTES: Final = 64 * 2**20
 """The limit on the objects that one request creates from its templates."""
 
@@ -201,6 +203,15 @@ class ReserveRequest:
     profile: str = ""
     deadline: float | None = None
     attempt_id: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class RenewRequest:
+    """Asks to check a reservation, and to hold it for `hold` more seconds. With 0, it only reads the reservation."""
+
+    reservation_id: str
+    owner: str
+    hold: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

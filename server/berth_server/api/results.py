@@ -89,6 +89,7 @@ class FilterResult:
     rows: Sequence[FilterRow]
     next_page_token: str = ""
     verdict: Verdict = FITS
+    missing_right: str = ""
 
 
 class PluginScore(Struct, frozen=True):
@@ -125,6 +126,7 @@ class ScoreResult:
     rows: Sequence[ScoredCandidate]
     unknown_candidates: Sequence[str] = ()
     verdict: Verdict = FITS
+    missing_right: str = ""
 
 
 class ReservationState(Enum):

@@ -117,6 +117,7 @@ class Candidacy:
                     optional[kind] = asyncio.create_task(self._catch_up(service, kind), name=f"catch up {kind}")
             await asyncio.gather(*required, service.ingest.wait_for_optional(optional))
         self._replica.leader = True
+        service.callers.records.take_over()
         self._log.info("leading", after_seconds=round(self._clock.monotonic() - began, 3))
         await lead()
         await asyncio.gather(*optional.values())  # raises the exception of one that ends late

@@ -176,6 +176,7 @@ async def _run_until(
     await service.drain()
     await service.preemption.tainter.remove_all()
     await closing
+    await service.callers.records.hand_over()
     if extension is not None:
         await extension.server.stop(EXTENDER_GRACE_SECONDS)
     await _cancel(background)

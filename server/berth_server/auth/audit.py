@@ -102,6 +102,12 @@ class AuditedService(Service):
         return answer
 
     @override
+    async def renew(self, request: requests.RenewRequest) -> results.ReservationInfo:
+        """Only a failure is logged, because a holder renews every few seconds."""
+        about = self._reserved(request.reservation_id)
+        return await self._logging_failure("renew", request.owner, self._service.renew(request), about)
+
+    @override
     async def release(self, request: requests.ReleaseRequest) -> bool:
         about = self._reserved(request.reservation_id)
         released = await self._logging_failure("release", request.owner, self._service.release(request), about)

@@ -7,6 +7,7 @@ bypasses them.
 
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import replace
+from typing import TypeVar
 
 from typing_extensions import override
 
@@ -21,6 +22,8 @@ from berth_server.auth.redaction import awaiting, cause, counts, decided, explai
 from berth_server.objects.access import Right
 from berth_server.objects.advice import Remedy
 from berth_server.objects.candidate import PoolKey
+
+Rows = TypeVar("Rows", results.FilterResult, results.ScoreResult)
 
 
 class AuthorizingService(Service):
@@ -37,7 +40,7 @@ class AuthorizingService(Service):
         answer = await self._service.filter(request)
         if await self._may_list(answer.pool):
             return answer
-        return replace(answer, diagnosis=counts(answer.diagnosis), rows=(), next_page_token="")
+        return replace(_withheld(answer), next_page_token="")
 
     @override
     async def score(self, request: requests.ScoreRequest) -> results.ScoreResult:
@@ -47,7 +50,7 @@ class AuthorizingService(Service):
         if await self._may_list(answer.pool):
             return answer
         # `unknown_candidates` would reveal which names exist.
-        return replace(answer, diagnosis=counts(answer.diagnosis), chosen=None, rows=(), unknown_candidates=())
+        return replace(_withheld(answer), chosen=None, unknown_candidates=())
 
     @override
     async def plan(self, request: requests.PlanRequest) -> results.PlanResult:
@@ -103,6 +106,13 @@ class AuthorizingService(Service):
     async def reserve(self, request: requests.ReserveRequest) -> results.ReserveResult:
         await self._check(rights.RESERVE, request.item.namespace)
         return await self._service.reserve(request)
+
+    @override
+    async def renew(self, request: requests.RenewRequest) -> results.ReservationInfo:
+        """A caller whose right was taken away cannot keep what it holds."""
+        if (held := self._service.reservation(request.reservation_id)) is not None:
+            await self._check(rights.RESERVE, held.namespace)
+        return await self._service.renew(request)
 
     @override
     async def release(self, request: requests.ReleaseRequest) -> bool:
@@ -288,6 +298,15 @@ class AuthorizingInspection(Inspection):
 
     async def _may_list(self, pool: PoolKey) -> bool:
         return await self._authorizer.allows(rights.CANDIDATES.within(pool.namespace))
+
+
+def _withheld(answer: Rows) -> Rows:
+    """Remove the rows, and name the right that shows them. Otherwise the answer would look like "nothing fits"."""
+    right, diagnosis = rights.CANDIDATES.within(answer.pool.namespace), counts(answer.diagnosis)
+    if diagnosis.feasible:
+        message = f"it fits on {diagnosis.feasible} of {diagnosis.considered}, but the caller cannot {right}"
+        diagnosis = replace(diagnosis, message=message)
+    return replace(answer, diagnosis=diagnosis, rows=(), missing_right=str(right))
 
 
 def _planning(request: requests.PlanRequest) -> Right:

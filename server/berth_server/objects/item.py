@@ -19,6 +19,8 @@ from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 Requests = tuple[tuple[str, int], ...]
 """Whole units by resource name, sorted, without zeros."""
+PLACED_BY: Final = "berth.dev/placed-by"
+"""The label that leaves an item or a group to a caller. Its value names that caller, for messages."""
 
 
 class Stage(Enum):

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing_extensions import override
 
 from berth_server.api import results
+from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import BindGroupResult, PlanGroupResult, ReserveGroupResult
 from berth_server.api.ports import LEASE_SECONDS, Service
 from berth_server.api.requests import (
@@ -15,6 +16,7 @@ from berth_server.api.requests import (
     PlanRequest,
     ReleaseGroupRequest,
     ReleaseRequest,
+    RenewRequest,
     ReserveGroupRequest,
     ReserveRequest,
     ScoreRequest,
@@ -22,6 +24,7 @@ from berth_server.api.requests import (
 from berth_server.objects.item import Item
 from berth_server.placement.binding.parts import BindingParts
 from berth_server.placement.binding.releaser import ClaimReleaser
+from berth_server.placement.callers.calls import CallerSupport
 from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.parts import ContextParts, Dependencies
 from berth_server.placement.cycle.descriptions import reservation_info
@@ -71,6 +74,7 @@ class PlacementService(Service):
             context, cycle, self._post_filter, decided=status.group_reporter.decided, report=keys.report_later
         )
 
+        self.callers = CallerSupport(context, status.reporter, self.groups.holds)
         self.standing = StandingKeeper(context, binding.health)
         self.recovery = RecoveryParts(context, writes, cycle, self.groups, keys)
 
@@ -82,6 +86,7 @@ class PlacementService(Service):
 
     def _reservation_ended(self, reservation: Reservation, end: End) -> None:
         self.binding.reservation_ended(reservation, end)
+        self.callers.reservation_ended(reservation, end)
         self.queueing.handlers.reservation_ended(reservation, end)
 
     def _lease_expired(self, attempt: Attempt) -> None:
@@ -103,6 +108,7 @@ class PlacementService(Service):
     async def start(self, *, needs_all: bool = True) -> None:
         """List the cluster's objects and start watching them."""
         await self.ingest.start(needs_all=needs_all)
+        self.callers.records.take_over()
 
     async def drain(self) -> None:
         """Wait until all writes in flight have finished, without cancelling any."""
@@ -130,14 +136,20 @@ class PlacementService(Service):
     @override
     async def plan(self, request: PlanRequest) -> results.PlanResult:
         self._begin(writes=not request.dry_run)
-        return await self._planner.plan(request)
+        plan = await self._planner.plan(request)
+        self.callers.planned(request, plan)
+        return plan
 
     @override
     async def plan_batch(
         self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool = False
     ) -> Sequence[results.PlanResult | results.Failure]:
         self._begin(writes=any(isinstance(request, PlanRequest) and not request.dry_run for request in batch))
-        return await self._planner.plan_batch(batch, independent=independent)
+        plans = await self._planner.plan_batch(batch, independent=independent)
+        for request, plan in zip(batch, plans, strict=True):
+            if isinstance(request, PlanRequest) and not isinstance(plan, results.Failure):
+                self.callers.planned(request, plan)
+        return plans
 
     @override
     async def plan_group(self, request: PlanGroupRequest) -> PlanGroupResult:
@@ -146,12 +158,17 @@ class PlacementService(Service):
     @override
     async def reserve_group(self, request: ReserveGroupRequest) -> ReserveGroupResult:
         self._begin()
-        return await self.groups.placer.reserve(request)
+        result = await self.groups.placer.reserve(request)
+        self.callers.planned_group(request, result.plan)
+        return result
 
     @override
     async def bind_group(self, request: BindGroupRequest) -> BindGroupResult:
         self._begin()
-        return await self.binding.group_binder.bind(request)
+        try:
+            return await self.binding.group_binder.bind(request)
+        except PlacementError as error:
+            raise self.callers.explained(error, request) from None
 
     @override
     async def release_group(self, request: ReleaseGroupRequest) -> int:
@@ -164,6 +181,11 @@ class PlacementService(Service):
         return await self.cycle.reserver.reserve(request)
 
     @override
+    async def renew(self, request: RenewRequest) -> results.ReservationInfo:
+        self._begin()
+        return await self.callers.renew(request)
+
+    @override
     async def release(self, request: ReleaseRequest) -> bool:
         self._begin()
         return await self.cycle.reserver.release(request)
@@ -171,7 +193,11 @@ class PlacementService(Service):
     @override
     async def bind(self, request: BindRequest) -> results.BindResult:
         self._begin()
-        return await self.binding.binder.bind(request)
+        try:
+            return await self.binding.binder.bind(request)
+        except PlacementError as error:
+            reservation_id = request.what if isinstance(request.what, str) else ""
+            raise self.callers.losses.explained(error, reservation_id, request.owner) from None
 
     @override
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:

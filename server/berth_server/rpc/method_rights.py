@@ -12,6 +12,8 @@ RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = {
     "/berth.v1.PlacementService/Plan": (rights.READ, rights.RESERVE),
     "/berth.v1.PlacementService/PlanBatch": (rights.READ, rights.RESERVE),
     "/berth.v1.PlacementService/Reserve": (rights.RESERVE,),
+    "/berth.v1.PlacementService/RenewReservation": (rights.RESERVE,),
+    "/berth.v1.PlacementService/GetReservation": (rights.RESERVE,),
     "/berth.v1.PlacementService/Release": (rights.DELETE,),
     "/berth.v1.PlacementService/Bind": (rights.BIND,),
     "/berth.v1.GroupService/PlanGroup": (rights.READ,),

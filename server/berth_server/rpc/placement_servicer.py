@@ -55,6 +55,20 @@ class PlacementServicer(PlacementServiceServicer):
         return encode.reserve_response(await self._service.reserve(decoded))
 
     @override
+    async def RenewReservation(
+        self, request: pb.RenewReservationRequest, context: Context
+    ) -> pb.RenewReservationResponse:
+        decoded, response = decode.renew_question(request, identity=caller_of(context)), pb.RenewReservationResponse()
+        encode.put_reservation(response.reservation, await self._service.renew(decoded))
+        return response
+
+    @override
+    async def GetReservation(self, request: pb.GetReservationRequest, context: Context) -> pb.GetReservationResponse:
+        decoded, response = decode.renew_question(request, identity=caller_of(context)), pb.GetReservationResponse()
+        encode.put_reservation(response.reservation, await self._service.renew(decoded))
+        return response
+
+    @override
     async def Release(self, request: pb.ReleaseRequest, context: Context) -> pb.ReleaseResponse:
         decoded = decode.release_question(request, identity=caller_of(context))
         return pb.ReleaseResponse(released=await self._service.release(decoded))

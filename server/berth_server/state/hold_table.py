@@ -227,6 +227,10 @@ class HoldTable:
         name = self._known.get(uid)
         return None if name is None else self._by_name[name][uid]
 
+    def nominees(self) -> AbstractSet[str]:
+        """Return the UIDs of all nominees. The set is valid until the next change."""
+        return self._known.keys()
+
     def is_nominee(self, uid: str) -> bool:
         """Whether a candidate is held for this item alone."""
         return uid in self._known

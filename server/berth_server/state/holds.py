@@ -38,6 +38,7 @@ class HoldCause(Enum):
 
     PREEMPTION = "preemption"
     CLAIMS = "claims"
+    """The item is reserved, and its bind is slow: it waits for its claims, or for its caller."""
     RETRY = "retry"
     WITHDRAWN = "withdrawn"
     """Holds nothing. It overrides the item's status until that has the record's version, which its write sets."""

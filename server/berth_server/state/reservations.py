@@ -6,7 +6,7 @@
 Every state can also be dropped. HELD means that no write is in flight, and it is the only state that expires. In
 PRE_BINDING the item's claims are written; those writes hold their own assumptions, so the reservation may end at any
 time. From BINDING on, it ends only when the write's outcome is known, because with a lagging watch a timeout would free
-the capacity too early. Nothing is persisted. Only `placement` calls this module, and `ended` reports every end.
+the capacity too early. Only `placement` calls this module, and `ended` reports every end.
 
 A tree is a root group with all its descendant groups. The write is the request that binds an item.
 """
@@ -54,16 +54,18 @@ class End(Enum):
     LEASE_ENDED = "lease_ended"
     ITEM_GONE = "item_gone"
     ITEM_CHANGED = "item_changed"
-    """The item started another attempt, finished, was assigned elsewhere, was cancelled or is terminating."""
+    """The item started another attempt, finished, was cancelled or is terminating."""
     CANDIDATE_GONE = "candidate_gone"
     REJECTED = "rejected"
     """A later check found that the item no longer fits."""
+    TAKEN = "taken"
+    """Another scheduler has placed the item, or has given its place to other items."""
     REFUSED = "refused"
     """The API server refused the write: nothing was written."""
     PRE_BIND_FAILED = "pre_bind_failed"
     """A claim could not be written, or did not become ready in time."""
     YIELDED = "yielded"
-    """A preemptor of higher priority needed the place while the item waited for its claims."""
+    """A preemptor of higher priority needed the place."""
     INVALIDATED = "invalidated"
     """A write with an unknown outcome can no longer succeed."""
 
@@ -99,6 +101,11 @@ class Reservation:
     """The assumptions for which PreBind has been started."""
     waiting_for: str = ""
     """PRE_BINDING: what the item waits for."""
+
+    @property
+    def is_callers(self) -> bool:
+        """Whether a caller relies on it. A driver binds at once, and has the queue to fall back on."""
+        return not self.attempt_id and self.owner != EXTENDER
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,6 +143,10 @@ class Reservations:
         flush_events: Callable[[], None] = lambda: None,
     ) -> None:
         """`ended` is called after a reservation's capacity is freed, and `flush_events` after each state change."""
+        self.began: Callable[[Reservation], None] = lambda _: None
+        """Called with each new reservation."""
+        self.id_prefix = secrets.token_hex(4)
+        """Tells the IDs of this process from those of an earlier leader."""
         self._flush_events = flush_events
         self._state = state
         self._ended = ended
@@ -162,8 +173,16 @@ class Reservations:
         return list(self._by_group.get(root, {}).values())
 
     def pre_binding(self) -> frozenset[str]:
-        """Return the UIDs of the items that wait for their claims."""
-        return frozenset(uid for uid, held in self._by_item.items() if held.state is State.PRE_BINDING)
+        """Return the UIDs of the drivers' items that wait for their claims."""
+        return frozenset(held.item.uid for held in self if held.state is State.PRE_BINDING and not held.is_callers)
+
+    def of_callers(self) -> dict[str, Reservation]:
+        """Return the callers' reservations that can still end without splitting a tree, by the UID of the item."""
+        return {held.item.uid: held for held in self if held.is_callers and self.is_revocable(held)}
+
+    def is_revocable(self, held: Reservation) -> bool:
+        """Whether no bind has been sent for the item, or for its tree."""
+        return held.state.is_unsent and (not held.group or held.id in self._by_group.get(held.group, ()))
 
     def __iter__(self) -> Iterator[Reservation]:
         """Iterate over the reservations, oldest first."""
@@ -194,7 +213,7 @@ class Reservations:
         """Reserve capacity for an item that has no reservation. The bind checks it again with the same `profile`."""
         assert item.uid not in self._by_item, f"{item.uid} is reserved already"
         held = self._hold(
-            Reservation(secrets.token_hex(16), item, candidate, owner, attempt_id, held_until, wall, profile), assumed
+            Reservation(self._new_id(), item, candidate, owner, attempt_id, held_until, wall, profile), assumed
         )
         self._flush_events()
         return held
@@ -209,13 +228,21 @@ class Reservations:
         common = terms.held_until, terms.wall, terms.profile
         held = []
         for wanted in assignments:
-            new = Reservation(
-                secrets.token_hex(16), wanted.item, wanted.candidate, terms.owner, wanted.attempt_id, *common
-            )
+            new = Reservation(self._new_id(), wanted.item, wanted.candidate, terms.owner, wanted.attempt_id, *common)
             new.group = terms.group
             held.append(self._hold(new, wanted.assumed))
         self._flush_events()
         return held
+
+    def inherit(self, held: Sequence[Reservation]) -> None:
+        """Add the reservation of one item, or those of one tree, that an earlier leader made. They are unchecked."""
+        for reservation in held:
+            self._hold(reservation, ()).checked_generation = -1
+            if reservation.group:
+                self._by_group.setdefault(reservation.group, {})[reservation.id] = reservation
+
+    def _new_id(self) -> str:
+        return self.id_prefix + secrets.token_hex(12)
 
     def _hold(self, reservation: Reservation, assumed: Assumptions) -> Reservation:
         item, candidate = reservation.item, reservation.candidate
@@ -223,6 +250,7 @@ class Reservations:
         self._state.reserve(item, candidate.uid, candidate.name if candidate.by_name else "", assumed)
         reservation.checked_generation = self._state.generation
         self._hold_until(reservation, reservation.held_until)
+        self.began(reservation)
         return reservation
 
     def hold_all(
@@ -351,7 +379,7 @@ class Reservations:
             return
         if reservation.state.is_unsent:
             if not _still_ours(reservation, item):
-                self.drop(reservation, End.ITEM_CHANGED)
+                self.drop(reservation, End.TAKEN if item.holds_capacity else End.ITEM_CHANGED)
             return
         if reservation.newest is None or item.version >= reservation.newest.version:
             reservation.newest = item

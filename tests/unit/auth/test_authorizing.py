@@ -45,6 +45,8 @@ CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
     ("PlanBatch", "", {"plans": [{"item": ITEM}]}, RESERVE),
     ("PlanBatch", "mixed", {"plans": [{"item": ITEM, "dryRun": True}, {"item": MANIFEST, "dryRun": True}]}, READ),
     ("Reserve", "", {"item": ITEM, "candidate": CANDIDATE}, RESERVE),
+    ("RenewReservation", "", {"reservationId": "own"}, RESERVE),
+    ("GetReservation", "", {"reservationId": "own"}, RESERVE),
     ("Release", "own", {"reservationId": "own"}, None),
     ("Release", "own-by-another-token", {"reservationId": "own", "ownerToken": "t"}, DELETE),
     ("Release", "of-others", {"reservationId": "others"}, DELETE),
@@ -259,6 +261,7 @@ async def test_names_are_told_to_those_who_may_list_them() -> None:
             assert bool(filtered.rows) is bool(filtered.next_page_token) is want
             assert bool(scored.rows) is bool(scored.unknown_candidates) is scored.HasField("chosen") is want
             assert bool(planned.best) is want
+            assert filtered.missing_right == scored.missing_right == ("" if want else str(listing))
             # The caller may always see the candidate that was chosen for its own item.
             assert planned.fits.candidate.name == "py-1"
             (result,) = (await server.call("Simulate", {"steps": [{"item": ITEM}]})).results

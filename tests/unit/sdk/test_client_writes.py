@@ -85,7 +85,7 @@ async def test_a_repeated_bind_succeeds_after_the_reservation_has_ended(client, 
     for given in (response, response.reservation):
         again = await client.bind(given)
         assert (again.outcome, again.candidate) == (placement_pb.BIND_OUTCOME_ALREADY_BOUND, first.candidate)
-    with pytest.raises(NotFoundError, match="it was bound or released"):
+    with pytest.raises(NotFoundError, match="any more: it was bound"):
         await client.bind(response.reservation.id)
 
 

@@ -66,6 +66,10 @@ class Service(Protocol):
         """Run the filters on the named candidate, then reserve it. A repeated call renews the hold."""
         ...
 
+    async def renew(self, request: "requests.RenewRequest") -> "results.ReservationInfo":
+        """Check a reservation again and extend it. Raises UNKNOWN_RESERVATION, with the cause, if it has ended."""
+        ...
+
     async def release(self, request: "requests.ReleaseRequest") -> bool:
         """Release a HELD reservation. Return False if it does not exist."""
         ...

@@ -12,7 +12,6 @@ import numpy as np
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import PlanGroupResult
-from berth_server.api.ports import Service
 from berth_server.api.requests import ExistingItem, PlanGroupRequest, ReadOptions
 from berth_server.api.results import ReasonCount
 from berth_server.api.verdict import FITS, Verdict, VerdictCode
@@ -21,6 +20,7 @@ from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Inel
 from berth_server.framework.kind import Kind
 from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.inspection.explain.reason import FitReason
+from berth_server.inspection.explain.reserved import reserved_for_others
 from berth_server.inspection.hints import held_for_nominees
 from berth_server.inspection.remedies.search import nearest_domain
 from berth_server.kinds.pod.advice import stalls
@@ -30,7 +30,9 @@ from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, is_left_to_caller
 from berth_server.placement.groups.verdict import left_out
+from berth_server.placement.service import PlacementService
 from berth_server.queue.wait import FAILED, REJECTED, Wait
 
 _WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
@@ -85,7 +87,12 @@ class CauseFinder:
     """Finds causes during one call. It evaluates each class of items, and each group, only once."""
 
     def __init__(
-        self, reader: Reader, service: Service, read: ReadOptions, now: int, wait_of: Callable[[Item], Wait | None]
+        self,
+        reader: Reader,
+        service: PlacementService,
+        read: ReadOptions,
+        now: int,
+        wait_of: Callable[[Item], Wait | None],
     ) -> None:
         self._wait_of = wait_of
         self._reader = reader
@@ -139,13 +146,23 @@ class CauseFinder:
         item = evaluation.item
         engine = self._reader.engine(self._read.profile, item.kind)
         scored = [plugin.class_key(item) for plugin in engine.profile_of(item).custom.values()]
-        key = item.pool, engine.signature(item, evaluation.cycle.view), *scored
+        key = (
+            item.pool,
+            len(self._service.reservations) and item.namespace,
+            engine.signature(item, evaluation.cycle.view),
+            *scored,
+        )
         if key not in self._classes:
             try:
-                self._classes[key] = _no_fit(self._reader, evaluation, self._now)
+                self._classes[key] = self._with_reserved(evaluation, _no_fit(self._reader, evaluation, self._now))
             except CustomPluginError as error:
                 self._classes[key] = _failed(error)
         return self._classes[key]
+
+    def _with_reserved(self, evaluation: Evaluation, wait: WaitCause | None) -> WaitCause | None:
+        if wait and (cause := reserved_for_others(self._reader, self._service.reservations, evaluation.cycle)):
+            return replace(wait, summary=cause.summary, detail="", cause=cause)
+        return wait
 
     def _waiting(self, evaluation: Evaluation) -> WaitCause:
         """Return the cause of an item that fits."""
@@ -167,6 +184,8 @@ class CauseFinder:
             blockers = kind.eligibility.blockers(item, evaluation.cycle.view, evaluation.cycle.profile)
             return WaitCause((unjudged.reason,), f"Berth cannot evaluate {', '.join(blockers)}", verdict=unjudged)
         wait = self._wait_of(item)
+        if wait is not None and is_left_to_caller(wait):
+            return WaitCause((WAITING_FOR_CALLER,), f"fits, but {wait.message}")
         if wait is not None and wait.message and wait.reason not in REJECTED:
             # The text of an error may name a candidate, and it differs from item to item.
             text = f"is in backoff ({wait.reason.value})" if wait.reason in FAILED else wait.message

@@ -21,6 +21,7 @@ from berth_server.groups.model.assembly import refusal_of, root_of
 from berth_server.inspection.explain.expected_start import expected_start
 from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.inspection.explain.reason import reason_of, wait_of
+from berth_server.inspection.explain.reserved import reserved_for_others
 from berth_server.inspection.hints import hints
 from berth_server.inspection.standing import standing_notes
 from berth_server.objects.advice import Cause
@@ -34,6 +35,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
 from berth_server.placement.cycle.evaluation import RESERVED, Evaluation
+from berth_server.placement.cycle.left_to_callers import is_left_to_caller
 from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.queue.pending import PendingQueue
@@ -98,12 +100,21 @@ class Explainer:
             would_fit_if=hints(self._reader.state, kind, cycle) if is_rejected and kind.advice is None else (),
             matrix=matrix(cycle, request.matrix_rows) if is_judged and request.matrix_rows else None,
             nearest=nearest_candidate(kind, cycle, now) if is_rejected else None,
-            notes=() if is_foreign else standing_notes(self._reader.state, item, now),
+            notes=() if is_foreign else list(self._notes(cycle, now, is_rejected=is_rejected)),
             cause=cause,
         )
         if plan.result != Unschedulable() or ineligibility is not None or blocked:
             return item, answer
         return item, replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_known))
+
+    def _notes(self, cycle: Cycle, now: int, *, is_rejected: bool) -> Iterator[str]:
+        item, reader = cycle.item, self._reader
+        yield from standing_notes(reader.state, item, now)
+        if is_rejected and (wait := self.wait_of(item)) and is_left_to_caller(wait):
+            yield f"{item.title} {wait.message}."
+        # With advice, this is the item's cause.
+        if is_rejected and not reader.kind(item).advice and reserved_for_others(reader, self._reservations, cycle):
+            yield "It would fit but for the reservations of others: see `berth get reservations`."
 
     def failed(self, item: Item, error: CustomPluginError) -> ExplainResult:
         """Return the answer for an existing item on which `explain` raised `error`."""

@@ -23,6 +23,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.cycle import evaluation
 from berth_server.placement.cycle.admission import refusal_message
 from berth_server.placement.cycle.descriptions import not_eligible
+from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER
 
 
 class FitReason(Enum):
@@ -100,6 +101,8 @@ def wait_of(
         return FitReason.FITS.value, as_member if item.group else f"would go to {result.candidate.name}"
     if blocked:
         return IneligibleReason.NOT_JUDGED.value, f"{fits}, but has unsupported constraints, so Berth will not place it"
+    if place is not None and WAITING_FOR_CALLER in place.item.reasons:
+        return WAITING_FOR_CALLER, f"{fits}, but {place.item.message}"
     if isinstance(ineligibility, Member):
         return FitReason.MEMBER_OF_GROUP.value, f"{as_member}. Placement is paused: {brake}" if brake else as_member
     if brake:

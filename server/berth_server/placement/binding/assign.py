@@ -1,14 +1,21 @@
 """Writes an assignment, and reads back whether it landed. Neither function changes a reservation."""
 
 from collections.abc import Callable
+from operator import attrgetter
+from typing import Final
 
 from berth_server.api.ports import ConflictError, NotFoundError, OutcomeUnknownError
 from berth_server.framework.kind import Kind
 from berth_server.objects.decode import version_of
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.resources import Resource
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import change_item, ref_of
 from berth_server.state.reservations import Reservation
+
+_RESENDS: Final = 3
+"""A controller often annotates its item just before it binds. That must not cost it the reservation."""
+_INPUTS: Final = attrgetter("spec", "labels", "annotations", "requests", "group", "attempt")
 
 
 async def assign(
@@ -19,19 +26,25 @@ async def assign(
     Raises OutcomeUnknownError if the write may have been applied. Any other KubeError means that the item was
     definitely not assigned to the candidate.
     """
-    try:
-        return await dispatcher.send(
-            change_item(item, kind.writes.assignment(reservation.candidate)), Lane.BIND, stalled
-        )
-    except ConflictError as conflict:
-        # A proxy may have sent the write twice. Then the first copy succeeded, and only the second one conflicted.
+    write, resends = kind.writes.assignment(reservation.candidate), _RESENDS if reservation.is_callers else 0
+    while True:
         try:
-            version = await assigned_at(dispatcher, kind, reservation)
-        except Exception as error:
-            raise OutcomeUnknownError(f"{conflict}; reading it failed: {error}", version=conflict.version) from error
-        if not version:
-            raise
-        return version
+            return await dispatcher.send(change_item(item, write), Lane.BIND, stalled)
+        except ConflictError as conflict:
+            try:
+                stored = await _read(dispatcher, item)
+            except Exception as error:
+                message = f"{conflict}; reading it failed: {error}"
+                raise OutcomeUnknownError(message, version=conflict.version) from error
+            if stored is None:
+                raise
+            # A proxy may have sent the write twice. Then the first copy succeeded, and only the second one conflicted.
+            if kind.decoding.is_assigned(stored, reservation.candidate):
+                return version_of(stored)
+            newer = _if_placed_alike(kind, item, stored) if resends else None
+            if newer is None:
+                raise
+            item, resends = newer, resends - 1
 
 
 async def assigned_at(dispatcher: Dispatcher, kind: Kind, reservation: Reservation) -> int:
@@ -39,10 +52,21 @@ async def assigned_at(dispatcher: Dispatcher, kind: Kind, reservation: Reservati
 
     The result is conclusive only after a conflict, when the write can no longer land. Raises a KubeError.
     """
-    item = reservation.item
+    stored = await _read(dispatcher, reservation.item)
+    return version_of(stored) if stored is not None and kind.decoding.is_assigned(stored, reservation.candidate) else 0
+
+
+async def _read(dispatcher: Dispatcher, item: Item) -> Resource | None:
     try:
         stored = await dispatcher.read(ref_of(item))
     except NotFoundError:
-        return 0
-    there = kind.decoding.is_assigned(stored, reservation.candidate)
-    return version_of(stored) if there and stored.metadata.uid == item.uid else 0
+        return None
+    return stored if stored.metadata.uid == item.uid else None
+
+
+def _if_placed_alike(kind: Kind, item: Item, stored: Resource) -> Item | None:
+    """Return the stored item if it is newer, and differs in nothing that the filters have read."""
+    newer = kind.decoding.translate(stored, monotonic=0.0, before=item)
+    if not isinstance(newer, Item) or newer.version <= item.version or not is_waiting(newer):
+        return None
+    return newer if _INPUTS(newer) == _INPUTS(item) else None

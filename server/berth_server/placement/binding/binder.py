@@ -39,7 +39,7 @@ from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER, CycleResult, Done
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.cycle.descriptions import check_owner, check_single, stale_item
+from berth_server.placement.cycle.descriptions import check_owner, check_single, stale_item, unknown_reservation
 from berth_server.placement.cycle.reserve import Reserver, invalidity
 from berth_server.placement.writes.dispatcher import Dispatcher
 from berth_server.placement.writes.requests import ref_of
@@ -104,12 +104,7 @@ class Binder:
         if isinstance(request.what, str):
             reservation = self._reservations.get(request.what)
             if reservation is None:
-                raise PlacementError(
-                    Reason.UNKNOWN_RESERVATION,
-                    f"there is no reservation {request.what}: it was bound or released, or has expired. "
-                    "Plan again, which also says if the item is assigned.",
-                    metadata={"reservation_id": request.what},
-                )
+                raise unknown_reservation(request.what)
             return reservation
         named, candidate = request.what
         item = await self._reader.locate(named, ReadOptions(deadline=request.deadline))

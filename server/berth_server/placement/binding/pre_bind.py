@@ -28,7 +28,7 @@ from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.cycle_result import CycleResult
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.status.reporter import WAITING_FOR_CLAIMS, Reporter
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
@@ -143,9 +143,9 @@ class PreBinder:
     async def _nominate(self, held: Sequence[Reservation]) -> None:
         """Show on each item where it will go and what it waits for."""
         async for reservation in ShortSteps(self._reader.clock).each(held):
-            if self._is_open(reservation):
+            if self._is_open(reservation) and not reservation.is_callers:  # see `placement.callers.records`
                 message = f"waiting for {reservation.waiting_for or 'the claims of its group'}"
-                self._reporter.waits_for_claims(reservation.item.uid, reservation.candidate.name, message)
+                self._reporter.reserved(reservation.item.uid, reservation.candidate.name, message, WAITING_FOR_CLAIMS)
 
     async def _until_ready(self, reservation: Reservation) -> Fail | None:
         """Return None when all plugins are done or the reservation has ended, otherwise the failure."""

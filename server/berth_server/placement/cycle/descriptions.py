@@ -39,6 +39,16 @@ def reservation_info(clock: Clock, reservation: Reservation) -> results.Reservat
     )
 
 
+def unknown_reservation(reservation_id: str) -> PlacementError:
+    """Return the error for an ID that no reservation has."""
+    return PlacementError(
+        Reason.UNKNOWN_RESERVATION,
+        f"there is no reservation {reservation_id}: it was bound or released, or has expired. "
+        "Plan again, which also says if the item is assigned.",
+        metadata={"reservation_id": reservation_id},
+    )
+
+
 def check_owner(reservation: Reservation, owner: str) -> None:
     """Raise PlacementError RESERVED_BY_OTHER unless the reservation belongs to `owner`."""
     if reservation.owner != owner:

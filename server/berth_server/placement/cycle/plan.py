@@ -32,6 +32,7 @@ from berth_server.placement.cycle.descriptions import check_owner, group_not_fou
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
 from berth_server.placement.cycle.evaluation import Evaluation, unschedulable, verdict_of_settled
+from berth_server.placement.cycle.left_to_callers import caller_wait, left_alone
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest
 from berth_server.queue.wait import Wait, WaitReason
@@ -132,11 +133,13 @@ class Planner:
         # 1. Take a snapshot of the item's pool.
         cycle = self._snapshot(item, request.read.profile)
 
-        # 2. Stop if the item is not eligible, is already reserved, or has a constraint that Berth cannot evaluate.
+        # 2. Stop if the item is not eligible, is reserved, is left to a caller, or cannot be evaluated.
         if why := self._reader.ineligibility(item):
             return self._ineligible(cycle, why)
         if held := self._reservations.of_item(item.uid):
             return self._already_reserved(cycle, held, request)
+        if request.attempt_id and (wait := caller_wait([item])):
+            return left_alone(item.title, wait)
         if why := unjudged(self._reader.kind(item), item, cycle.view, cycle.profile):
             return self._ineligible(cycle, why)
 

@@ -1,8 +1,8 @@
 """Limits the capacity that one caller may reserve without binding it, so that the caller cannot starve others.
 
 A hold is a reservation that is not being bound yet. The quota applies to the caller's identity, across all its owner
-tokens. The in-process driver has no quota. Neither has an unauthenticated listener (a Unix socket or a port), because
-all its callers share one identity.
+tokens. A driver's attempts have no quota: the queue chose them, and their holds end with their lease. Neither has an
+unauthenticated listener (a Unix socket or a port), because all its callers share one identity.
 """
 
 from collections import Counter
@@ -13,7 +13,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.state.reservations import Reservation, Reservations, State
+from berth_server.state.reservations import Reservations, State
 from berth_server.state.view import View
 
 MOST_HELD: Final = 64
@@ -35,7 +35,7 @@ def check_quota(reader: Reader, reservations: Reservations, items: Sequence[Item
     held = [
         reservation
         for reservation in reservations
-        if _counts(reservation) and identity_of(reservation.owner) == identity
+        if reservation.state is State.HELD and reservation.is_callers and identity_of(reservation.owner) == identity
     ]
     if not held:
         return
@@ -61,11 +61,6 @@ def check_quota(reader: Reader, reservations: Reservations, items: Sequence[Item
 def identity_of(owner: str) -> str:
     """Return the identity of an owner, without the token that the caller chose."""
     return owner.partition("/")[0]
-
-
-def _counts(held: Reservation) -> bool:
-    # Exempt groups that a driver popped. The queue chose them, and their holds end when the attempt's lease does.
-    return held.state is State.HELD and not (held.group and held.attempt_id)
 
 
 def _capacity(view: View, resource: str) -> int:

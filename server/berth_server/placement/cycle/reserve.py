@@ -4,6 +4,7 @@ There is no await between the check and the reservation. A row is a candidate's 
 """
 
 from dataclasses import dataclass
+from typing import Final
 
 from berth_server.api import results
 from berth_server.api.decisions import Basis
@@ -33,6 +34,8 @@ from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.quota import check_quota
 from berth_server.placement.cycle.rows import rejection_at
 from berth_server.state.reservations import End, Reservation, Reservations, State
+
+_SKEW: Final = ("PodTopologySpread", "TopologySpread")
 
 
 @dataclass(eq=False)
@@ -91,7 +94,8 @@ class Reserver:
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()
             error = conflict(item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
             return CycleResult(CONFLICT, error)
-        check_quota(self._reader, self._reservations, (item,), request.owner)
+        if not request.attempt_id:
+            check_quota(self._reader, self._reservations, (item,), request.owner)
         assumed = cycle.reserve(row)
         recorded = decision_results.of_cycle(cycle, row, diagnosis or EMPTY_DIAGNOSIS)
         basis = Basis.CALLER if diagnosis is None else Basis.SNAPSHOT
@@ -121,12 +125,11 @@ class Reserver:
             )
         if held.state is not State.HELD:
             raise _in_progress(held)
-        row = row_of(cycle, request.candidate, self._reader.kind(item))
-        code = cycle.filter_one(row)
-        if code:
-            self._reservations.drop(held, End.REJECTED)
+        row_of(cycle, request.candidate, self._reader.kind(item))
+        if (invalid := invalidity(self._reader, held)) is not None:
+            self._reservations.drop(held, invalid[0])
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()
-            raise conflict(item, held.candidate.name, rejection_at(cycle, row, code))
+            raise invalid[1]
         self._reservations.renew(held, self._reader.clock.monotonic() + request.hold)
         return held
 
@@ -141,8 +144,8 @@ def invalidity(reader: Reader, reservation: Reservation) -> tuple[End, Placement
         return End.ITEM_CHANGED, not_eligible(item, why)
     if reservation.checked_generation == reader.state.generation:
         return None  # nothing has changed since the filters accepted it
-    kind, cycle = reader.kind(item), reader.new_cycle(item, reservation.profile)
-    match recheck(kind, cycle, candidate.uid, reservation.waived):
+    kind, cycle = reader.kind(item), cycle_of(reader, reservation)
+    match recheck(kind, cycle, candidate.uid, _waived(cycle, reservation)):
         case Ineligible() as why:
             return End.REJECTED, not_eligible(item, why)
         case CandidateGone():
@@ -150,8 +153,31 @@ def invalidity(reader: Reader, reservation: Reservation) -> tuple[End, Placement
             uid = namesake.uid if namesake is not None and namesake.uid != candidate.uid else ""
             return End.CANDIDATE_GONE, stale_target(item, candidate.ref, uid, kind)
         case Rejected(row, code):
-            return End.REJECTED, conflict(item, candidate.name, rejection_at(cycle, row, code))
+            has_same_size = reader.state.candidates[candidate.uid].capacity == candidate.capacity
+            is_taken = code in cycle.profile.resolvable and has_same_size and item.spec == reservation.item.spec
+            error = conflict(item, candidate.name, rejection_at(cycle, row, code))
+            return End.TAKEN if is_taken else End.REJECTED, error
     return None
+
+
+def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
+    """Start a cycle for a reserved item.
+
+    A lasting reservation ignores nominees, as a running item does. A preemptor that needs its place ends it. Any other
+    would be counted twice, because its victims are still there.
+    """
+    state = reader.state
+    cycle = reader.new_cycle(state.items[reservation.item.uid], reservation.profile)
+    if cycle.view.nominees and (reservation.is_callers or reservation.pre_bound):
+        return Cycle(cycle.profile, cycle.item, state.view(cycle.item, state.holds.nominees()))
+    return cycle
+
+
+def _waived(cycle: Cycle, reservation: Reservation) -> tuple[int, ...]:
+    """Every item that comes or goes anywhere changes the skew, so no caller could rely on a spread Pod's place."""
+    if not reservation.is_callers:
+        return reservation.waived
+    return *reservation.waived, *(code for code, reason in enumerate(cycle.profile.reasons, 1) if reason == _SKEW)
 
 
 def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:

@@ -26,6 +26,10 @@ from berth_server.state.reservations import End, Reservation, Reservations, Stat
 class _OutdatedError(Exception):
     """A hold is no longer valid. The message gives the reason."""
 
+    def __init__(self, message: str, end: End = End.REJECTED) -> None:
+        super().__init__(message)
+        self.end = end
+
 
 @dataclass(eq=False)
 class GroupHolds:
@@ -81,13 +85,13 @@ class GroupHolds:
         except _OutdatedError as error:
             self._telemetry.metrics.reservation_conflicts[stage].inc()
             if self._is_whole(held[0]):
-                self._reservations.drop_all(held, End.REJECTED)
+                self._reservations.drop_all(held, error.end)
             message = f"the hold of {root.title} is no longer valid: {error}. Reserve the group again."
             raise PlacementError(Reason.RESERVATION_CONFLICT, message, metadata=about(root), retry_after=0.0) from None
 
     def _check_member(self, held: Reservation) -> None:
         if (invalid := invalidity(self._reader, held)) is not None:
-            raise _OutdatedError(_why_invalid(held, *invalid))
+            raise _OutdatedError(_why_invalid(held, *invalid), invalid[0])
 
     def _check_tree(self, ready: ReadyTree | IncompleteTree | InvalidTree, held: Sequence[Reservation]) -> None:
         if not self._is_whole(held[0]):

@@ -29,6 +29,7 @@ from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.cycle_result import CycleResult, Done
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.descriptions import not_eligible, reservation_info
+from berth_server.placement.cycle.left_to_callers import caller_wait, is_left_to_caller, left_alone
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.groups.commit import GroupCommitter, GroupDecision
@@ -112,7 +113,7 @@ class GroupPlacer:
         if root is not None and (renewed := await self._renew(root, request, attempt)):
             return renewed
 
-        # 2. Assemble the tree. Stop if it is incomplete or invalid, or if another scheduler owns a member.
+        # 2. Assemble the tree. Stop if it is incomplete or invalid, or if it is not ours to place.
         ready = await self._trees.assembled_in_steps(top, pause)
         if not isinstance(ready, ReadyTree):
             plan = self._planner.not_evaluated(ready)
@@ -120,9 +121,11 @@ class GroupPlacer:
             return CycleResult(wait, ReserveGroupResult(plan))
         if error := self._foreign_member(ready):
             return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, error.message, reasons=(error.metadata["why"],)), error)
+        members = [item for leaf in leaves(ready.tree) for item in leaf.pending]
+        if attempt and (left := caller_wait([*ready.objects.values(), *members])):
+            return left_alone(ready.objects[ready.tree.uid].title, left)
 
         # 3. Filter and Score the members, on a trial.
-        members = [item for leaf in leaves(ready.tree) for item in leaf.pending]
         profile, planner = request.read.profile, self._planner
         context = self._trees.context(profile, pause)
         await context.warm_up(members, indexes_only=True)
@@ -227,9 +230,8 @@ class GroupPlacer:
         self, plan: PlanGroupResult, held: Sequence[Reservation], request: ReserveGroupRequest
     ) -> ReserveGroupResult:
         listed = held if request.explained else ()
-        return ReserveGroupResult(
-            plan, len(held), [reservation_info(self._reader.clock, reservation) for reservation in listed]
-        )
+        shown = [reservation_info(self._reader.clock, reservation) for reservation in listed]
+        return ReserveGroupResult(plan, len(held), shown, reservation_id=held[0].id)
 
 
 def _wait_after(ready: ReadyTree, outcome: Outcome, rejections: Rejections) -> Wait:
@@ -247,7 +249,7 @@ def _why_not_evaluated(outcome: Done | Wait) -> tuple[str, str]:
     match outcome:
         case Wait(reason=WaitReason.PLUGIN_FAILED):
             return GroupOutcome.SCHEDULER_ERROR.value, outcome.message
-        case Wait(reason=WaitReason.NOT_ELIGIBLE | WaitReason.NOT_JUDGED):
+        case Wait(reason=WaitReason.NOT_ELIGIBLE | WaitReason.NOT_JUDGED) if not is_left_to_caller(outcome):
             return outcome.reasons[0], outcome.message
         case _:
             return "", ""

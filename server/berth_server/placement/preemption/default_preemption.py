@@ -109,7 +109,6 @@ class DefaultPreemption(PostFilter):
             evicting=frozenset(departures.evicting),
             spent=departures.spent(),
             protects=self._protects,
-            pre_binding=self._reservations.pre_binding(),
             waited_in_vain=self._limits.waited_in_vain,
             may_taint=self._tainter.is_allowed,
             stuck=departures.stuck,
@@ -283,7 +282,8 @@ class DefaultPreemption(PostFilter):
         may_change = self._config.hard_budgets or self._config.min_run_time or plan.reason is Obstacle.CONTESTED
         lacks_a_list = any(view.overdue for view in self._ingest.views.values())
         seconds = RECHECK_SECONDS if may_change or lacks_a_list else LATER_SECONDS
-        if any(state.groups.priority_of(state.items[uid]) < priority for uid in state.reserved if uid in state.items):
+        binding = state.reserved.keys() - self._reservations.of_callers()
+        if any(state.groups.priority_of(state.items[uid]) < priority for uid in binding if uid in state.items):
             seconds = SOON_SECONDS  # an item that is being bound is no candidate yet, and its bind wakes nobody
         what = "pod" if isinstance(request.preemptor, Item) else "preemptor"
         reason = WaitReason.PREEMPTION_CONTESTED if plan.reason is Obstacle.CONTESTED else WaitReason.UNSCHEDULABLE

@@ -1,5 +1,7 @@
 """Builds what preemption needs even while it is off, and the PostFilter if it is on."""
 
+from dataclasses import replace
+
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.rivals import Rivals
@@ -34,6 +36,5 @@ class PreemptionParts:
             self.post_filter.resume()
 
     def _in_flight(self) -> InFlight:
-        if self.post_filter is None:
-            return InFlight(pre_binding=self._reservations.pre_binding())
-        return self.post_filter.in_flight()
+        flight, reservations = self.post_filter.in_flight() if self.post_filter else InFlight(), self._reservations
+        return replace(flight, pre_binding=reservations.pre_binding(), revocable=reservations.of_callers().keys())

@@ -205,7 +205,7 @@ class PreemptionPlanner:
         state = self.reader.state
         for _ in range(TRIES):
             departed = self._departed(request)
-            units = Units(state, request.priority, self._rules(request.priority, limits))
+            units = Units(state, request.priority, self._rules(request, limits))
             if (item := request.resizing) is not None:
                 return choose_for_resize(units, item)
             try:
@@ -218,7 +218,7 @@ class PreemptionPlanner:
             except (PinnedError, PluginError) as error:
                 return NoPreemption(Obstacle.ERROR, str(error))
             if preemption is None or self._has_candidates(preemption):
-                return preemption
+                return preemption and preemption.sparing_reserved()
         return NoPreemption(Obstacle.CLUSTER_CHANGED, f"the cluster changed during each of {TRIES} searches")
 
     def _departed(self, request: _Request) -> Departed:
@@ -262,9 +262,11 @@ class PreemptionPlanner:
     def _longest(self, items: Iterable[Item]) -> float:
         return max(map(self._seconds_to_go, items), default=0)
 
-    def _rules(self, priority: int, limits: _Limits) -> VictimRules:
+    def _rules(self, request: _Request, limits: _Limits) -> VictimRules:
         kinds, config, flight = self.reader.kinds, self.config, self.in_flight()
-        state, now = self.reader.state, self._now()
+        state, now, priority = self.reader.state, self._now(), request.priority
+        # A kubelet grants a resize without regard to reservations.
+        revocable = flight.revocable if request.resizing is None else frozenset[str]()
         yielding = {uid for uid in flight.pre_binding if state.groups.priority_of(state.items[uid]) < priority}
         latest_start = now - config.min_run_time * SECOND
 
@@ -273,7 +275,7 @@ class PreemptionPlanner:
             kind = kinds.of(item)
             if kind.writes.can_unassign and not config.runs:
                 return False
-            if is_young or not kind.eligibility.can_evict(item) or flight.protects(item):
+            if is_young or (item.assigned and not kind.eligibility.can_evict(item)) or flight.protects(item):
                 return False
             if item.grace_seconds > limits.seconds or not limits.allows(item):
                 return False
@@ -291,7 +293,7 @@ class PreemptionPlanner:
             can_evict=can_evict,
             can_await=can_await,
             hard_budgets=config.hard_budgets,
-            in_flight=replace(flight, evicting=yielding.union(flight.evicting)),
+            in_flight=replace(flight, evicting=yielding.union(flight.evicting), revocable=revocable),
         )
 
     def _has_group_priority(self, item: Item) -> bool:

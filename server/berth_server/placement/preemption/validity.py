@@ -100,9 +100,10 @@ class Validator:
         return {*leaving, *(item.uid for item in plan.items), *(uid for uid in own if is_waiting(state.items.get(uid)))}
 
     def yielding(self, plan: Preemption) -> list[Reservation]:
-        """Return the reservations that must give way to a plan, of items that still wait for their claims."""
+        """Return the reservations that must give way to a plan: those of callers, and those that wait for claims."""
         reserved = (self.reservations.of_item(item.uid) for item in plan.awaited if not item.assigned)
-        return [held for held in reserved if held is not None and held.state is State.PRE_BINDING]
+        lasting = (held for held in reserved if held and (held.is_callers or held.state is State.PRE_BINDING))
+        return list(filter(self.reservations.is_revocable, lasting))
 
     async def objection(
         self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause, *, is_begun: bool = False

@@ -27,10 +27,11 @@ from berth_server.groups.model.succeeded import has_succeeded, record_of
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.group import POD_GROUP, Group
-from berth_server.objects.item import Item, Stage
+from berth_server.objects.item import PLACED_BY, Item, Stage
 from berth_server.placement.context.ingest import Update
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Deadlines, Timers
+from berth_server.placement.cycle.left_to_callers import caller_wait
 from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
@@ -285,7 +286,8 @@ class GroupKeys:
         top, waiting = self._reader.state.groups.get(uid), self.waiting(uid)
         if top is None or fault_of(self._reader.state, top) or any(item.uid in self._delays for item in waiting):
             return None
-        return signature(self._reader, top, waiting)
+        is_left = caller_wait([*below(self._reader.state, top), *waiting])
+        return None if is_left else signature(self._reader, top, waiting)
 
     def retry_now(self, uid: str) -> None:
         """Activate the key of a tree, and end its backoff."""
@@ -362,7 +364,7 @@ class GroupKeys:
 
 def _relevant(group: Group) -> object:
     """Return the properties of a group that affect its placement."""
-    return replace(group, version=0), record_of(group)
+    return replace(group, version=0), record_of(group), group.labels.get(PLACED_BY)
 
 
 def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:

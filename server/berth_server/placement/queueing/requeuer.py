@@ -17,6 +17,7 @@ from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.cycle_result import CONFLICT, FAILED_BINDS, Done
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
+from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, is_left_to_caller
 from berth_server.placement.queueing.group_keys import GroupKeys
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
@@ -178,6 +179,12 @@ class Requeuer:
     def _report(self, attempt: Attempt, wait: Wait) -> None:
         """Report in the items' status why they are pending."""
         result, item = attempt.result, self._reader.state.items.get(attempt.uid)
+        if is_left_to_caller(wait):
+            # Its status has the result of the caller's Plan. But no attempt would end a nomination that it still has.
+            for left in [item] if item else self._groups.waiting(attempt.uid):
+                if left.nominated and not self._reader.state.holds.is_preempting(left.uid):
+                    self._reporter.withdraw(left.uid, f"it {wait.message}", WAITING_FOR_CALLER)
+            return
         reason = _status_reason(wait, is_group=attempt.is_group)
         if reason is not None and item is not None:
             self._reporter.waits(item, wait.message, result.detail, reason=reason, decision_id=result.decision_id)

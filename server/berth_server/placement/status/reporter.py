@@ -37,6 +37,7 @@ from berth_server.state.trial import Trial
 
 _WHAT: Final = "a status message"
 WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
+RESERVED_BY_CALLER: Final = "Reserved"
 _WITHDRAWN: Final = Hold("", HoldCause.WITHDRAWN)
 NOTE_PAUSE_SECONDS: Final = 60.0
 _URGENT_PAUSE_SECONDS: Final = 1.0
@@ -121,6 +122,8 @@ class Reporter:
         self._report(item, _Waiting(message, reason, decision_id), note)
 
     def _report(self, item: Item, waiting: _Waiting, note: str = "") -> None:
+        if self._is_callers(item.uid):
+            return
         self._telemetry.recorder.record(
             ref_of(item), "FailedScheduling", note or waiting.message, decision_id=waiting.decision_id
         )
@@ -185,16 +188,28 @@ class Reporter:
         # An item that is being bound needs no nomination, unless that fails.
         return not self._is_owed(uid) or uid in self._reader.state.reserved
 
-    def waits_for_claims(self, uid: str, candidate: str, message: str) -> None:
+    def owed(self) -> list[str]:
+        """Return the UIDs of the items whose status lacks a change of their nomination, except preemptors."""
+        holds = self._reader.state.holds
+        return [
+            uid for uid in self._wanted if self._is_owed(uid) and not holds.is_preempting(uid) and self._desired(uid)
+        ]
+
+    def reserved(self, uid: str, candidate: str, message: str, reason: str) -> None:
         """Nominate a reserved item to its candidate, which autoscalers and the next leader respect."""
         cause = HoldCause.PREEMPTION if self._reader.state.holds.is_preempting(uid) else HoldCause.CLAIMS
-        if item := self._put(uid, Hold(candidate, cause), message, WAITING_FOR_CLAIMS):
+        if item := self._put(uid, Hold(candidate, cause), message, reason):
             self._schedule_write(item)
 
     def withdraw(self, uid: str, message: str, reason: str = "") -> None:
         """End an item's nomination at once, if it has one, and write that in the background."""
         item = self._reader.state.items.get(uid)
-        if item and item.nominated and self._put(uid, _WITHDRAWN, message, reason):
+        if item is None or not (item.nominated or self._is_owed(uid)):
+            return
+        if self._is_callers(uid):
+            # Its preemption is over, but its status goes on showing its reservation.
+            self._ingest.put_own(Hold(item.nominated, HoldCause.CLAIMS).related(item))
+        elif self._put(uid, _WITHDRAWN, message, reason):
             self._reconciler.reconcile((_WHAT, uid), partial(self._desired, uid), Lane.URGENT)
 
     def _put(self, uid: str, hold: Hold, message: str, reason: str = "") -> Item | None:
@@ -207,6 +222,10 @@ class Reporter:
         self._ingest.put_own(hold.related(item))
         self._ingest.flush_events()
         return item
+
+    def _is_callers(self, uid: str) -> bool:
+        reservation = self._reservations.of_item(uid)
+        return reservation is not None and reservation.is_callers
 
     def _is_owed(self, uid: str) -> bool:
         return uid in self._wanted and self._wanted[uid].is_owed
@@ -239,6 +258,8 @@ class Reporter:
         reservation = self._reservations.of_item(item.uid)
         if waiting.reason == WAITING_FOR_CLAIMS:
             return reservation is not None and reservation.state is State.PRE_BINDING
+        if waiting.reason == RESERVED_BY_CALLER:
+            return reservation is not None and reservation.state.is_unsent
         # A reserved item may be bound at any moment. If the bind fails, the next attempt reports again.
         return reservation is None and item.stage is Stage.PENDING
 

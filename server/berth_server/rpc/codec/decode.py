@@ -15,6 +15,7 @@ from berth_server.api.requests import (
     FilterRequest,
     PlanRequest,
     ReleaseRequest,
+    RenewRequest,
     ReserveRequest,
     ScoreRequest,
     existing,
@@ -98,6 +99,17 @@ def reserve_question(request: pb.ReserveRequest, *, identity: str, deadline: flo
     profile = fields.bounded(request.profile, "profile", check)
     check.passed(None)
     return ReserveRequest(existing(item), candidate, owner, hold=hold, profile=profile, deadline=deadline)
+
+
+def renew_question(request: pb.RenewReservationRequest | pb.GetReservationRequest, *, identity: str) -> RenewRequest:
+    """Decode a RenewReservation or a GetReservation from the caller `identity`."""
+    check = Violations()
+    question = RenewRequest(
+        reservation_id=fields.required(request.reservation_id, "reservation_id", check),
+        owner=parts.owner_of(identity, request.owner_token, check),
+        hold=parts.hold_seconds(request.hold, check) if isinstance(request, pb.RenewReservationRequest) else 0.0,
+    )
+    return check.passed(question)
 
 
 def release_question(request: pb.ReleaseRequest, *, identity: str) -> ReleaseRequest:

@@ -33,7 +33,7 @@ def int32(value: int) -> int:
 
 def filter_response(answer: results.FilterResult) -> placement_pb.FilterResponse:
     """Encode one page of filter results."""
-    response = placement_pb.FilterResponse(next_page_token=answer.next_page_token)
+    response = placement_pb.FilterResponse(next_page_token=answer.next_page_token, missing_right=answer.missing_right)
     _put_head(response, answer)
     for row in answer.rows:
         into = response.rows.add(feasible=not row.rejections)
@@ -45,7 +45,9 @@ def filter_response(answer: results.FilterResult) -> placement_pb.FilterResponse
 
 def score_response(answer: results.ScoreResult) -> placement_pb.ScoreResponse:
     """Encode a ranking."""
-    response = placement_pb.ScoreResponse(unknown_candidates=answer.unknown_candidates)
+    response = placement_pb.ScoreResponse(
+        unknown_candidates=answer.unknown_candidates, missing_right=answer.missing_right
+    )
     _put_head(response, answer)
     if answer.chosen is not None:
         put_candidate(response.chosen, answer.chosen)

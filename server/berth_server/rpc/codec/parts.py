@@ -9,14 +9,21 @@ from typing import Final
 from google.protobuf.duration_pb2 import Duration
 
 from berth.v1 import resources_pb2 as pb
-from berth_server.api.requests import Consistency, ExistingItem, GroupRef, HypotheticalItem, ItemRef, ReadOptions
+from berth_server.api.requests import (
+    MAX_HOLD,
+    Consistency,
+    ExistingItem,
+    GroupRef,
+    HypotheticalItem,
+    ItemRef,
+    ReadOptions,
+)
 from berth_server.objects.candidate import CandidateRef
 from berth_server.rpc.codec import fields
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, hypothetical
 from berth_server.rpc.codec.violations import Violations
 
 DEFAULT_HOLD: Final = 30.0
-MAX_HOLD: Final = 120
 _CONSISTENCY: Final = {
     pb.CONSISTENCY_UNSPECIFIED: Consistency.LEADER,
     pb.CONSISTENCY_LEADER: Consistency.LEADER,

@@ -111,7 +111,7 @@ async def test_calls_without_an_attempt_never_evict():
     await h.service.plan(PlanRequest(named("high"), "caller"))
     await h.service.reserve_group(ReserveGroupRequest(GroupRef("PodGroup", "ns", "g"), "caller"))
     await h.service.drain()
-    assert h.store.written == 0
+    assert not h.service.state.holds
     assert not h.evicted
 
 

@@ -1,7 +1,10 @@
 """The result of planning for a preemptor: a `Preemption`, or why there is none."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
+from itertools import compress
+
+from msgspec import structs
 
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
@@ -34,7 +37,7 @@ class Preemption:
     placed: tuple[Placed, ...]
     victims: tuple[Unit, ...]
     awaited: tuple[Item, ...]
-    """The items that are terminating already, and whose capacity the placement needs."""
+    """The items that are terminating already or give up their reservation, and whose capacity the placement needs."""
     cost: Cost
     budgets: tuple[BudgetUse, ...]
     """Every budget that covers a victim."""
@@ -45,6 +48,19 @@ class Preemption:
     def items(self) -> list[Item]:
         """The items of all victim units."""
         return [item for unit in self.victims for item in unit.items]
+
+    def sparing_reserved(self) -> "Preemption":
+        """Return the plan in which the victims that are only reserved are awaited, and not evicted."""
+        reserved = tuple(item for item in self.items if not item.assigned)
+        if not reserved:
+            return self
+        victims = []
+        for unit in self.victims:
+            runs = [item.assigned for item in unit.items]
+            if any(runs):
+                items, candidates = tuple(compress(unit.items, runs)), tuple(compress(unit.candidates, runs))
+                victims.append(structs.replace(unit, items=items, candidates=candidates))
+        return replace(self, victims=tuple(victims), awaited=(*self.awaited, *reserved))
 
 
 class Obstacle(Enum):

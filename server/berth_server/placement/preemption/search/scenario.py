@@ -13,6 +13,7 @@ import numpy as np
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.recheck import refilter
 from berth_server.groups.algorithm.context import CHUNK, PlacementContext
+from berth_server.groups.model.assembly import seat_of
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.steps import possible_rows
@@ -112,10 +113,11 @@ class Scenario:
             by_domain = self._blocking[key] = {}
             item = self.context.profile_of(item).with_defaults(item, state.view(item))
             for count, other in enumerate(list(state.items.values()), 1):
-                keys = blocking_keys(other, item) if other.kind == item.kind and other.holds_capacity else ()
+                is_seated = other.holds_capacity or other.uid in state.reserved
+                keys = blocking_keys(other, item) if other.kind == item.kind and is_seated else ()
                 if keys and (unit := self.units.of(other)) is not None:
                     for label in keys:
-                        domain = self._domain(state.occupancy.assigned_to(other) or "", label)
+                        domain = self._domain(seat_of(state, other) or "", label)
                         by_domain.setdefault(label, {}).setdefault(domain, set()).add(unit)
                 if not count % CHUNK:
                     await self.context.pause()

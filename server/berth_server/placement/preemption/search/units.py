@@ -6,7 +6,7 @@ are never part of a unit, because their capacity becomes free without an evictio
 
 from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import inf
 
 from msgspec import Struct
@@ -33,6 +33,8 @@ class InFlight:
     """Whether an item must not be chosen, for example because the API server has refused to evict it."""
     pre_binding: AbstractSet[str] = frozenset()
     """The UIDs of the reserved items that wait for their claims. Those of lower priority give way if needed."""
+    revocable: AbstractSet[str] = frozenset()
+    """The UIDs of the items that callers have reserved. They are chosen as if they ran, but only lose their place."""
     waited_in_vain: AbstractSet[str] = frozenset()
     """The UIDs of the preemptors for which the devices or volumes of ended items were not released in time."""
     may_taint: bool = True
@@ -137,12 +139,13 @@ class Units:
         state = self.state
         priority, started, homes, budgets = -(2**63), inf, [], []
         for item in items:
-            # A reserved item is being bound, so its unit is not complete yet.
-            if not item.holds_capacity or not self.rules.can_evict(item):
+            # Any other reserved item is being bound, so its unit is not complete yet.
+            is_seated = item.holds_capacity or item.uid in self.rules.in_flight.revocable
+            if not is_seated or not self.rules.can_evict(item):
                 return None
             priority = max(priority, state.groups.priority_of(item))
             started = min(started, item.started or item.arrival)
-            homes.append(state.occupancy.assigned_to(item) or "")
+            homes.append(seat_of(state, item) or "")
             if covering := self.budgets_of(item):
                 budgets.append(covering)
         if not items or priority >= self.priority:
@@ -153,6 +156,8 @@ class Units:
 
     def budgets_of(self, item: Item) -> tuple[RelatedKey, ...]:
         """Return the budgets against which the eviction of an item counts."""
+        if not item.assigned and item.uid in self.rules.in_flight.revocable:
+            item = replace(item, phase="Running", unready=False)
         return tuple(budget.key for budget in self._budgets_near(item) if budget.value.covers(item))
 
     def _budgets_near(self, item: Item) -> list[Related]:

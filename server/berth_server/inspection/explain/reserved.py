@@ -1,0 +1,39 @@
+"""Finds the reservations that are in an item's way. kubectl shows their Nodes as free."""
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from berth_server.framework.cycle import Cycle
+from berth_server.objects.advice import Cause
+from berth_server.placement.context.reader import Reader
+from berth_server.state.reservations import Reservation, Reservations
+from berth_server.state.trial import Trial
+
+
+def reserved_for_others(reader: Reader, reservations: Reservations, cycle: Cycle) -> Cause | None:
+    """Return the cause of an item that fits nowhere, if it would fit but for reservations that are not being bound."""
+    item = cycle.item
+    held = [one for one in reservations if one.item.pool == item.pool and one.state.is_unsent]
+    if not held:
+        return None
+    view = Trial(reader.state, (one.item.uid for one in held)).view(item)
+    rows = np.flatnonzero(Cycle(cycle.profile, item, view).filter() == 0)
+    if not len(rows):
+        return None
+    name = view.columns.names[rows[0]]
+    summary = f"the place is reserved for another {item.kind}"
+    # Anti-affinity and spreading reach beyond one candidate.
+    there = [one for one in held if one.candidate.name == name] or held
+    clause = f"it would fit on {name}, but {summary}"
+    return Cause("ReservedForAnother", clause, [described(there, item.namespace)], summary=summary, public=summary)
+
+
+def described(held: Sequence[Reservation], namespace: str) -> str:
+    """Return a sentence about reservations. The caller may not see the items and owners of other namespaces."""
+    first = min(held, key=lambda one: one.item.namespace != namespace)
+    what = f"A {first.item.kind} of another namespace is reserved on {first.candidate.name}"
+    if first.item.namespace == namespace:
+        what = f"{first.item.title} is reserved on {first.candidate.name} by {first.owner}"
+    more = f" (1 of {len(held)} reservations)" if len(held) > 1 else ""
+    return f"{what}{more}: see `berth get reservations -A`."

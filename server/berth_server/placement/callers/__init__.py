@@ -1,0 +1,1 @@
+"""What a caller needs, and a driver does not, to rely on a reservation."""

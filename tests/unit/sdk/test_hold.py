@@ -1,0 +1,134 @@
+"""`hold` and `hold_group` against an embedded server."""
+
+import asyncio
+import time
+
+import grpc
+import pytest
+
+import berth
+from berth.client import holding
+from berth.errors import NotFoundError, NotPlacedError
+from berth.testing import Cluster
+from testkit.group_objects import member_pod, pod_group
+from testkit.pods import pod_json
+
+pytestmark = pytest.mark.parametrize("method", ["hold", "hold_group"])
+NODE = {"kind": "Node", "metadata": {"name": "n1"}}
+FOR_EVER = 30
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    monkeypatch.setattr(holding, "RENEW_SECONDS", 0.01)
+    with Cluster() as started:
+        started.add_node("n1")
+        yield started
+
+
+@pytest.fixture
+def pod(cluster, method):
+    things = [pod_json("a")] if method == "hold" else [pod_group(), member_pod("b"), member_pod("a")]
+    return berth.ref([cluster.create(thing) for thing in things][-1])
+
+
+@pytest.fixture
+async def client(cluster):
+    async with berth.Client(cluster.target) as opened:
+        yield opened
+
+
+def outcome(cluster):
+    """The Pod's Node, and how many reservations are still held."""
+    held = [one for one in cluster.client.list_reservations().reservations if one.HasField("held_until")]
+    return cluster.get(pod_json("a"))["spec"].get("nodeName") or "", len(held)
+
+
+async def until(condition):
+    async with asyncio.timeout(FOR_EVER):
+        while not condition():  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+
+
+async def test_it_is_renewed_until_the_bind(cluster, client, pod, method):
+    async with getattr(client, method)(pod) as held:
+        first = held.reservation.held_until.ToMilliseconds()
+        await until(lambda: cluster.client.get_reservation(held.reservation).held_until.ToMilliseconds() > first + 5)
+        await held.bind()
+        await asyncio.sleep(0.03)  # the end of a bound reservation is no loss
+    assert outcome(cluster) == ("n1", 0)
+
+
+@pytest.mark.parametrize("error", [KeyError, TimeoutError, asyncio.CancelledError])
+async def test_it_is_released_on_exit(cluster, client, pod, method, error):
+    with pytest.raises(error):
+        async with getattr(client, method)(pod):
+            raise error
+    assert outcome(cluster) == ("", 0)
+
+
+async def test_a_loss_ends_the_block(cluster, client, pod, method):
+    async def prepare():
+        async with getattr(client, method)(pod):
+            cluster.delete(NODE)
+            await asyncio.sleep(FOR_EVER)
+
+    with pytest.raises(NotFoundError) as raised:
+        await prepare()
+    assert raised.value.cause == "CandidateGone"
+    with pytest.raises(NotPlacedError):
+        await prepare()
+
+
+@pytest.mark.parametrize("seconds", [0, 0.05], ids=["seen by the bind", "seen by a renewal"])
+@pytest.mark.parametrize(("is_free", "want"), [(True, "n1"), (False, "NewLeader")], ids=["free", "taken meanwhile"])
+async def test_only_the_same_place_is_taken_from_a_new_leader(cluster, client, pod, method, seconds, is_free, want):
+    try:
+        async with getattr(client, method)(pod) as held:
+            _ = cluster.client.release(held.reservation) if method == "hold" else cluster.client.release_group(pod)
+            held.reservation.id = "0" * 32
+            if not is_free:
+                cluster.create(pod_json("other", cpu="4", on="n1"))
+                cluster.add_node("n2")
+            await asyncio.sleep(seconds)
+            await held.bind()
+        got = outcome(cluster)[0]
+    except NotFoundError as error:
+        got = error.cause
+    assert (got, outcome(cluster)[1]) == (want, 0)
+
+
+async def test_an_absent_leader_is_no_loss(cluster, client, pod, method):
+    tries = []
+
+    async def unavailable(*_, **__):
+        tries.append(1)
+        raise berth.BerthError(grpc.StatusCode.UNAVAILABLE, "no leader")
+
+    client.renew_reservation = unavailable
+    async with getattr(client, method)(pod) as held:
+        await until(lambda: len(tries) > 2)
+        await held.bind()
+    assert outcome(cluster) == ("n1", 0)
+
+
+def test_the_blocking_client(cluster, pod, method):
+    hold = getattr(cluster.client, method)
+    with hold(pod) as held:
+        assert held.candidate.name == "n1"
+    assert outcome(cluster) == ("", 0)
+
+    def prepare(held):
+        for _ in range(100 * FOR_EVER):
+            held.check()
+            time.sleep(0.01)
+
+    with hold(pod) as held:
+        cluster.delete(NODE)
+        with pytest.raises(NotFoundError, match="is gone"):
+            prepare(held)
+
+    cluster.add_node("n2")
+    with hold(pod) as held:
+        held.bind()
+    assert outcome(cluster) == ("n2", 0)
