@@ -92,6 +92,8 @@ class Ongoing:
     """The items of no higher priority that another scheduler has bound to its candidates, by candidate."""
     is_writing: bool = False
     """Whether the writes are under way, or will be retried."""
+    has_tried: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set when the first try of its writes has ended."""
     failures: int = 0
     has_victims: bool = False
     """Whether its plan has victims, or continues a plan that had some. The metric counts only those."""
@@ -230,6 +232,8 @@ class Actuator:
         except Exception:
             self._written(ongoing, "internal error")
             raise
+        finally:
+            ongoing.has_tried.set()
         self._written(ongoing, why)
 
     async def _admit(self, ongoing: Ongoing, own: asyncio.Task[str], *earlier: asyncio.Task[str]) -> str | None:
@@ -242,12 +246,22 @@ class Actuator:
         # The plan counts on the victims of the earlier preemptions, and avoids their places.
         if not why and ongoing.evictions and any([await other for other in earlier]):
             why = "it was planned beside a preemption that was called off"
+        if not why and ongoing.evictions and (lower := self._displaceable(ongoing)):
+            # If this plan displaces one of them, that spares victims on which this plan counts.
+            for other in lower:
+                await other.has_tried.wait()
+            why = await self._objection(ongoing)
         if not self._is_current(ongoing):
             return None
         if not why:
             self._taint(ongoing)
             self._reservations.drop_all(self._validator.yielding(ongoing.plan), End.YIELDED)
         return why
+
+    def _displaceable(self, ongoing: Ongoing) -> set[Ongoing]:
+        """Return the preemptions of lower priority that have yet to remove an item that this one awaits."""
+        sharing = (other for item in ongoing.plan.awaited for other in self._awaiting.get(item.uid, ()))
+        return {other for other in sharing if other.is_writing and other.plan.priority < ongoing.plan.priority}
 
     async def _try_writes(self, ongoing: Ongoing) -> str | None:
         """Return "" if all writes have succeeded, None if one has failed, or else why the plan no longer holds."""

@@ -279,3 +279,24 @@ async def test_a_run_that_is_claimed_after_the_decision_keeps_running():
     await h.run_for(10)
     assert (h.status("low")["phase"], h.status("high")["phase"]) == ("Running", "Pending")
     assert not h.service.state.holds
+
+
+@pytest.mark.parametrize("cpu", ["1", "2"], ids=["shares one victim", "shares two victims"])
+async def test_nobody_is_evicted_for_a_plan_whose_other_victims_are_about_to_be_spared(cpu):
+    """The higher priority displaces a preemption that has not removed its victims yet, and so must evict them all."""
+    victims = [pod_json(f"v{number}", on="n1") for number in range(3)]
+    h = await Preempting(node_json(cpu="3"), *victims, pod_json("medium", cpu=cpu, priority=10)).start()
+    h.store.held = True
+    await h.driver.step(wait=0)
+    await h.rest()
+    h.put(pod_json("high", cpu="3", priority=20))
+    h.pump()
+    await h.driver.step(wait=0)
+    await h.rest()
+    h.store.held = False
+    while h.store.writes:
+        await h.store.answer(h.store.writes[-1])
+        await h.rest()
+    assert not h.evicted
+    await h.run_for(3)
+    assert (h.evicted, h.nominated("high")) == (["v0", "v1", "v2"], "n1")
