@@ -10,6 +10,7 @@ import queue
 import signal
 from contextlib import suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final
 
 from testkit.cluster.processes import Cluster
@@ -29,8 +30,9 @@ CONFIG: Final = {
 class Replica:
     """One life of a replica. `messages` are those that it has logged so far."""
 
-    def __init__(self, flags: tuple[str, ...], log: Path) -> None:
-        self.process = Process(*flags)
+    def __init__(self, flags: tuple[str, ...], log: Path, socket: Path) -> None:
+        self.process = Process(*flags, "--listen", f"unix://{socket}")
+        self.socket = socket
         self.log = log
         self.messages: set[str] = set()
         self.has_ended = False
@@ -73,6 +75,10 @@ class Replicas:
             *("--cluster", "kubernetes", "--kubeconfig", str(cluster.kubeconfig(USER)), "--config", str(config)),
             *("--listen", ANY_PORT, "--metrics-listen", "off", "--log-format", "json"),
         )
+        self._sockets = TemporaryDirectory()  # the path of a socket must be short
+        self._link = Path(self._sockets.name) / "service"
+        self.service = f"unix://{self._link}"
+        """Leads to some replica that serves, as a Service does."""
         self.started = 0
         self.running: list[Replica] = []
         self.problems: list[str] = []
@@ -97,12 +103,21 @@ class Replicas:
                     self._remove(replica)
             while len(self.running) < 2:
                 self.started += 1
-                self.running.append(Replica(self._flags, self._folder / f"berth-{self.started}.log"))
+                name = f"berth-{self.started}"
+                self.running.append(Replica(self._flags, self._folder / f"{name}.log", self._link.with_name(name)))
+            self._route()
             await asyncio.sleep(0.1)
+
+    def _route(self) -> None:
+        serving = [replica.socket for replica in self.running if "serving" in replica.messages]
+        if serving and self._link.resolve() not in serving:
+            self._link.unlink(missing_ok=True)
+            self._link.symlink_to(serving[0])
 
     def close(self) -> None:
         for replica in list(self.running):
             self._remove(replica)
+        self._sockets.cleanup()
 
     def _remove(self, replica: Replica) -> None:
         self.running.remove(replica)

@@ -10,6 +10,7 @@ from random import Random
 from typing import Final
 
 from testkit.churn import site, workloads
+from testkit.churn.callers import Callers
 from testkit.churn.checker.checking import Checker
 from testkit.churn.checker.feed import changes
 from testkit.churn.checker.gangs import PartlyBoundGangs
@@ -35,7 +36,7 @@ CONTROLLERS: Final = ("deployment", "replicaset", "statefulset", "job", "disrupt
 GATES: Final = ("--feature-gates=GenericWorkload=true",)
 """Without this gate, the controller manager makes no device claims for the members of a gang."""
 _LEAST_BOUND: Final = 0.95
-"""The share of the preemptors that must be bound, among those that no higher priority displaces."""
+"""The share of preemptors and of reservations that must be bound, among those that no higher priority displaces."""
 _QUIET_SECONDS: Final = 3
 """Nothing may fit for this long, so that the controllers have made the Pods and claims that were still to come."""
 
@@ -71,6 +72,7 @@ async def churn(binaries: Binaries, folder: Path, seconds: float, seed: int, *, 
             report.problems += _sentences(failures)
     report.seconds = time.monotonic() - began
     report.counts = {**run.checker.counts, "replicas started": run.replicas.started}
+    report.counts |= {f"callers told {told}": count for told, count in sorted(run.callers.told.items())}
     report.problems += run.replicas.problems
     if has_faults:
         report.counts |= run.faults.counts
@@ -84,6 +86,9 @@ def _evaluate_outcomes(report: Report, run: "_Run") -> None:
     report.counts |= {f"preemptors {result}": count for result, count in sorted(preemptions.items())}
     if preemptions[BOUND] < _LEAST_BOUND * (preemptions[BOUND] + preemptions[LOST]):
         report.problems.append(f"fewer than {_LEAST_BOUND:.0%} of the preemptors were bound")
+    told = run.callers.told
+    if told["Bound"] < _LEAST_BOUND * (told.total() - told["Revoked"]):
+        report.problems.append(f"fewer than {_LEAST_BOUND:.0%} of the callers' reservations were bound")
     report.problems += [f"gang {gang} stayed partly bound" for gang in run.partly_bound.late()]
 
 
@@ -104,6 +109,7 @@ class _Run:
         self.outcomes = Outcomes()
         self.partly_bound = PartlyBoundGangs()
         self.replicas = Replicas(cluster)
+        self.callers = Callers(self.replicas, self.checker.state, Random(f"callers {seed}"), has_faults=has_faults)
         self.faults = Faults(cluster, self.replicas, self.checker, Random(f"faults {seed}"))
 
     async def play(self, seconds: float) -> None:
@@ -131,7 +137,7 @@ class _Run:
             await until(lambda: self.replicas.are_ready, "the replicas have started", patience=PATIENCE)
 
             tenants = workloads.Tenants(client, Random(f"workloads {self._seed}"))
-            churning = start(tenants.churn())
+            churning, calling = start(tenants.churn()), start(self.callers.run(client))
             end = time.monotonic() + seconds
             if self._has_faults:
                 await self.faults.play(is_over=lambda: time.monotonic() > end)
@@ -139,6 +145,8 @@ class _Run:
                 await asyncio.sleep(seconds)
             await self._reach_milestones()
             churning.cancel()
+            self.callers.is_over = True
+            await calling
 
             # In a full cluster nothing fits, and that would prove little. So free some capacity, and look again.
             await self._settle()
@@ -160,6 +168,7 @@ class _Run:
     async def _reach_milestones(self) -> None:
         counts = self.checker.counts
         await until(lambda: all(counts.values()), "every count of the report is above 0", patience=PATIENCE)
+        await until(lambda: self.callers.told["Bound"] >= 5, "callers have bound", patience=PATIENCE)
 
     async def _see_pods_gone(self, deleted: set[str]) -> None:
         def are_gone() -> bool:

@@ -9,6 +9,7 @@ from itertools import count
 from random import Random
 from typing import Final
 
+from berth_server.objects.item import PLACED_BY
 from testkit.churn.client import Client
 from testkit.churn.site import NAMESPACES, PRIORITIES, RACK, TAINT
 from testkit.cluster.api import JSON
@@ -180,6 +181,29 @@ def _make(rng: Random, serial: int, recipe: tuple[Step, ...]) -> Workload:
     workload = Workload(name, rng.choice(NAMESPACES), rng.randint(2, 4), pod, annotations)
     for step in recipe:
         step(rng, workload)
+    return workload
+
+
+def for_caller(rng: Random, serial: int) -> Workload:
+    """Return a bare Pod, or a gang of two, that the driver leaves alone."""
+    workload = _make(rng, serial, (_toleration,))
+    workload.name, workload.size = f"called-{serial}", rng.choice((1, 1, 2))
+    workload.pod["containers"][0]["resources"]["requests"] = {"cpu": "250m"}
+    rng.choice((_selector, _toleration, _anti_affinity, _provisioned_volume))(rng, workload)
+    workload.labels[PLACED_BY] = "churn"
+    if workload.size > 1:
+        priority = workload.pod["priorityClassName"]
+        workload.add(
+            "PodGroup",
+            schedulingPolicy={"gang": {"minCount": 2}},
+            schedulingConstraints={"topology": [{"key": RACK}]},
+            priorityClassName=priority,
+        )
+        workload.pod["schedulingGroup"] = {"podGroupName": workload.name}
+    for number in range(workload.size):
+        pod = manifest("Pod", f"{workload.name}-{number}", workload.namespace, spec=workload.pod)
+        pod["metadata"] |= workload.template["metadata"]
+        workload.objects.append(pod)
     return workload
 
 

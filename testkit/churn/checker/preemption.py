@@ -98,7 +98,10 @@ def is_victim(pod: Json) -> bool:
 
 
 def _is_nominated(pod: Json) -> bool:
-    return bool(pod.get("status", {}).get("nominatedNodeName"))
+    """A caller's Pod never preempts."""
+    return bool(pod.get("status", {}).get("nominatedNodeName")) and "berth.dev/placed-by" not in pod["metadata"].get(
+        "labels", {}
+    )
 
 
 def _priority(thing: Json) -> int:

@@ -1,7 +1,7 @@
 """Histories in which large Pods and gangs compete with small Pods that their controllers keep replacing.
 
-`promises`, `troubles` and `yielding` have the invariants. In the end, the older Pods are replaced one by one while a
-standing reservation waits, and then no Pod ends any more.
+`promises`, `callers`, `troubles` and `yielding` have the invariants. In the end, the older Pods are replaced one by one
+while a standing reservation waits, and then no Pod ends any more.
 The faults are those under which the promises hold: watches lag, controllers stall, and a write fails a few times.
 """
 
@@ -16,6 +16,7 @@ from berth_server.api.ports import KubeError
 from testkit.builders import Json
 from testkit.machine.cluster import uid_of
 from testkit.machine.cluster_rules import PICK, picked
+from testkit.machine.holds.callers import LONGEST_SECONDS, Caller
 from testkit.machine.holds.needs import NEEDS, NODE_CPU, node_with_supplies
 from testkit.machine.holds.promises import STANDING
 from testkit.machine.holds.troubles import check_trouble
@@ -79,6 +80,17 @@ class HoldsMachine(RuleBasedStateMachine):
         """Half of these want the contested need, and the others any."""
         name, small = self.world.new_name("small"), NEEDS[need or self._need][0]
         self._add(Workload(name, small, cpu, priority, 2 if gang else 1, None, gang))
+
+    @rule(need=sampled_from((None, *NEEDS)), priority=sampled_from((0, 20, 25)), gang=GANG, seconds=integers(0, 12))
+    def call(self, need: str | None, priority: int, gang: str, seconds: int) -> None:
+        """A controller reserves, prepares for some seconds and binds. With 0, it renews too late."""
+        world, (small, large) = self.world, NEEDS[need or self._need]
+        workload = Workload(world.new_name("called"), small, seconds % 2, priority, 2 if gang else 1, None, gang)
+        world.run(Caller(world, workload, self.coverage, self._failures).place(seconds or 1, is_late=not seconds))
+        world.settle(1)
+        is_first = not any(other.name.startswith("rival") for other in world.workloads)
+        if seconds > 6 and is_first and world.replica.service.reservations.of_callers():
+            world.add(Workload(world.new_name("rival"), large, NODE_CPU, 30, 2))
 
     @rule(pick=PICK)
     def finish_termination(self, pick: int) -> None:
@@ -150,6 +162,7 @@ class HoldsMachine(RuleBasedStateMachine):
             return
         try:
             if sys.exception() is None:
+                self.world.settle(LONGEST_SECONDS)
                 self._check_promises()
                 self._check_standing()
                 self._refusals.clear()

@@ -64,4 +64,6 @@ def node_with_supplies(name: str, zone: str) -> list[Json]:
     counters["spec"] = {"driver": "half", "nodeName": name, "pool": parts["spec"]["pool"], "sharedCounters": shared}
     slots = storage_json("CSINode", name, spec={"drivers": [{"name": "disk", "allocatable": {"count": 2}}]})
     volume = free_volume(name, on=[name], storage_class="local")
+    # As in kube-scheduler, a static volume takes an attach slot only once its claim is bound, so no hold can keep one.
+    volume["spec"]["csi"]["driver"] = "local"
     return [cards, parts, counters, slots, volume, node_json(name, cpu=str(NODE_CPU), labels={"zone": zone})]

@@ -37,6 +37,8 @@ class Promises:
         self._open: list[Promise] = []
         self._planned: dict[str, Promise] = {}
         """By the UID of each victim. A preemption may be called off until it has evicted one."""
+        self.preemptions: list[int] = []
+        """The priority of each preemption so far."""
         self._record = replica.service.decisions.record
         replica.service.decisions.record = self._recorded
 
@@ -85,6 +87,7 @@ class Promises:
         if preemption is not None or result.placements:
             self.excuse(subject.priority)
         if preemption is not None:
+            self.preemptions.append(subject.priority)
             members = {nomination.uid for nomination in preemption.nominations}
             for promise in self._open if preemption.victims else ():
                 if promise.pods & members and promise.cause != STANDING:

@@ -8,6 +8,7 @@ from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.queue import QueueConfig
 from berth_server.kube.memory.mergepatch import merge_patch
 from berth_server.kube.memory.store import EmbeddedStore
+from berth_server.objects.item import PLACED_BY
 from berth_server.objects.resources import Identity
 from berth_server.objects.writes import DeleteObject, ObjectWrite
 from testkit import devices, volumes
@@ -52,6 +53,14 @@ class HoldsWorld(PreemptingWorld):
 
     def add(self, workload: Workload) -> None:
         self.workloads.append(workload)
+        self._create_group(workload)
+
+    def create_for_caller(self, workload: Workload) -> list[str]:
+        """Create Pods that the driver leaves alone and that nothing replaces, and return their names."""
+        self._create_group(workload)
+        return [self._create_pod(workload, labels={PLACED_BY: "machine"}) for _ in range(workload.size)]
+
+    def _create_group(self, workload: Workload) -> None:
         if workload.gang:
             spec = {"priority": workload.priority, "disruptionMode": {workload.gang: {}}}
             self.cluster.put(pod_group(workload.name, workload.size, **spec))
@@ -78,7 +87,7 @@ class HoldsWorld(PreemptingWorld):
     def check_standings(self, config: QueueConfig = STANDING) -> None:
         self.run(self.replica.service.standing.check(config))
 
-    def _create_pod(self, workload: Workload) -> None:
+    def _create_pod(self, workload: Workload, **metadata: object) -> str:
         name, shape = self.new_name(f"{workload.name}-"), workload.shape
         fields = shape.fields | {"cpu": str(workload.cpu), "priority": workload.priority}
         claims = [f"{name}.{number}" for number in range(len(shape.volumes))]
@@ -92,7 +101,8 @@ class HoldsWorld(PreemptingWorld):
         pod = member_pod(name, workload.name, **fields) if workload.gang else pod_json(name, **fields)
         if shape.port:
             pod["spec"]["containers"][0]["ports"] = [{"containerPort": shape.port, "hostPort": shape.port}]
-        self.cluster.put(merge_patch(pod, {"metadata": {"creationTimestamp": self.stamp()}}))
+        self.cluster.put(merge_patch(pod, {"metadata": {"creationTimestamp": self.stamp(), **metadata}}))
+        return name
 
     def _collect_claims(self) -> None:
         """Delete the claims of Pods that are gone. Their local volumes become free, and the others are deleted."""
