@@ -32,6 +32,7 @@ class FitReason(Enum):
     ASSIGNED = evaluation.ASSIGNED
     RESERVED = evaluation.RESERVED
     MEMBER_OF_GROUP = evaluation.MEMBER_OF_GROUP
+    WAITING_FOR_CALLER = WAITING_FOR_CALLER
     BRAKE = "Brake"
     BACKING_OFF = "BackingOff"
     IN_FLIGHT = "InFlight"
@@ -102,7 +103,7 @@ def wait_of(
     if blocked:
         return IneligibleReason.NOT_JUDGED.value, f"{fits}, but has unsupported constraints, so Berth will not place it"
     if place is not None and WAITING_FOR_CALLER in place.item.reasons:
-        return WAITING_FOR_CALLER, f"{fits}, but {place.item.message}"
+        return FitReason.WAITING_FOR_CALLER.value, f"{fits}, but {place.item.message}"
     if isinstance(ineligibility, Member):
         return FitReason.MEMBER_OF_GROUP.value, f"{as_member}. Placement is paused: {brake}" if brake else as_member
     if brake:
