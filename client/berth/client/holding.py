@@ -1,6 +1,7 @@
 """`Client.hold` and `Client.hold_group`: a reservation that is renewed in the background, and released on exit."""
 
 import asyncio
+import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
@@ -12,7 +13,14 @@ import grpc
 from berth.client.groups import GroupCalls
 from berth.client.placement import CandidateLike, PlacementCalls
 from berth.durations import DurationLike, to_seconds
-from berth.errors import BerthError, DeadlineExceededError, NotPlacedError, ResourceExhaustedError, UnavailableError
+from berth.errors import (
+    BerthError,
+    DeadlineExceededError,
+    NotFoundError,
+    NotPlacedError,
+    ResourceExhaustedError,
+    UnavailableError,
+)
 from berth.items import GroupLike, ItemLike
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import placement_service_pb2 as placement_pb
@@ -20,6 +28,8 @@ from berth.v1 import resources_pb2 as pb
 
 RENEW_SECONDS: Final = 1.0
 """Each renewal also checks the reservation, so a holder learns of a loss this soon."""
+FAILOVER_SECONDS: Final = 30.0
+"""A new leader grants a new term. So a holder that cannot renew gives up only this long after the end of its term."""
 _DEFAULT_HOLD: Final = 30.0
 _NEW_LEADER: Final = "NewLeader"
 _PASSING: Final = (UnavailableError, DeadlineExceededError, ResourceExhaustedError)
@@ -84,10 +94,8 @@ class Held(ABC, Generic[Bound]):
                 raise self.lost
             try:
                 bound = await self._bind()
-            except BerthError as error:
-                if error.reason != "UNKNOWN_RESERVATION":
-                    raise
-                await self._renew()
+            except NotFoundError:
+                await self._renew()  # this raises the cause, or gets the place from a new leader
                 bound = await self._bind()
             self._is_bound = True
             return bound
@@ -96,7 +104,7 @@ class Held(ABC, Generic[Bound]):
         """Reserve, and start renewing. The start of the block does this."""
         seconds = (self._hold and to_seconds(self._hold, "hold")) or _DEFAULT_HOLD
         self.reservations = await self._reserve()
-        keeping = self._keep(min(RENEW_SECONDS, seconds / 3), on_loss)
+        keeping = self._keep(seconds, on_loss)
         self._renewing = asyncio.create_task(keeping, name="renew a reservation")
 
     async def release(self) -> None:
@@ -105,22 +113,24 @@ class Held(ABC, Generic[Bound]):
         if renewing is None:
             return
         renewing.cancel()
-        if not self._is_bound and self.lost is None:
+        if not self._is_bound and not isinstance(self.lost, NotFoundError):
             with suppress(BerthError):  # then it expires, or its bind is under way
                 await self._release()
 
-    async def _keep(self, seconds: float, on_loss: Callable[[], None]) -> None:
+    async def _keep(self, term: float, on_loss: Callable[[], None]) -> None:
+        renewed_at = time.monotonic()
         while not self._is_bound and self.lost is None:
-            await asyncio.sleep(seconds)
+            await asyncio.sleep(min(RENEW_SECONDS, term / 3))
             async with self._turn:
                 try:
                     if not self._is_bound:
                         await self._renew()
-                except _PASSING:
-                    continue  # only a leader can tell whether the reservation is lost
+                    renewed_at = time.monotonic()
                 except BerthError as error:
-                    self._is_bound = error.cause == "Bound"  # after a bind that outlasted its deadline
-                    self.lost = None if self._is_bound else error
+                    if error.cause == "Bound":  # after a bind that outlasted its deadline
+                        self._is_bound = True
+                    elif isinstance(error, NotFoundError) or time.monotonic() > renewed_at + term + FAILOVER_SECONDS:
+                        self.lost = error
         if self.lost is not None:
             on_loss()
 
@@ -128,7 +138,8 @@ class Held(ABC, Generic[Bound]):
         try:
             await self._client.renew_reservation(self.reservation, hold=self._hold, owner_token=self._owner_token)
         except BerthError as error:
-            if error.cause != _NEW_LEADER or not await self._reserve_again():
+            is_older_server = error.code is grpc.StatusCode.UNIMPLEMENTED  # it renews on a repeated Reserve
+            if not ((is_older_server or error.cause == _NEW_LEADER) and await self._reserve_again()):
                 raise
 
     async def _reserve_again(self) -> bool:
@@ -172,8 +183,9 @@ class HeldItem(Held[placement_pb.BindResponse]):
             return [(await self._client.reserve(self._item, wanted, **self._terms)).reservation]
         plan = await self._client.plan(self._item, **self._terms)
         if plan.already_reserved.id:  # Plan does not renew it, and it may be about to expire
-            renew = self._client.renew_reservation
-            return [await renew(plan.already_reserved, hold=self._hold, owner_token=self._owner_token)]
+            return [
+                (await self._client.reserve(self._item, plan.already_reserved.candidate, **self._terms)).reservation
+            ]
         if not plan.reserved.id:
             raise _not_placed(plan.verdict.reason, plan.verdict.message)
         return [plan.reserved]
@@ -198,7 +210,11 @@ class HeldGroup(Held[group_pb.BindGroupResponse]):
         return list(answer.reservations)
 
     async def _bind(self) -> group_pb.BindGroupResponse:
-        return await self._client.bind_group(self._group, owner_token=self._owner_token)
+        bound = await self._client.bind_group(self._group, owner_token=self._owner_token)
+        # A new leader knows nothing of a lost hold, and answers for the members that ran before.
+        if _places(self.reservations).keys().isdisjoint(member.item.uid for member in bound.members):
+            raise BerthError(grpc.StatusCode.NOT_FOUND, "the group has no hold.", reason="UNKNOWN_RESERVATION")
+        return bound
 
     async def _release(self) -> object:
         return await self._client.release_group(self._group, owner_token=self._owner_token)

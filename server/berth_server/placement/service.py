@@ -166,7 +166,7 @@ class PlacementService(Service):
     async def bind_group(self, request: BindGroupRequest) -> BindGroupResult:
         self._begin()
         try:
-            return await self.binding.group_binder.bind(request)
+            return self.callers.unless_lost(request, await self.binding.group_binder.bind(request))
         except PlacementError as error:
             raise self.callers.explained(error, request) from None
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from unittest.mock import AsyncMock
 
 import grpc
 import pytest
@@ -98,18 +99,28 @@ async def test_only_the_same_place_is_taken_from_a_new_leader(cluster, client, p
     assert (got, outcome(cluster)[1]) == (want, 0)
 
 
-async def test_an_absent_leader_is_no_loss(cluster, client, pod, method):
+@pytest.mark.parametrize("code", ["UNAVAILABLE", "INTERNAL", "UNIMPLEMENTED"])
+async def test_a_failed_renewal_is_no_loss(cluster, client, pod, method, code):
     tries = []
 
     async def unavailable(*_, **__):
         tries.append(1)
-        raise berth.BerthError(grpc.StatusCode.UNAVAILABLE, "no leader")
+        raise berth.BerthError(grpc.StatusCode[code], "no leader")
 
     client.renew_reservation = unavailable
     async with getattr(client, method)(pod) as held:
         await until(lambda: len(tries) > 2)
         await held.bind()
     assert outcome(cluster) == ("n1", 0)
+
+
+async def test_a_holder_that_cannot_renew_gives_up(cluster, client, pod, method, monkeypatch):
+    monkeypatch.setattr(holding, "FAILOVER_SECONDS", -30)
+    client.renew_reservation = AsyncMock(side_effect=berth.BerthError(grpc.StatusCode.UNAVAILABLE, "cut off"))
+    with pytest.raises(berth.BerthError, match="cut off"):
+        async with getattr(client, method)(pod):
+            await asyncio.sleep(FOR_EVER)
+    assert outcome(cluster) == ("", 0)
 
 
 def test_the_blocking_client(cluster, pod, method):

@@ -20,7 +20,7 @@ from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Inel
 from berth_server.framework.kind import Kind
 from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.inspection.explain.reason import FitReason
-from berth_server.inspection.explain.reserved import reserved_for_others
+from berth_server.inspection.explain.reserved import in_the_way_of_group, reserved_for_others
 from berth_server.inspection.hints import held_for_nominees
 from berth_server.inspection.remedies.search import nearest_domain
 from berth_server.kinds.pod.advice import stalls
@@ -212,7 +212,13 @@ class CauseFinder:
             request = PlanGroupRequest(ExistingItem(item.kind, item.namespace, item.name), self._read)
             try:
                 plan = await self._service.plan_group(request)
-                self._groups[key] = _GroupAnswer(_group_cause(key, plan), plan.verdict, left_out(plan))
+                wait = _group_cause(key, plan)
+                if wait and wait.cause:
+                    facts = await in_the_way_of_group(
+                        self._reader, self._service.reservations, item, self._read.profile
+                    )
+                    wait = replace(wait, cause=replace(wait.cause, facts=(*wait.cause.facts, *facts)))
+                self._groups[key] = _GroupAnswer(wait, plan.verdict, left_out(plan))
             except CustomPluginError as error:
                 cause = _failed(error)
                 self._groups[key] = _GroupAnswer(cause, cause.verdict)

@@ -35,7 +35,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
 from berth_server.placement.cycle.evaluation import RESERVED, Evaluation
-from berth_server.placement.cycle.left_to_callers import is_left_to_caller
+from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, caller_wait, is_left_to_caller
 from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.queue.pending import PendingQueue
@@ -89,6 +89,12 @@ class Explainer:
         if kind.advice and is_known and (isinstance(plan.result, Fits) or plan.verdict.reason == RESERVED):
             word, predicate = wait_of(item, plan, ineligibility, place, brake, blocked=blocked)
             cause = Cause(word, f"it {predicate}")
+        would_go = isinstance(plan.result, Fits) and not (
+            plan.result.reservation or blocked or item.gates or is_foreign
+        )
+        if is_known and would_go and (wait := self.wait_of(item)) and is_left_to_caller(wait):
+            reason, message = WAITING_FOR_CALLER, f"{item.title} fits, but {wait.message}."
+            cause = cause and Cause(reason, f"it fits, but {wait.message}")
         answer = ExplainResult(
             reason=reason,
             message=message,
@@ -136,7 +142,14 @@ class Explainer:
 
     def wait_of(self, item: Item) -> Wait | None:
         """Return what holds the item or its tree back in the queue."""
-        return self._queue.wait_of(self.queue_key(item))
+        groups, key = self._reader.state.groups, self.queue_key(item)
+        # The queue knows of a label only after an attempt, and a cluster from files has no driver.
+        labelled: list[Item | Group | None] = [
+            item,
+            groups.named(POD_GROUP, item.namespace, item.group or ""),
+            groups.get(key),
+        ]
+        return caller_wait(filter(None, labelled)) or self._queue.wait_of(key)
 
     async def _place(self, item: Item) -> QueuePlace | None:
         """Return the queue position of the item or its group tree, or None if this replica has not queued it."""

@@ -102,8 +102,6 @@ def wait_of(
         return FitReason.FITS.value, as_member if item.group else f"would go to {result.candidate.name}"
     if blocked:
         return IneligibleReason.NOT_JUDGED.value, f"{fits}, but has unsupported constraints, so Berth will not place it"
-    if place is not None and WAITING_FOR_CALLER in place.item.reasons:
-        return FitReason.WAITING_FOR_CALLER.value, f"{fits}, but {place.item.message}"
     if isinstance(ineligibility, Member):
         return FitReason.MEMBER_OF_GROUP.value, f"{as_member}. Placement is paused: {brake}" if brake else as_member
     if brake:

@@ -5,8 +5,14 @@ from collections.abc import Sequence
 import numpy as np
 
 from berth_server.framework.cycle import Cycle
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.model.assembly import ReadyTree
 from berth_server.objects.advice import Cause
+from berth_server.objects.group import POD_GROUP
+from berth_server.objects.item import Item
+from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import Reservation, Reservations
 from berth_server.state.trial import Trial
 
@@ -26,10 +32,27 @@ def reserved_for_others(reader: Reader, reservations: Reservations, cycle: Cycle
     # Anti-affinity and spreading reach beyond one candidate.
     there = [one for one in held if one.candidate.name == name] or held
     clause = f"it would fit on {name}, but {summary}"
-    return Cause("ReservedForAnother", clause, [described(there, item.namespace)], summary=summary, public=summary)
+    return Cause("ReservedForAnother", clause, [_described(there, item.namespace)], summary=summary, public=summary)
 
 
-def described(held: Sequence[Reservation], namespace: str) -> str:
+async def in_the_way_of_group(reader: Reader, reservations: Reservations, member: Item, profile: str) -> list[str]:
+    """Return a sentence if the member's tree would fit but for reservations that are not being bound."""
+    trees, pause = Trees(reader), ShortSteps(reader.clock)
+    group = reader.state.groups.named(POD_GROUP, member.namespace, member.group or "")
+    root = group and trees.root(group)
+    held = [one for one in reservations if root and one.state.is_unsent and one.group != root.uid]
+    if not (root and held) or not isinstance(ready := await trees.assembled_in_steps(root, pause), ReadyTree):
+        return []
+    context = trees.context(profile, pause)
+    for one in held:
+        context.trial.remove(one.item.uid)
+    outcome = await evaluate(context, ready.tree, skip=True)
+    wanted = {placed.candidate for placed in outcome.placed}
+    there = [one for one in held if one.candidate.uid in wanted] or held
+    return [f"It would fit but for reservations. {_described(there, member.namespace)}"] if outcome.fits else []
+
+
+def _described(held: Sequence[Reservation], namespace: str) -> str:
     """Return a sentence about reservations. The caller may not see the items and owners of other namespaces."""
     first = min(held, key=lambda one: one.item.namespace != namespace)
     what = f"A {first.item.kind} of another namespace is reserved on {first.candidate.name}"

@@ -125,7 +125,7 @@ async def take(service: PlacementService, config: Config, as_of: int | None, *, 
         groups=list(state.groups),
         items=list(state.items.values()),
         # Omit the attempt id, because anyone who reads the dump could use it to end the attempt.
-        reservations=[replace(reservation, attempt_id="") for reservation in service.reservations],
+        reservations=[replace(held, attempt_id=held.attempt_id and "omitted") for held in service.reservations],
         queue=queue,
         journal=list(state.journal),
         decisions=list(service.decisions),

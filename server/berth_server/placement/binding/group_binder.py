@@ -68,7 +68,7 @@ class GroupBinder:
         root = self._trees.root(await self._trees.find(request.what, request.read))
         self._attempts.of(request.attempt_id, None if root is None else root.uid)
         if root is None:
-            raise _nothing_held(request)
+            raise nothing_held(request)
         held = self._reservations.of_group(root.uid)
         binding = next((ongoing for ongoing in reversed(self._bindings) if ongoing.held[0].group == root.uid), None)
         if held and (binding is None or held[0] not in binding.held):
@@ -177,7 +177,7 @@ class GroupBinder:
         state = self._reader.state
         self._holds.own(root, request.owner)
         if fault_of(state, root) or not headcount(state, root).enough_soon:
-            raise _nothing_held(request)
+            raise nothing_held(request)
         members = []
         for item, written in [(item, self._reservations.of_item(item.uid)) for item in self._holds.members(root)]:
             if item.holds_capacity:
@@ -196,7 +196,8 @@ def _member(item: Item, result: BindResult | Failure) -> MemberBound:
     return MemberBound(ExistingItem(item.kind, item.namespace, item.name, item.uid), result)
 
 
-def _nothing_held(request: BindGroupRequest) -> PlacementError:
+def nothing_held(request: BindGroupRequest) -> PlacementError:
+    """Return the error for a tree that has no hold."""
     what = request.what
     return PlacementError(
         Reason.UNKNOWN_RESERVATION,

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from berth_server.api import results
 from berth_server.api.errors import PlacementError
-from berth_server.api.group_results import GroupOutcome, PlanGroupResult
+from berth_server.api.group_results import BindGroupResult, GroupOutcome, PlanGroupResult
 from berth_server.api.requests import (
     BindGroupRequest,
     ExistingItem,
@@ -16,6 +16,8 @@ from berth_server.api.requests import (
     existing,
 )
 from berth_server.objects.group import POD_GROUP
+from berth_server.objects.item import is_waiting
+from berth_server.placement.binding.group_binder import nothing_held
 from berth_server.placement.callers.losses import Losses
 from berth_server.placement.callers.records import ReservationRecords
 from berth_server.placement.context.parts import ContextParts
@@ -78,6 +80,18 @@ class CallerSupport:
             self._reservations.drop_all(members, End.ITEM_GONE)
         elif invalid := invalidity(self._reader, members[0]):
             self._reservations.drop(members[0], invalid[0])
+
+    def unless_lost(self, request: BindGroupRequest, result: BindGroupResult) -> BindGroupResult:
+        """A group that runs at its minimum looks bound, although the hold of its further members may have ended."""
+        root = "" if request.attempt_id else self._root_of(request.what)
+        state, outcomes = self._reader.state, (getattr(member.result, "outcome", None) for member in result.members)
+        if self.losses.was_lost(root, request.owner) and set(outcomes) == {results.BindOutcome.ALREADY_BOUND}:
+            group = state.groups.get(root)
+            if group and any(
+                is_waiting(item) and item.uid not in state.reserved for item in self._holds.members(group)
+            ):
+                raise nothing_held(request)
+        return result
 
     def explained(self, error: PlacementError, request: BindGroupRequest) -> PlacementError:
         """Return the error of a BindGroup, with the cause if the hold has ended."""

@@ -58,6 +58,10 @@ class Losses:
         while len(self._ends) > _REMEMBERED:
             self._ends.popitem(last=False)
 
+    def was_lost(self, key: str, owner: str) -> bool:
+        """Whether the reservation is known to have ended before its bind."""
+        return self._ends.get((key, owner)) not in (None, LOSSES[End.HANDED_OVER], _BIND_FAILED)
+
     def explained(self, error: PlacementError, key: str, owner: str) -> PlacementError:
         """Return the error of a call, with the cause if the reservation has ended. The reason stays."""
         loss = self._ends.get((key, owner)) or (NEW_LEADER if self._is_of_other_leader(key) else None)

@@ -35,7 +35,8 @@ from berth_server.placement.cycle.quota import check_quota
 from berth_server.placement.cycle.rows import rejection_at
 from berth_server.state.reservations import End, Reservation, Reservations, State
 
-_SKEW: Final = ("PodTopologySpread", "TopologySpread")
+_ONLY_WHEN_PLACED: Final = {("PodTopologySpread", "TopologySpread"), ("InterPodAffinity", "PodAffinity")}
+"""Any Pod that comes or goes elsewhere can cause these. They end neither a running Pod nor a caller's reservation."""
 
 
 @dataclass(eq=False)
@@ -174,10 +175,10 @@ def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
 
 
 def _waived(cycle: Cycle, reservation: Reservation) -> tuple[int, ...]:
-    """Every item that comes or goes anywhere changes the skew, so no caller could rely on a spread Pod's place."""
     if not reservation.is_callers:
         return reservation.waived
-    return *reservation.waived, *(code for code, reason in enumerate(cycle.profile.reasons, 1) if reason == _SKEW)
+    reasons = enumerate(cycle.profile.reasons, 1)
+    return *reservation.waived, *(code for code, reason in reasons if reason in _ONLY_WHEN_PLACED)
 
 
 def row_of(cycle: Cycle, candidate: CandidateRef, kind: Kind) -> int:

@@ -255,7 +255,8 @@ class Actuator:
             return None
         if not why:
             self._taint(ongoing)
-            self._reservations.drop_all(self._validator.yielding(ongoing.plan), End.YIELDED)
+            of_drivers = [held for held in self._validator.yielding(ongoing.plan) if not held.is_callers]
+            self._reservations.drop_all(of_drivers, End.YIELDED)
         return why
 
     def _displaceable(self, ongoing: Ongoing) -> set[Ongoing]:
@@ -274,8 +275,10 @@ class Actuator:
             return None if self._tainter.is_allowed else "the API server has refused the taint"
         if not await for_each(evictions, self._evictor.announce):
             return None
-        if evictions and (why := await self._objection(ongoing)):
+        if (evictions or self._validator.revoked(ongoing.plan)) and (why := await self._objection(ongoing)):
             return why
+        if self._is_current(ongoing):
+            self._reservations.drop_all(self._validator.revoked(ongoing.plan), End.YIELDED)
         size = len(ongoing.waiting)
 
         def is_wanted() -> bool:

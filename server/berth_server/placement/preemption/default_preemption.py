@@ -248,7 +248,7 @@ class DefaultPreemption(PostFilter):
             return self._no_plan(request, plan)
         # A plan that takes over another's victims makes that one call them off, and must then evict them itself.
         evicts = plan.victims or not self._departures.evicting.isdisjoint(item.uid for item in plan.awaited)
-        if evicts and (limited := self._limited(request)):
+        if (evicts or self._validator.revoked(plan)) and (limited := self._limited(request)):
             return limited
         if refusal := self._bind_check.objection(subject_of(preemptor).uid, plan):
             return _Ending(refusal, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, own=True)

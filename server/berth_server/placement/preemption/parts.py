@@ -37,4 +37,4 @@ class PreemptionParts:
 
     def _in_flight(self) -> InFlight:
         flight, reservations = self.post_filter.in_flight() if self.post_filter else InFlight(), self._reservations
-        return replace(flight, pre_binding=reservations.pre_binding(), revocable=reservations.of_callers().keys())
+        return replace(flight, pre_binding=reservations.pre_binding(), revocable=reservations.of_callers())

@@ -266,12 +266,13 @@ class PreemptionPlanner:
         kinds, config, flight = self.reader.kinds, self.config, self.in_flight()
         state, now, priority = self.reader.state, self._now(), request.priority
         # A kubelet grants a resize without regard to reservations.
-        revocable = flight.revocable if request.resizing is None else frozenset[str]()
+        revocable = flight.revocable if request.resizing is None else {}
         yielding = {uid for uid in flight.pre_binding if state.groups.priority_of(state.items[uid]) < priority}
         latest_start = now - config.min_run_time * SECOND
 
         def can_evict(item: Item) -> bool:
-            is_young = config.min_run_time > 0 and (item.started or item.arrival) > latest_start
+            started = revocable[item.uid].created_at if item.uid in revocable else item.started or item.arrival
+            is_young = config.min_run_time > 0 and started > latest_start
             kind = kinds.of(item)
             if kind.writes.can_unassign and not config.runs:
                 return False

@@ -58,7 +58,9 @@ class EvictionSummary:
         return replace(result, outcome=outcome, reason=reason, message=self._message(outcome), evictions=evictions)
 
     def _message(self, outcome: PreviewOutcome) -> str:
-        waits = f"{_counted(self._awaited, 'terminating ' if self._only_terminating else '')} to go"
+        waits = f"{_counted(self._awaited, 'terminating ')} to go"
+        if not self._only_terminating:
+            waits = f"{_counted(self._awaited)} to go or to lose a reservation"
         if self._victims:
             beyond = f", {self._violations} of them beyond a budget" if self._violations else ""
             more = f", and wait for {waits}" if self._awaited else ""

@@ -105,6 +105,10 @@ class Validator:
         lasting = (held for held in reserved if held and (held.is_callers or held.state is State.PRE_BINDING))
         return list(filter(self.reservations.is_revocable, lasting))
 
+    def revoked(self, plan: Preemption) -> list[Reservation]:
+        """Return those of `yielding` that belong to callers. They get every check that protects a victim."""
+        return [held for held in self.yielding(plan) if held.is_callers]
+
     async def objection(
         self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, pause: Pause, *, is_begun: bool = False
     ) -> str:
@@ -119,6 +123,7 @@ class Validator:
             member for member in plan.placed if seat_of(state, state.items.get(member.item.uid, member.item)) is None
         ]
         gone, victims = self.gone(preemptor, plan), {item.uid for item in plan.items}
+        victims.update(held.item.uid for held in self.revoked(plan))
         if (
             victims
             and not is_begun

@@ -29,6 +29,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.left_to_callers import caller_wait
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.standing.forecast import Blockers, Blocks, Forecast, OutdatedError, prospect
 from berth_server.placement.standing.patience import Patience
@@ -275,7 +276,7 @@ class StandingKeeper:
             await pause()
             if reader.kind(item).eligibility.blockers(item, self._state.view(item), reader.profile_of(item)):
                 return None
-        return _Owner(key, subject, tree, members) if members else None
+        return _Owner(key, subject, tree, members) if members and not caller_wait([subject, *members]) else None
 
     async def _soonest(self, owner: _Owner, check: _Check) -> _Plan | None:
         """Return the placement that the forecast allows first, or None if the owner never fits on open candidates."""

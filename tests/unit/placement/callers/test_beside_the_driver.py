@@ -97,3 +97,15 @@ async def test_why_names_a_reservation_in_the_way(namespace, fact):
     blocked, huge = [(await h.inspector.explain(ExplainRequest(named(name)))).cause for name in ("b", "huge")]
     assert blocked.reason == "ReservedForAnother" != huge.reason
     assert blocked.facts[0].startswith(f"{fact}:")
+
+
+async def test_why_names_a_reservation_in_the_way_of_a_gang():
+    h = await Preempting(node_json(), pod_json("held"), *MARKS["a PodGroup"]).start()
+    await h.service.plan(PlanRequest(named("held"), "me"))
+    assert "Pod ns/held is reserved on n1" in (await h.inspector.explain(ExplainRequest(named("a")))).cause.facts[-1]
+
+
+@pytest.mark.parametrize("mark", ["a Pod", "a PodGroup", "a parent"])
+async def test_why_needs_no_driver(mark):
+    h = await Preempting(node_json(), marked(MARKS[mark][0]), *MARKS[mark][1:]).start()
+    assert (await h.inspector.explain(ExplainRequest(named("a")))).cause.reason == "WaitingForCaller"

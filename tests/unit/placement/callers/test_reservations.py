@@ -151,6 +151,7 @@ def running(priority):
         pytest.param([running(20)], {}, {"enabled": False}, [], False, id="preemption off"),
         pytest.param([running(20), budget_json(app="mine")], {}, {}, ["running"], False, id="its budget counts"),
         pytest.param([running(200), budget_json(app="mine")], {}, {"hard_budgets": True}, [], False, id="hard budget"),
+        pytest.param([running(200)], {}, {"min_run_time": 30}, [], False, id="too young"),
     ],
 )
 async def test_it_is_as_safe_as_its_running_pod(caller, others, urgent, settings, evicted, is_revoked):
@@ -187,6 +188,45 @@ async def test_only_a_relevant_update_before_the_bind_ends_it(field, node):
     else:
         assert await cause_of(caller.bind(h)) == "BindFailed"
     assert node_of(h, "mine") == node
+
+
+async def test_a_later_match_of_its_affinity_does_not_end_it(caller):
+    term = {"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "mine"}}}
+    h = await holding(
+        caller, spec={"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}}
+    )
+    await add(h, node_json("n2", labels={"zone": "b"}), pod_json("alike", on="n2", labels={"app": "mine"}))
+    await h.run_for(1)
+    await assert_binds(caller, await successor(h))
+
+
+async def test_it_is_not_revoked_once_it_is_out_of_the_way(caller):
+    h = await holding(caller, running(200))
+    h.put(pod_json("urgent", cpu="2", priority=100))
+    h.pump()
+    h.store.held = True
+    await h.driver.step(wait=0)
+    await h.rest()
+    await h.delete("Pod", "running")
+    h.pump()
+    h.store.held = False
+    await h.store.answer(h.store.writes[0])
+    await h.run_for(3)
+    assert node_of(h, "urgent")
+    await assert_binds(caller, h)
+
+
+async def test_one_protected_member_protects_the_hold():
+    h = await holding(caller := Gang(), running(200), budget_json(allowed=1, app="mine"), hard_budgets=True)
+    h.put(pod_json("urgent", priority=100))
+    await h.run_for(3)
+    await assert_binds(caller, h)
+
+
+async def test_a_running_gang_does_not_hide_the_loss_of_further_members():
+    h = await holding(caller := Gang(), *(member_pod(name, on="n1", priority=10) for name in "xy"))
+    await h.advance(30)
+    assert await cause_of(caller.bind(h)) == "Expired"
 
 
 async def test_a_quick_bind_costs_no_status_write(caller):

@@ -17,6 +17,7 @@ from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.cluster import ClusterState
+from berth_server.state.reservations import Reservation
 
 _ITEM, _POD_GROUP, _COMPOSITE = range(3)
 
@@ -33,8 +34,8 @@ class InFlight:
     """Whether an item must not be chosen, for example because the API server has refused to evict it."""
     pre_binding: AbstractSet[str] = frozenset()
     """The UIDs of the reserved items that wait for their claims. Those of lower priority give way if needed."""
-    revocable: AbstractSet[str] = frozenset()
-    """The UIDs of the items that callers have reserved. They are chosen as if they ran, but only lose their place."""
+    revocable: Mapping[str, Reservation] = field(default_factory=dict)
+    """The reservations of callers, by UID. Their items are chosen as if they ran, but only lose their place."""
     waited_in_vain: AbstractSet[str] = frozenset()
     """The UIDs of the preemptors for which the devices or volumes of ended items were not released in time."""
     may_taint: bool = True
@@ -122,10 +123,26 @@ class Units:
         if self.state.groups.priority_of(item) >= self.priority or self.is_leaving(item):
             return None
         group = disruption_root(self.state, item)
+        if (
+            group is None
+            and item.group
+            and not item.assigned
+            and (held := self.rules.in_flight.revocable.get(item.uid))
+        ):
+            return self._of_hold(held.group)
         key = item.uid if group is None else group.uid
         if key not in self._units:
             self._units[key] = self._unit([item] if group is None else self._members(group), group)
         return self._units[key]
+
+    def _of_hold(self, root: str) -> Unit | None:
+        """The reservations of a tree end together, whatever its disruption mode."""
+        if root not in self._units:
+            state, revocable = self.state, self.rules.in_flight.revocable
+            members = (state.items.get(uid) for uid, held in revocable.items() if held.group == root)
+            alone = [item for item in members if item and not item.assigned and not disruption_root(state, item)]
+            self._units[root] = self._unit(alone, None)
+        return self._units[root]
 
     def is_leaving(self, item: Item) -> bool:
         """Whether an item is terminating, or has just been evicted."""
