@@ -9,6 +9,7 @@ import grpc.aio
 
 DEFAULT_TARGET: Final = "127.0.0.1:50051"
 MAX_RESPONSE_BYTES: Final = 16 * 2**20
+NAME_OVERRIDE: Final = "grpc.ssl_target_name_override"
 
 # Every call is idempotent (an item is reserved or assigned only once), so any call may be retried. Only UNAVAILABLE is
 # retried, because the other codes are answers to the request.
@@ -34,6 +35,8 @@ OPTIONS: Final = (
     # Keepalive detects half-open connections. The server allows one ping every 10 s.
     ("grpc.keepalive_time_ms", 30_000),
     ("grpc.keepalive_timeout_ms", 10_000),
+    # By default the pause grows to two minutes, and a call would miss a server that is back.
+    ("grpc.max_reconnect_backoff_ms", 2000),
 )
 
 

@@ -203,7 +203,9 @@ class Session:
         elif self.cluster:
             with _without_collections():
                 return await stack.enter_async_context(self._offline(progress))
-        return await stack.enter_async_context(Client(target, deadline=self.timeout, credentials=credentials))
+        client = Client(target, deadline=self.timeout, credentials=credentials)
+        client.waits_for_leader = False
+        return await stack.enter_async_context(client)
 
     def _offline(self, progress: Progress) -> "Client":
         from berth.offline import OfflineClient  # noqa: PLC0415 - imports gRPC

@@ -1,4 +1,4 @@
-"""Sends the client's requests: manages the channel, applies the deadline, and follows one redirect to the leader."""
+"""Sends the client's requests: manages the channel, applies the deadline, and finds the leader, also in a failover."""
 
 import asyncio
 import os
@@ -12,7 +12,7 @@ import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
-from berth.channel import DEFAULT_TARGET, host_of, open_channel
+from berth.channel import DEFAULT_TARGET, NAME_OVERRIDE, host_of, open_channel
 from berth.durations import DurationLike, to_seconds
 from berth.errors import BerthError
 from berth.v1 import resources_pb2 as pb
@@ -24,6 +24,10 @@ from berth.v1.queue_service_pb2_grpc import QueueServiceStub
 DEFAULT_DEADLINE: Final = 10.0
 NOT_LEADER: Final = "NOT_LEADER"
 LEADER_ADDRESS: Final = "leader_address"
+_FAILOVER_REASONS: Final = frozenset({"NO_LEADER", "SHUTTING_DOWN"})
+_RETRY_PAUSE_SECONDS: Final = 0.25
+_ATTEMPT_SECONDS: Final = 1.0
+"""The time that gRPC's own retries need. With less left, a timeout would hide the cause of the failure."""
 NANO: Final = 10**9
 Request = TypeVar("Request")
 Response = TypeVar("Response")
@@ -31,6 +35,9 @@ Response = TypeVar("Response")
 
 class Transport:
     """The connection behind `berth.Client`."""
+
+    waits_for_leader = True
+    """Whether a call is repeated through a failover. The CLI turns this off, to report an outage at once."""
 
     def __init__(
         self,
@@ -57,6 +64,8 @@ class Transport:
         self._leader: tuple[str, Connection] | None = None
         self._closing: set[asyncio.Task[None]] = set()
         self._pid = os.getpid()
+        self._has_reached_server = False
+        self._leader_name = ""
 
     async def __aenter__(self) -> Self:
         self._connection, self._pid = self._connect(self.target), os.getpid()
@@ -77,39 +86,62 @@ class Transport:
             await leader[1].channel.close()
 
     async def _call(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
-        """Make a unary call, following one redirect to the leader. `wait` extends the deadline for a long poll."""
-        began = time.monotonic()
-        try:
-            with self._as_berth_errors():
-                return await method(self._opened())(request, timeout=self._deadline + wait)
-        except BerthError as error:
-            if not (leader := _leader_named_by(error)):
-                raise
-        left = max(self._deadline + wait - (time.monotonic() - began), 0.0)
-        with self._as_berth_errors():
-            return await method(self._to(leader))(request, timeout=left)
+        """Make a unary call. `wait` extends the deadline for a long poll."""
+        connection, left = self._opened(), self._deadline + wait
+        until = time.monotonic() + left
+        while True:
+            try:
+                with self._as_berth_errors():
+                    response = await method(connection)(request, timeout=left)
+            except BerthError as error:
+                connection = await self._next_connection(connection, error, until)
+                left = max(until - time.monotonic(), 0.0)
+            else:
+                self._has_reached_server = True
+                return response
 
     async def _stream(self, method: "_Stream[Request, Response]", request: Request) -> AsyncGenerator[Response, None]:
         """Yield the messages of a stream, which has no deadline. Closing or dropping the generator cancels the call.
 
-        A redirect to the leader is followed once, and only before the first message, so that no message is repeated.
+        It is repeated like a unary call, but only before the first message, so that no message comes twice.
         """
-        connection, may_follow = self._opened(), True
+        connection, has_begun = self._opened(), False
+        until = time.monotonic() + self._deadline
         while True:
             call = method(connection)(request)
             try:
                 with self._as_berth_errors():
                     async for message in call:
-                        may_follow = False
+                        has_begun = self._has_reached_server = True
                         yield message
                     return
             except BerthError as error:
-                leader = _leader_named_by(error)
-                if not (leader and may_follow):
+                if has_begun:
                     raise
-                connection, may_follow = self._to(leader), False
+                connection = await self._next_connection(connection, error, until)
             finally:
                 call.cancel()
+
+    async def _next_connection(self, failed: "Connection", error: BerthError, until: float) -> "Connection":
+        """Return where to repeat a failed call, or raise `error`. `until` is the call's monotonic deadline."""
+        self._has_reached_server |= bool(error.reason)
+        if failed is self._connection and (leader := _leader_named_by(error)):
+            self._leader_name = error.metadata.get("leader_tls_name", "")
+            return self._to(leader)
+        has_time = until - time.monotonic() > _RETRY_PAUSE_SECONDS + _ATTEMPT_SECONDS
+        if self._connection is None or not (self.waits_for_leader and has_time and self._is_failover(error)):
+            raise error
+        await asyncio.sleep(_RETRY_PAUSE_SECONDS)
+        if self._connection is None:
+            raise _closed()
+        return self._connection  # the target knows the next leader
+
+    def _is_failover(self, error: BerthError) -> bool:
+        if error.reason:
+            # A leader that has crashed and restarted names its own address until its old Lease expires.
+            return error.reason in _FAILOVER_REASONS or bool(_leader_named_by(error))
+        # If no server has ever answered, the address or the credentials are more likely wrong.
+        return self._has_reached_server and error.code in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED}
 
     def _opened(self) -> "Connection":
         if self._connection is None:
@@ -128,14 +160,15 @@ class Transport:
             task = asyncio.current_task()
             if self._connection is not None or (task is not None and task.cancelling()):
                 raise
-            raise BerthError(grpc.StatusCode.CANCELLED, "the client was closed during the call") from None
+            raise _closed() from None
 
     def _connect(self, target: str) -> "Connection":
         options = [*self._options]
         if target != self.target and self._credentials is not None:
             # All replicas share one certificate, issued for the host in `self.target`. It does not list the leader's
-            # own address, so verify it against that host.
-            options.append(("grpc.ssl_target_name_override", host_of(self.target)))
+            # own address, so verify it against that host. A socket has no host, so there the sidecar says the name.
+            name = self._leader_name if self.target.startswith("unix:") else host_of(self.target)
+            options.insert(0, (NAME_OVERRIDE, name or host_of(target)))  # first, so that the caller's option wins
         return Connection(open_channel(target, credentials=self._credentials, options=options))
 
     def _to(self, address: str) -> "Connection":
@@ -171,6 +204,10 @@ def check_process(pid: int) -> None:
     """Raise RuntimeError in a forked child, where a call on the parent's connection would hang."""
     if pid != os.getpid():
         raise RuntimeError("the client was opened before fork(): start processes with spawn, and open a client in each")
+
+
+def _closed() -> BerthError:
+    return BerthError(grpc.StatusCode.CANCELLED, "the client was closed during the call")
 
 
 def _leader_named_by(error: BerthError) -> str:

@@ -62,6 +62,10 @@ class Candidacy:
         """Set the URL to which the other replicas redirect the extender's calls while this one leads."""
         self._elector.extender = url
 
+    def publish_tls_name(self, name: str) -> None:
+        """Set the name by which a sidecar's clients verify this replica's certificate while it leads."""
+        self._elector.tls_name = name
+
     async def look(self) -> None:
         """Call this before the cluster is listed. If no other replica leads from now on, the lists lack no write."""
         if self._elector.election.candidate:
@@ -147,6 +151,7 @@ class Candidacy:
         self._replica.other = leader is not None
         self._replica.address = "" if leader is None else leader.address
         self._replica.extender = "" if leader is None else leader.extender
+        self._replica.tls_name = "" if leader is None else leader.tls_name
         if election.state is LeaderState.LEADING:
             self._leads.set()
 

@@ -35,6 +35,7 @@ from berth_server.observability.exposition import Exposition, ExpositionError, P
 from berth_server.observability.logging import Log, configure_logging, log_loop_error
 from berth_server.placement.service import PlacementService
 from berth_server.rpc.deadlines import CallDeadlines
+from berth_server.rpc.forwarding import Forwarder
 from berth_server.rpc.listeners import ListenError
 from berth_server.rpc.server import RpcServer, build_server
 from berth_server.rpc.tls import Certificates, ListenerTlsError
@@ -79,6 +80,13 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
         if parts.tracer is not None:
             configure_logging(settings.log_format, level=settings.log_level, trace_id=parts.tracer.trace_id)
             stack.callback(parts.tracer.close)
+        certificates = None if settings.tls is None else Certificates(settings.tls, log)
+        forwarder = None
+        if parts.candidacy is not None:
+            forwarder = Forwarder(lambda: parts.service.reader.replica.address, certificates, parts.service.clock, log)
+            stack.push_async_callback(forwarder.close)
+            if certificates is not None:
+                parts.candidacy.publish_tls_name(certificates.peer_trust().name)
         server = build_server(
             settings.listen,
             parts.service,
@@ -87,9 +95,10 @@ async def _serve(settings: Settings, config: Config, log: Log) -> Stopping:
             deadlines=CallDeadlines(clock=parts.service.clock),
             reflection_enabled=settings.reflection,
             tracer=parts.tracer,
-            certificates=None if settings.tls is None else Certificates(settings.tls, log),
+            certificates=certificates,
             health_address=settings.health_listen,
             access=parts.access,
+            forwarder=forwarder,
         )
         if settings.metrics_listen is not None:
             stack.callback(_serve_metrics(parts, settings, settings.metrics_listen).close)

@@ -1,4 +1,4 @@
-"""Middleware for every call: authentication, admission, deadlines, error mapping, metrics and tracing.
+"""Middleware for every call: authentication, admission, deadlines, forwarding, error mapping, metrics and tracing.
 
 Each handler is wrapped once, and the wrapper is reused. A gRPC interceptor would wrap the handler again for every call,
 which would add a third to the cost of a call.
@@ -10,6 +10,7 @@ probes always get a response. This module must not depend on any protobuf messag
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Container, Mapping, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext
+from functools import partial
 from inspect import isasyncgen
 from typing import Any, Final, TypeAlias
 from weakref import WeakValueDictionary
@@ -29,6 +30,7 @@ from berth_server.rpc import errors
 from berth_server.rpc.admission import CallLimiter, shutting_down
 from berth_server.rpc.callers import identity_of, token_of
 from berth_server.rpc.deadlines import CallDeadlines, time_remaining
+from berth_server.rpc.forwarding import Forwarder, LeaderStatusError
 from berth_server.rpc.method_rights import READS, RIGHTS, SERVER_INFO
 from berth_server.rpc.read_throttle import ReadThrottle
 
@@ -62,6 +64,7 @@ class CallGuard:
         tracer: OtelTracer | None = None,
         authenticator: Authenticator | None = None,
         open_to_all: Container[str] = (),
+        forwarder: Forwarder | None = None,
     ) -> None:
         """`authenticator` checks every call, except calls to the services in `open_to_all`."""
         self._server = server
@@ -71,6 +74,7 @@ class CallGuard:
         self._tracer = tracer
         self._authenticator = authenticator
         self._open_to_all = open_to_all
+        self._forwarder = forwarder
         self.pace = RateLimiter(deadlines.clock)
         """The rate limiter for calls, shared with the calls inside streams."""
         self.turns = ReadThrottle(deadlines.clock)
@@ -120,7 +124,10 @@ class CallGuard:
             (True, False): grpc.stream_unary_rpc_method_handler,
             (True, True): grpc.stream_stream_rpc_method_handler,
         }[handler.request_streaming, handler.response_streaming]
-        wrapped: Handler = make(behaviour, None, handler.response_serializer)  # see _decoded
+        serialize = handler.response_serializer
+        if serialize is not None and self._forwarder is not None:
+            serialize = partial(_encoded, serialize)
+        wrapped: Handler = make(behaviour, None, serialize)  # see _decoded
         return wrapped
 
     def _unary(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
@@ -138,7 +145,14 @@ class CallGuard:
                     await self.turns.take()
                 elif method == SERVER_INFO:
                     await self.turns.wait()
-                return await behaviour(_decoded(handler, request), context)
+                try:
+                    return await behaviour(_decoded(handler, request), context)
+                except PlacementError as error:
+                    if error.reason is not Reason.NOT_LEADER or self._forwarder is None:
+                        raise
+                    if (response := await self._forwarder.unary(method, request, context)) is None:
+                        raise
+                    return response
 
         async def work(request: Any, context: Context) -> Any:
             return await self._in_time(admitted, request, context)
@@ -148,15 +162,20 @@ class CallGuard:
     def _streaming(self, method: str, handler: Handler, authenticator: Authenticator | None) -> Behaviour:
         gate = self._open_streams if method.startswith(_OURS) else _OPEN
         behaviour: Behaviour = handler.unary_stream or handler.stream_stream  # type: ignore[assignment]
+        forwarder = self._forwarder if method.startswith(_OURS) else None
+
+        async def respond(request: Any, context: Context) -> None:
+            # Each of Berth's streams is about the leader's state, so a standby does not try it first.
+            if forwarder is not None and await forwarder.stream(method, request, context):
+                return
+            answer: Any = behaviour(_decoded(handler, request), context)
+            await (_write_all(answer, context) if isasyncgen(answer) else answer)
 
         async def work(request: Any, context: Context) -> None:
             if authenticator is not None:
                 await self._admit(authenticator, context, request)
             with gate:
-                answer: Any = behaviour(_decoded(handler, request), context)
-                if isasyncgen(answer):
-                    answer = _write_all(answer, context)
-                await self._until_drained(answer)
+                await self._until_drained(respond(request, context))
 
         return work
 
@@ -259,6 +278,11 @@ async def _write_all(messages: AsyncGenerator[Any, Any], context: Context) -> No
             await context.write(message)
 
 
+def _encoded(serialize: Callable[[Any], bytes], response: Any) -> bytes:
+    """Serialize a response, unless the leader has done that."""
+    return response if isinstance(response, bytes) else serialize(response)
+
+
 def _decoded(handler: Handler, request: Any) -> Any:
     """Deserialize a request, or each request of a stream. A malformed request raises INVALID_FIELD.
 
@@ -283,7 +307,9 @@ def _message(decode: Callable[[bytes], Any], request: bytes) -> Any:
         raise PlacementError(Reason.INVALID_FIELD, "The request is not a message of this method's type.") from None
 
 
-def _status(error: Exception, method: str, context: Context) -> grpc.Status:
+def _status(error: Exception, method: str, context: Context) -> grpc.Status | LeaderStatusError:
+    if isinstance(error, LeaderStatusError):
+        return error
     if isinstance(error, PlacementError):
         return errors.status_of(error)
     if isinstance(error, _OutOfTimeError):

@@ -25,6 +25,7 @@ from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc.admission import DEFAULT_LIMIT, CallLimiter
 from berth_server.rpc.codec.by_name import MAX_RESPONSE_BYTES
 from berth_server.rpc.deadlines import CallDeadlines
+from berth_server.rpc.forwarding import Forwarder
 from berth_server.rpc.group_servicer import GroupServicer
 from berth_server.rpc.guard import CallGuard
 from berth_server.rpc.inspection_servicer import InspectionServicer
@@ -153,6 +154,7 @@ def build_server(
     health_address: TcpAddress | None = None,
     access: AccessControl | None = None,
     audit: Log | None = None,
+    forwarder: Forwarder | None = None,
 ) -> RpcServer:
     """Return a server that listens on `addresses` and is not started yet. Needs a running event loop.
 
@@ -161,6 +163,7 @@ def build_server(
     `health_address`: a plaintext port for health checks; with it, health checks on other ports are authenticated.
     `access`: authenticates and authorizes calls; if None, every caller has every right.
     `audit`: gets a line for each write; by default the server's log.
+    `forwarder`: passes calls on to the leader; if None, a standby only redirects them.
 
     Raises ListenError. All addresses are probed first, so the error usually comes before any port is opened.
     """
@@ -173,7 +176,7 @@ def build_server(
     open_to_all = () if health_address is not None else (health.SERVICE_NAME,)
     admission = CallLimiter(call_limit)
     guard = CallGuard(
-        server, admission, metrics, deadlines, tracer, access.authenticator if access else None, open_to_all
+        server, admission, metrics, deadlines, tracer, access.authenticator if access else None, open_to_all, forwarder
     )
     if access is not None:
         service = AuthorizingService(service, access.authorizer)

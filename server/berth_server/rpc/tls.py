@@ -7,6 +7,7 @@ written or briefly missing, the previous certificate stays in use. gRPC supports
 import ssl
 import threading
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
 import grpc
@@ -29,6 +30,14 @@ class _Content:
     client_ca: bytes | None
 
 
+@dataclass(frozen=True, slots=True)
+class PeerTrust:
+    """How to verify another replica: the certificates to trust (PEM), and the name that its certificate must have."""
+
+    certificates: bytes
+    name: str
+
+
 class Certificates:
     """The certificate files, and the last valid content that was read from them."""
 
@@ -39,7 +48,7 @@ class Certificates:
         self._lock = threading.Lock()
         self._stamp = self._stamps()
         self._said = ""
-        self._content = self._read()
+        self._content = self._previous = self._served = self._read()
 
     @property
     def authenticates(self) -> bool:
@@ -54,25 +63,41 @@ class Certificates:
             require_client_authentication=self.authenticates,
         )
 
+    def peer_trust(self) -> PeerTrust:
+        """Return how to verify another replica. Replicas share one certificate, so this needs no CA.
+
+        The previous certificate counts too, because the replicas do not get a new one at the same moment.
+        """
+        self._reload()
+        own = self._content.certificate
+        return PeerTrust(own + b"\n" + self._previous.certificate, _name_in(own))
+
     def fetch(self) -> grpc.ServerCertificateConfiguration | None:
         """Return the new configuration if the files changed, or None to keep the current one. Never raises."""
+        self._reload()
+        with self._lock:
+            if self._served is self._content:
+                return None
+            self._served = self._content
+            return _configuration(self._served)
+
+    def _reload(self) -> None:
         with self._lock:
             try:
                 stamp = self._stamps()
                 if stamp == self._stamp:
-                    return None
+                    return
                 content = self._read()
             except ListenerTlsError as error:
                 if str(error) != self._said:
                     self._said = str(error)
                     self._log.warning("cannot reload the certificate; keeping the old one", reason=str(error))
-                return None
+                return
             self._stamp, self._said = stamp, ""
             if content == self._content:
-                return None
-            self._content = content
+                return
+            self._previous, self._content = self._content, content
             self._log.info("loaded a new certificate", file=str(self._files.certificate))
-            return _configuration(content)
 
     def _stamps(self) -> _Stamp:
         return tuple(_stamp(path) for path in self._paths)
@@ -98,6 +123,26 @@ class Certificates:
             except (ssl.SSLError, OSError) as error:
                 raise ListenerTlsError(f"{files.client_ca} has no certificate: {error}") from None
         return content
+
+
+@lru_cache(maxsize=1)
+def _name_in(chain: bytes) -> str:
+    """Return the name that best identifies the server. A CA may have issued `localhost` or a short name to others."""
+    from cryptography import x509  # noqa: PLC0415 - a server without TLS need not load it
+
+    try:
+        certificate = x509.load_pem_x509_certificate(chain)
+        extensions = [extension.value for extension in certificate.extensions]
+    except ValueError:
+        return ""  # OpenSSL accepts more than this parser does. Calls are then redirected.
+    names: list[str] = []
+    for extension in extensions:
+        if isinstance(extension, x509.SubjectAlternativeName):
+            hosts = [host.replace("*", "berth") for host in extension.get_values_for_type(x509.DNSName)]
+            names += sorted(hosts, key=lambda host: (not host.endswith(".svc"), "." not in host, host == "localhost"))
+            names += map(str, extension.get_values_for_type(x509.IPAddress))
+    names += (str(name.value) for name in certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME))
+    return next(iter(names), "")
 
 
 def _configuration(content: _Content) -> grpc.ServerCertificateConfiguration:

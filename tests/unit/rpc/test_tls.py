@@ -89,6 +89,7 @@ async def reserve(target: str, credentials: grpc.ChannelCredentials | None) -> N
     async with berth.Client(
         target, credentials=credentials, deadline=5.0, options=[("grpc.enable_retries", 0)]
     ) as client:
+        client.waits_for_leader = False
         await client.plan(berth.run("train", uid="u"))
 
 

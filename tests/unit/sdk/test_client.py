@@ -359,11 +359,12 @@ async def test_follows_to_the_leader_once(tmp_path: Path, rig: Rig, client: bert
         assert (len(rig.service.asked), len(leader.service.asked)) == (3, 3)
 
 
-async def test_does_not_follow_for_ever(rig: Rig, client: berth.Client) -> None:
-    """The client follows only one redirect, so a redirect loop ends in an error."""
+async def test_does_not_follow_for_ever(rig: Rig) -> None:
+    """The client follows one redirect in each attempt, so a loop ends in an error when no time is left."""
     rig.service.failure = not_leader(str(rig.server.addresses[0]))
-    with pytest.raises(berth.BerthError) as caught:
-        await client.plan(berth.run("train", uid="u"))
+    async with berth.Client(str(rig.server.addresses[0]), deadline=1.2) as client:
+        with pytest.raises(berth.BerthError) as caught:
+            await client.plan(berth.run("train", uid="u"))
     assert caught.value.reason == "NOT_LEADER"
     assert len(rig.service.asked) == 2
 

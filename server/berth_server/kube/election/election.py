@@ -34,6 +34,8 @@ class LeaseRecord:
     """The resourceVersion; empty in a record that has not been written yet."""
     extender: str = ""
     """The URL of the holder's HTTP extender, if it has one."""
+    tls_name: str = ""
+    """A name in the holder's certificate, if it has one."""
 
 
 class LeaderState(Enum):

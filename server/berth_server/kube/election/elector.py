@@ -52,7 +52,7 @@ class Elector:
         wanted_extra: Callable[[], float] = lambda: 0.0,
     ) -> None:
         self.election = election
-        self.address = self.extender = ""
+        self.address = self.extender = self.tls_name = ""
         self._wanted_extra = wanted_extra
         """Returns the extra seconds that writes should get."""
         self._pause: asyncio.Future[None] | None = None
@@ -112,7 +112,13 @@ class Elector:
                 if record is None or record.holder != election.identity:
                     break
                 nobody = replace(
-                    record, holder="", duration=RELEASED_SECONDS, renewed=self._stamp(), address="", extender=""
+                    record,
+                    holder="",
+                    duration=RELEASED_SECONDS,
+                    renewed=self._stamp(),
+                    address="",
+                    extender="",
+                    tls_name="",
                 )
                 await self._write(nobody, record.version)
                 break
@@ -137,9 +143,8 @@ class Elector:
             if proposal is not None:
                 version = "" if election.absent or election.record is None else election.record.version
                 election.sends(proposal, self._clock.monotonic())
-                election.sees(
-                    await self._write(replace(proposal, extender=self.extender), version), self._clock.monotonic()
-                )
+                published = replace(proposal, extender=self.extender, tls_name=self.tls_name)
+                election.sees(await self._write(published, version), self._clock.monotonic())
         except (ConflictError, NotFoundError) as error:
             # Another replica changed the Lease, or one of our renewals was applied late, so read the Lease again at
             # once. A second failure in a row is logged and retried after a delay, because its cause may be permanent,

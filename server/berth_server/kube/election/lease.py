@@ -21,6 +21,7 @@ from berth_server.objects.followed import Api
 LEASES: Final = Api("Lease", "coordination.k8s.io", plural="leases")
 ADDRESS_ANNOTATION: Final = "berth.dev/leader-address"
 EXTENDER_ANNOTATION: Final = "berth.dev/extender-url"
+TLS_NAME_ANNOTATION: Final = "berth.dev/leader-tls-name"
 _CREATED: Final = frozenset({200, 201})
 _FORBIDDEN: Final = 403
 
@@ -130,6 +131,7 @@ def _record(answer: Response) -> LeaseRecord:
         address=(lease.metadata.annotations or {}).get(ADDRESS_ANNOTATION, ""),
         version=lease.metadata.resource_version,
         extender=(lease.metadata.annotations or {}).get(EXTENDER_ANNOTATION, ""),
+        tls_name=(lease.metadata.annotations or {}).get(TLS_NAME_ANNOTATION, ""),
     )
 
 
@@ -142,5 +144,9 @@ def _body(record: LeaseRecord) -> dict[str, Any]:
         "leaseTransitions": record.transitions,
     }
     # None removes the annotation, so that the previous leader's address does not remain.
-    annotations = {ADDRESS_ANNOTATION: record.address or None, EXTENDER_ANNOTATION: record.extender or None}
+    annotations = {
+        ADDRESS_ANNOTATION: record.address or None,
+        EXTENDER_ANNOTATION: record.extender or None,
+        TLS_NAME_ANNOTATION: record.tls_name or None,
+    }
     return {"metadata": {"annotations": annotations}, "spec": spec}

@@ -55,6 +55,8 @@ class Replica:
     """The address of that leader, if it advertises one."""
     extender: str = ""
     """The URL of that leader's HTTP extender, if it has one."""
+    tls_name: str = ""
+    """A name in that leader's certificate, if it has one."""
 
 
 class Reader:
@@ -318,9 +320,10 @@ def _not_leader(replica: Replica) -> PlacementError:
             Reason.NO_LEADER, "there is no leader at the moment: try again shortly. Filter and Score still work."
         )
     leader = f"the leader at {replica.address}" if replica.address else "the leader"
+    known = {"leader_address": replica.address, "leader_tls_name": replica.tls_name}
     return PlacementError(
         Reason.NOT_LEADER,
         f"this replica is not the leader: call {leader}, or call Filter or Score with"
         " read.consistency CONSISTENCY_ANY.",
-        metadata={"leader_address": replica.address} if replica.address else {},
+        metadata={key: value for key, value in known.items() if value},
     )

@@ -1,0 +1,67 @@
+"""A call outlasts a failover, and nothing else."""
+
+import asyncio
+
+import pytest
+
+import berth
+from berth.client import transport
+from berth_server.api.errors import PlacementError, Reason
+from tests.unit.rpc.rig import serving, socket_in
+from tests.unit.sdk.test_client import not_leader
+
+RUN = berth.run("train", uid="u")
+PATIENT = {"deadline": 250, "options": [("grpc.enable_retries", 0), ("grpc.initial_reconnect_backoff_ms", 100)]}
+
+
+@pytest.fixture(autouse=True)
+def short_pauses(monkeypatch):
+    monkeypatch.setattr(transport, "_RETRY_PAUSE_SECONDS", 0.001)
+
+
+async def plan(kind, target):
+    def blocking():
+        with kind(target, **PATIENT) as client:
+            return client.plan(RUN)
+
+    if kind is berth.SyncClient:
+        return await asyncio.to_thread(blocking)
+    async with kind(target, **PATIENT) as client:
+        return await client.plan(RUN)
+
+
+@pytest.mark.parametrize("kind", [berth.Client, berth.StreamClient, berth.SyncClient])
+@pytest.mark.parametrize("phase", ["NO_LEADER", "SHUTTING_DOWN", "dead-leader", "restarted-leader"])
+async def test_a_call_is_repeated_until_a_replica_leads(tmp_path, kind, phase):
+    async with serving() as rig:
+        target = str(rig.server.addresses[0])
+        named = {"dead-leader": str(socket_in(tmp_path)), "restarted-leader": target}.get(phase)
+        rig.service.failure = not_leader(named) if named else PlacementError(Reason(phase), "wait.")
+        call = asyncio.create_task(plan(kind, target))
+        while len(rig.service.asked) < 6:
+            assert not (await asyncio.wait([call], timeout=0.005))[0]
+        rig.service.failure = None
+        await call
+
+
+@pytest.mark.parametrize("kind", [berth.Client, berth.StreamClient])
+async def test_only_a_server_that_has_answered_is_waited_for(tmp_path, kind):
+    address = socket_in(tmp_path)
+    with pytest.raises(berth.errors.UnavailableError):
+        await asyncio.wait_for(plan(kind, f"{address}2"), 30)
+    async with kind(str(address), **PATIENT) as client:
+        async with serving(address):
+            await client.plan(RUN)
+        call = asyncio.create_task(client.plan(RUN))
+        assert not (await asyncio.wait([call], timeout=0.05))[0]
+        async with serving(address):
+            await call
+
+
+@pytest.mark.parametrize("reason", [Reason.VIEW_TOO_OLD, Reason.RESERVATION_CONFLICT])
+async def test_other_errors_are_answers(reason):
+    async with serving() as rig:
+        rig.service.failure = PlacementError(reason, "no.")
+        with pytest.raises(berth.BerthError):
+            await plan(berth.Client, str(rig.server.addresses[0]))
+        assert len(rig.service.asked) == 1
