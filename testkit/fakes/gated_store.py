@@ -67,6 +67,10 @@ class GatedStore:
         """Return `seconds_old`, which the test sets."""
         return self.seconds_old
 
+    async def version_to_reach(self, kind: str, since: int, namespace: str = "") -> int:
+        """Only a view with `seconds_old` asks, which stands for an outage."""
+        raise KubeError("the API server is away")
+
     async def read(self, ref: ObjectRef) -> Resource:
         if self.read_failures:
             raise self.read_failures.pop(0)

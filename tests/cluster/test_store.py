@@ -41,3 +41,15 @@ async def test_a_short_watch_shows_that_other_writes_changed_no_run(shared_clust
         want, newest = int(created["metadata"]["resourceVersion"]), await store.newest("Run")
         assert newest > want
         assert await store.last_change("Run", before, newest) == want
+
+
+@pytest.mark.parametrize("page", [500, 1], ids=["one-page", "a-large-namespace"])
+async def test_the_version_to_reach_is_that_of_the_last_write(shared_cluster, monkeypatch, page):
+    monkeypatch.setattr("berth_server.kube.informer.informer.PAGE", page)
+    async with admin(shared_cluster) as api:
+        store, namespace = WritableKubernetesStore(api.connection), await api.new_namespace()
+        before = await store.newest("Run")
+        created = [await api.create(run_manifest(namespace, name)) for name in "ab"]
+        await api.new_namespace()
+        for scope in (namespace, ""):
+            assert await store.version_to_reach("Run", before, scope) == int(created[1]["metadata"]["resourceVersion"])

@@ -104,6 +104,10 @@ class KubernetesStore(Store):
     def age(self, kind: str) -> float:
         return self._informers[kind].age()
 
+    @override
+    async def version_to_reach(self, kind: str, since: int, namespace: str = "") -> int:
+        return await self._informers[kind].version_to_reach(since, namespace)
+
     def busy(self) -> bool:
         """Whether many writes have just been sent."""
         return self._monotonic() < self._sent_at[0] + BUSY_SECONDS

@@ -157,6 +157,7 @@ class PlacementService(Service):
 
     @override
     async def reserve_group(self, request: ReserveGroupRequest) -> ReserveGroupResult:
+        await self.groups.placer.wait_for_members(request)
         self._begin()
         result = await self.groups.placer.reserve(request)
         self.callers.planned_group(request, result.plan)

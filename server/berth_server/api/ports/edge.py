@@ -141,6 +141,13 @@ class Store(Protocol):
         """Return the seconds since the watch of `kind` was last known to be up to date; 0 for an in-memory store."""
         ...
 
+    async def version_to_reach(self, kind: str, since: int, namespace: str = "") -> int:  # noqa: ARG002 - a default
+        """Return the version that a watch at `since` must reach to show all changes so far. Raises a KubeError.
+
+        With a `namespace`, it need only show the objects that exist there. The default suits a watch that never lags.
+        """
+        return since
+
     async def read(self, ref: ObjectRef) -> Resource:
         """Return the current object. Raises a KubeError, which is NotFoundError if no object has that name.
 

@@ -103,7 +103,7 @@ class PendingExplainer:
     async def explain(self, request: ExplainPendingRequest) -> ExplainPendingResult:
         """Group the pending items of every scheduler by cause."""
         self._reader.engines_of(request.read.profile)
-        self._reader.check_view(request.read)
+        await self._reader.require_view(request.read)
         workload = request.workload.lower()
 
         def is_of_workload(item: Item) -> bool:

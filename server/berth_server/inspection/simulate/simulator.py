@@ -82,7 +82,7 @@ class Simulator:
     ) -> AsyncIterator[Simulation]:
         """Fork the state and apply the request's changes. See `Fork.copy_from` for `only`."""
         read = request.read
-        self._reader.check_view(read)
+        await self._reader.require_view(read)
         pause = ShortSteps(self._reader.clock)
         given = map(_as_copy, request.steps) if request.repeats else request.steps
         steps = [await self._resolved(step, read) async for step in pause.each(given)]
@@ -90,7 +90,7 @@ class Simulator:
         subjects = [subject for _, subject in steps]
         async with self._slots:
             with closing(Fork()) as fork:
-                self._reader.check_view(read)
+                await self._reader.require_view(read)
                 snapshot = self._reader.snapshot_of_all()
                 reader = self._reader.on(fork)
                 reader.kinds = self._kinds

@@ -14,6 +14,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import Final
+from urllib.parse import quote
 
 import aiohttp
 
@@ -21,7 +22,7 @@ from berth_server.api.ports import EventType, GoneError, KubeError, Listing, Not
 from berth_server.kube.client.api_errors import DisconnectedError, UnavailableError, read_failure
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, METADATA_ONLY, Connection
 from berth_server.kube.client.discovery import absence, older_api
-from berth_server.kube.informer.pages import ListPage, page_of, pages_of
+from berth_server.kube.informer.pages import ListPage, newest_in, page_of, pages_of
 from berth_server.kube.informer.watchlines import LineSplitter, event_of
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import Decoder
@@ -221,6 +222,19 @@ class Informer:
         probed = await self._probe()
         return 0 if isinstance(probed, Absence) else probed
 
+    async def version_to_reach(self, since: int, namespace: str) -> int:
+        """Implement `Store.version_to_reach` for this kind."""
+        if namespace:
+            # One page of metadata usually has the whole namespace, and saves the second that a bookmark takes.
+            path, params = self._api.path(quote(namespace, safe="")), {"limit": str(PAGE), **self._selection()}
+            page = page_of(await self._connection.request("GET", path, params=params, accept=METADATA_LIST))
+            if not page.metadata.continue_:
+                return newest_in(page)
+            newest = page.metadata.version
+        else:
+            newest = await self.newest()
+        return newest if newest <= since else await self.last_change(since, newest)
+
     async def last_change(self, since: int, until: int) -> int:
         """Return the version of the last change after `since` and up to `until`, or `since` if there is none.
 
@@ -229,9 +243,9 @@ class Informer:
         """
         if not since:
             return until  # a watch from 0 starts with the current objects, in any order
-        last = since
+        last, probe = since, self._stream(since, PROBE_SECONDS, feeds_view=False)
         with suppress(KubeError, TimeoutError):
-            async with asyncio.timeout(PROBE_SECONDS), aclosing(self._stream(since, PROBE_SECONDS)) as events:
+            async with asyncio.timeout(PROBE_SECONDS), aclosing(probe) as events:
                 async for event in events:
                     if not event.version:
                         break
@@ -303,7 +317,8 @@ class Informer:
 
     # --- watch ----------------------------------------------------------------------------------------------------
 
-    async def _stream(self, version: int, seconds: int) -> AsyncGenerator[WatchEvent, None]:
+    async def _stream(self, version: int, seconds: int, *, feeds_view: bool = True) -> AsyncGenerator[WatchEvent, None]:
+        """Yield the events of one watch. Only one that `feeds_view` says anything about the age of the view."""
         params = {
             "watch": "1",
             "allowWatchBookmarks": "true",
@@ -317,10 +332,13 @@ class Informer:
         async with stream as response:
             if response.status != _OK:
                 raise read_failure(response.status, await response.read(), response.headers.get("Retry-After"))
-            self._succeed()
+            if feeds_view:
+                self._succeed()
             splitter, pause, looked_at = LineSplitter(), ShortSteps(self._clock), 0.0
             while chunk := await response.content.readany():
-                self._complete_at = now = self._monotonic()
+                now = self._monotonic()
+                if feeds_view:
+                    self._complete_at = now
                 for line in splitter.feed(chunk):
                     yield event_of(self._kind, line, self._decoder)
                     await pause()  # `readany` does not yield to other tasks while it has data

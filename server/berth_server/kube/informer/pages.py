@@ -38,7 +38,20 @@ class ListPage(msgspec.Struct):
     items: list[msgspec.Raw] | None = None
 
 
+class _Versioned(msgspec.Struct):
+    metadata: ListMeta
+
+
 _pages: Final = msgspec.json.Decoder(ListPage)
+_versioned: Final = msgspec.json.Decoder(_Versioned)
+
+
+def newest_in(page: ListPage) -> int:
+    """Return the highest version of the page's objects, or 0 if it has none."""
+    try:
+        return max((_versioned.decode(item).metadata.version for item in page.items or ()), default=0)
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return page.metadata.version  # no object is newer than its list
 
 
 async def pages_of(fetch: Callable[[str], Awaitable[ListPage]]) -> AsyncGenerator[tuple[ListPage, bool], None]:

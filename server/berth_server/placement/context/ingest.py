@@ -10,7 +10,7 @@ kind, and applies events synchronously.
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Final
 
@@ -43,6 +43,10 @@ OPTIONAL_SECONDS: Final = 10.0
 """The server goes on without the optional kinds that have made no progress for this long."""
 RESTORED_LISTS: Final = 10
 """After this many consecutive lists older than the view, assume that etcd was restored from a backup."""
+CONFIRM_SECONDS: Final = 4.0
+"""The longest that a call waits to learn that the view is up to date. A quiet kind needs one or two seconds."""
+_CONFIRMATIONS: Final = 64
+"""The most requests that such calls have open at the API server."""
 
 
 class Update(Struct, frozen=True):
@@ -89,6 +93,8 @@ class Ingest(Timed):
         self._watches: dict[str, asyncio.Timeout] = {}
         self._listing: set[str] = set()
         self._publishing = False
+        self._confirming = {kind: asyncio.Lock() for kind in self.views}
+        self._confirmations = asyncio.Semaphore(_CONFIRMATIONS)
 
     # --- following the store --------------------------------------------------------------------------------------
 
@@ -177,6 +183,38 @@ class Ingest(Timed):
             if watch is not None:
                 watch.reschedule(0.0)
 
+    async def refresh(self, max_age: float, seconds: float) -> None:
+        """Try for `seconds` to bring the age of every view below `max_age`.
+
+        A healthy watch without events looks like one that lags, so this asks the API server. Unlike `catch_up` it never
+        relists, which no caller may cause.
+        """
+        # Include the kinds that would become too old meanwhile.
+        wanted_age = max(max_age - CONFIRM_SECONDS, max_age / 2)
+
+        async def refresh(kind: str) -> bool:
+            async with self._confirming[kind]:  # concurrent calls share one answer
+                return self.age(kind) <= wanted_age or await self._confirm(kind)
+
+        await _all_within(seconds, map(refresh, self.views))
+
+    async def shows_namespace(self, kinds: Iterable[str], namespace: str, seconds: float) -> bool:
+        """Wait until the views have all objects that the namespace has now. Return False if `seconds` pass first."""
+        unsure = [kind for kind in kinds if not self.views[kind].absent and self.age(kind) > 0]
+        return await _all_within(seconds, (self._confirm(kind, namespace) for kind in unsure))
+
+    async def _confirm(self, kind: str, namespace: str = "") -> bool:
+        view, began = self.views[kind], self._clock.monotonic()
+        try:
+            async with self._confirmations:
+                version = await self._store.version_to_reach(kind, view.version, namespace)
+        except KubeError:
+            return False
+        is_reached = await self.wait_for(kind, version, began + CONFIRM_SECONDS)
+        if is_reached and not namespace:
+            view.confirmed_at = began
+        return is_reached
+
     @property
     def synced(self) -> bool:
         """Whether every kind has been listed, or is known to be unavailable."""
@@ -185,7 +223,11 @@ class Ingest(Timed):
     def age(self, kind: str) -> float:
         """Return the seconds since the view of `kind` was last known to be up to date."""
         # No decision relies on an unavailable kind, so it must not make the whole view look stale.
-        return 0.0 if self.views[kind].overdue else self._store.age(kind)
+        view = self.views[kind]
+        if view.overdue:
+            return 0.0
+        age = self._store.age(kind)
+        return age if view.confirmed_at is None else min(age, self._clock.monotonic() - view.confirmed_at)
 
     def subscribe(self, subscriber: Subscriber) -> None:
         """Call `subscriber` synchronously after every change, except for the quiet items of a kind's first list."""
@@ -480,6 +522,13 @@ class Ingest(Timed):
         if not self._listing:
             self.state.overcommits.settle()
         self._moved.set()
+
+
+async def _all_within(seconds: float, checks: Iterable[Awaitable[bool]]) -> bool:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            return all(await asyncio.gather(*checks))
+    return False
 
 
 def _is_quiet(item: Item) -> bool:

@@ -43,6 +43,8 @@ class KindView:
     """How far any list has got. It stops growing if each list fails at the same object."""
     absent_lists: int = 0
     """How many lists have found the resource absent."""
+    confirmed_at: float | None = None
+    """The monotonic time up to which `Ingest.refresh` has shown that the view has every change."""
 
     @property
     def absent(self) -> Absence | None:

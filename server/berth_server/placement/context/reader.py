@@ -28,12 +28,14 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.simulation.changes import pinned_manifest
 from berth_server.objects.admission import Admitted, TooCostlyError
 from berth_server.objects.clock import Clock
+from berth_server.objects.declarations import FOREIGN_KINDS
 from berth_server.objects.decode import DecodeError
+from berth_server.objects.followed import Role
 from berth_server.objects.item import Item
 from berth_server.objects.resources import Resource
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
-from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.ingest import CONFIRM_SECONDS, Ingest
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
@@ -89,7 +91,7 @@ class Reader:
         """
         self.engines_of(read.profile)
         self.check_kind(ref.kind, "item")
-        self.check_view(read)
+        await self.require_view(read)
         if isinstance(ref, HypotheticalItem):
             return self.hypothetical(ref, "item.manifest")
         await self.wait_for(ref.kind, ref.min_version, read)
@@ -299,6 +301,32 @@ class Reader:
     def view_age(self) -> float:
         """Return the seconds since the stalest view was last known to be up to date."""
         return max(map(self._ingest.age, self._ingest.views))
+
+    async def require_view(self, read: ReadOptions) -> None:
+        """Like `check_view`, but first find out whether a view that seems too old is only quiet."""
+        try:
+            self.check_view(read)
+        except PlacementError as error:
+            if error.reason is not Reason.VIEW_TOO_OLD or not read.max_view_age:
+                raise
+            await self._ingest.refresh(read.max_view_age, self._patience(read))
+            self.check_view(read)
+
+    async def wait_for_members(self, namespace: str, read: ReadOptions) -> None:
+        """Wait until the view has the groups and items that a namespace has now. Raises PlacementError VIEW_BEHIND."""
+        kinds = [
+            kind
+            for kind, followed in self.kinds.followed.items()
+            if kind in self.kinds or followed.role is Role.GROUP or kind in FOREIGN_KINDS
+        ]
+        if not await self._ingest.shows_namespace(kinds, namespace, self._patience(read)):
+            message = f"the view may lack the newest groups or members in namespace {namespace}: try again."
+            raise PlacementError(Reason.VIEW_BEHIND, message)
+
+    def _patience(self, read: ReadOptions) -> float:
+        """Use at most half of the call's time, so that a client that retries still gets the error and no timeout."""
+        left = DEFAULT_WAIT_SECONDS if read.deadline is None else read.deadline - self.clock.monotonic()
+        return min(CONFIRM_SECONDS, left / 2)
 
     def check_view(self, read: ReadOptions) -> None:
         """Raise PlacementError unless the view is synced and meets the consistency and age that `read` requires."""

@@ -94,6 +94,21 @@ class GroupPlacer:
                     self._report(top.uid, *_why_not_evaluated(result.outcome))
                 return self._attempts.record(request.attempt_id, result).unwrap()
 
+    async def wait_for_members(self, request: ReserveGroupRequest) -> None:
+        """Wait until the view has the group and the members that a caller may have created a moment ago."""
+        if request.attempt_id:
+            return  # the queue hands out a tree again when a member arrives
+        self._reader.require_leader()
+        try:
+            root = self._trees.root(await self._trees.find(request.what, request.read))
+        except PlacementError as error:
+            if error.reason not in {Reason.UNKNOWN_ITEM, Reason.STALE_ITEM}:
+                raise
+            root = None
+        # A repeated call only renews the hold, which must not depend on the API server.
+        if root is None or not self._reservations.of_group(root.uid):
+            await self._reader.wait_for_members(request.what.namespace, request.read)
+
     async def would_fit(self, root: Group) -> bool:
         """Whether an attempt on the tree would reserve capacity now. Changes nothing."""
         pause = ShortSteps(self._reader.clock)

@@ -38,7 +38,7 @@ class Trees:
         Raises the same PlacementErrors as `Reader.locate`.
         """
         self.check_followed()
-        self._reader.check_view(read)
+        await self._reader.require_view(read)
         if isinstance(what, GroupRef):
             if what.kind in self._reader.kinds.followed:
                 await self._reader.wait_for(what.kind, what.min_version, read)
@@ -60,7 +60,7 @@ class Trees:
             root = await self.find(what, read)
             return await self.assembled_in_steps(root, pause), Draft(self._reader.state, root)
         self.check_followed()
-        self._reader.check_view(read)
+        await self._reader.require_view(read)
         draft = await draft_of(self._reader, what)
         return self._assembled(draft.state, draft.root), draft
 

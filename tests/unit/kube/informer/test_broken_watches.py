@@ -140,9 +140,11 @@ async def test_the_last_change_is_earlier_than_the_newest_version_only_with_proo
     clock = FakeClock()
     connection = cast("Connection", Server(clock, [watch], 20))
     informer = Informer(SCHEME.followed["Run"], SCHEME.decoder, connection, new_metrics(), NullLog(), clock)
+    await clock.run_for(20)
     asking = asyncio.create_task(informer.last_change(since, 20))
     await clock.run_for(0.1)
     assert await asking == want
+    assert informer.age() >= 20, "the short watch does not feed the view"
 
 
 @pytest.mark.parametrize(
