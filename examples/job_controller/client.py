@@ -1,9 +1,8 @@
-"""The controller's interface to the API server: four verbs on typed objects. You can plug in your own client.
+"""Sends the typed objects of `berth.workload` through kubernetes-asyncio, whose models lack the newest fields."""
 
-The tests implement it in memory, and `http_client` implements it over HTTP.
-"""
+from typing import Any, NamedTuple, TypeAlias, TypeVar
 
-from typing import Any, NamedTuple, Protocol, TypeAlias, TypeVar
+from kubernetes_asyncio.client import ApiClient, ApiException
 
 from berth.workload import CompositePodGroup, PodGroup, Workload, normalise, read_part, write, write_part
 from berth.workload.models import Pod
@@ -33,34 +32,49 @@ def error_of(code: int, message: str) -> ApiError:
     return {404: NotFound, 409: Conflict}.get(code, ApiError)(code, message)
 
 
-class Client(Protocol):
-    """Reads and writes the objects of one cluster. Every call returns objects as the API server stored them."""
+class Client:
+    """Reads and writes the objects of one cluster. Each call returns them as stored, or raises ApiError."""
 
-    def list(self, kind: type[ObjT], namespace: str) -> list[ObjT]:
+    def __init__(self, api: ApiClient) -> None:
+        self._api = api
+
+    async def list(self, kind: type[ObjT], namespace: str) -> list[ObjT]:
         """List all objects of a kind in a namespace."""
+        found = await self._call("GET", kind, namespace)
+        return [from_json(kind, item) for item in found["items"]]
 
-    def get(self, kind: type[ObjT], namespace: str, name: str) -> ObjT:
-        """Get one object.
+    async def get(self, kind: type[ObjT], namespace: str, name: str) -> ObjT:
+        """Get one object. Raises NotFound."""
+        return from_json(kind, await self._call("GET", kind, namespace, name))
 
-        Raises:
-            NotFound: the object does not exist.
-        """
+    async def create(self, obj: ObjT) -> ObjT:
+        """Create an object in the namespace that its metadata names. Raises Conflict if the name is taken."""
+        return from_json(type(obj), await self._call("POST", type(obj), obj.metadata.namespace, body=to_json(obj)))
 
-    def create(self, obj: ObjT) -> ObjT:
-        """Create an object in the namespace that its metadata names.
+    async def replace(self, obj: ObjT) -> ObjT:
+        """Update an object that was derived from the stored one. Raises Conflict if that has changed since."""
+        kind, metadata = type(obj), obj.metadata
+        return from_json(kind, await self._call("PUT", kind, metadata.namespace, metadata.name, to_json(obj)))
 
-        Raises:
-            Conflict: the name is taken.
-            ApiError: the API server rejected the object.
-        """
-
-    def replace(self, obj: ObjT) -> ObjT:
-        """Update an object. Derive `obj` from the stored object, so that it has the stored resourceVersion.
-
-        Raises:
-            Conflict: the object changed since it was read.
-            ApiError: the API server rejected the update.
-        """
+    async def _call(self, method: str, kind: type[ObjT], namespace: str, name: str = "", body: Any = None) -> Any:
+        resource = RESOURCES[kind]
+        collection = f"{resource.prefix}/namespaces/{{namespace}}/{resource.plural}"
+        try:
+            answer = await self._api.call_api(
+                collection + ("/{name}" if name else ""),
+                method,
+                path_params={"namespace": namespace or "default", "name": name},
+                body=body,
+                auth_settings=["BearerToken"],
+                response_types_map={200: "object", 201: "object"},
+                _return_http_data_only=True,
+                _request_timeout=10,
+            )
+        except ApiException as error:
+            raise error_of(error.status, error.body) from None
+        if not isinstance(answer, dict):
+            raise ApiError(502, "the answer is no JSON object")
+        return answer
 
 
 class Resource(NamedTuple):

@@ -57,7 +57,7 @@ class Controller:
         self._client = client
         self._classes = classes
 
-    def reconcile(self, job: Job) -> None:
+    async def reconcile(self, job: Job) -> None:
         """Create or update the objects of one job to match its spec.
 
         Raises:
@@ -65,20 +65,20 @@ class Controller:
             ApiError: the API server rejected a request; try again later.
             BuilderError: the job cannot be compiled; an admission webhook should have rejected it.
         """
-        pods = owned(self._client.list(Pod, job.metadata.namespace), job)
+        pods = owned(await self._client.list(Pod, job.metadata.namespace), job)
         new = is_new(job, pods)
         links: Links = {}
         match management_of(job):
             case Management.WORKLOAD_AND_GROUPS:
-                links = self._own_groups(job, new=new)
+                links = await self._own_groups(job, new=new)
             case Management.POD_GROUP_ONLY:
-                links = self._delegated_group(job, new=new)
+                links = await self._delegated_group(job, new=new)
         for part in job.root.leaves():
-            self._create_pods(job, part, links.get(part.name), pods)
+            await self._create_pods(job, part, links.get(part.name), pods)
 
-    def _own_groups(self, job: Job, *, new: bool) -> Links:
+    async def _own_groups(self, job: Job, *, new: bool) -> Links:
         compiled = builder_of(job, self._classes).build_workload()
-        workload = self._workload(job, compiled, new=new)
+        workload = await self._workload(job, compiled, new=new)
         if workload is None:
             return {}
         groups: dict[str, Group] = {}
@@ -86,28 +86,28 @@ class Controller:
             above = groups.get(place.parent) if place.parent is not None else None
             if place.parent is not None and above is None:
                 continue  # its parent was never created
-            group = self._group(job, workload, place, above.metadata.name if above else _parent_of(job), new=new)
+            group = await self._group(job, workload, place, above.metadata.name if above else _parent_of(job), new=new)
             if group is not None:
                 groups[place.template.name] = group
-        self._follow(job, workload, with_counts(workload, counts_of(compiled)))
+        await self._follow(job, workload, with_counts(workload, counts_of(compiled)))
         pod_groups = {name: group for name, group in groups.items() if isinstance(group, PodGroup)}
         for name, pod_group in pod_groups.items():
-            self._follow(job, pod_group, with_count(pod_group, counts_of(compiled).get(name)))
+            await self._follow(job, pod_group, with_count(pod_group, counts_of(compiled).get(name)))
         return {name: group.metadata.name for name, group in pod_groups.items()}
 
-    def _workload(self, job: Job, compiled: Workload, *, new: bool) -> Workload | None:
+    async def _workload(self, job: Job, compiled: Workload, *, new: bool) -> Workload | None:
         """Find or create the job's Workload. Return None if there is none and the job has started."""
-        found = self._find(Workload, job, compiled.metadata.name)
+        found = await self._find(Workload, job, compiled.metadata.name)
         if found is None and new:
             LOG.info("creating Workload %s/%s", compiled.metadata.namespace, compiled.metadata.name)
-            return self._client.create(compiled)
+            return await self._client.create(compiled)
         if found is not None and found.spec.controller_ref != compiled.spec.controller_ref:
             raise NotReadyError(f"Workload {found.metadata.name} is not of this job")
         if found is not None and _names(found) != _names(compiled):
             raise NotReadyError(f"Workload {found.metadata.name} has the templates {', '.join(_names(found))}")
         return found
 
-    def _group(
+    async def _group(
         self, job: Job, workload: Workload, place: TemplatePlace, parent: str | None, *, new: bool, linked: bool = True
     ) -> Group | None:
         """Find or create the group of a template. Return None if there is none and the job has started.
@@ -116,7 +116,7 @@ class Controller:
         """
         template = place.template.name
         name = generate_pod_group_name(workload.metadata.name, template, job.metadata.uid)
-        found = self._find(kind_of(place), job, name)
+        found = await self._find(kind_of(place), job, name)
         if found is not None:
             reference = WorkloadReference(workload_name=workload.metadata.name, template_name=template)
             if found.spec.workload_ref != reference:
@@ -128,47 +128,47 @@ class Controller:
         group = new_group(Builder.from_existing_workload(workload, options), place, name, parent)
         owners = (*group.metadata.owner_references, *([_reference_to(workload)] if linked else []))
         LOG.info("creating %s %s/%s", type(group).__name__, group.metadata.namespace, name)
-        return self._client.create(replace(group, metadata=replace(group.metadata, owner_references=owners)))
+        return await self._client.create(replace(group, metadata=replace(group.metadata, owner_references=owners)))
 
-    def _delegated_group(self, job: Job, *, new: bool) -> Links:
+    async def _delegated_group(self, job: Job, *, new: bool) -> Links:
         """Find or create the job's PodGroup from a Workload that a parent or user created, and copy its minCount."""
         said = job.metadata.annotations
         for name in DELEGATION_ANNOTATIONS:
             if not said.get(name):
                 raise NotReadyError(f"the annotation {name} is missing or empty")
-        workload, template = self._find(Workload, job, said[WORKLOAD_ANNOTATION]), said[TEMPLATE_ANNOTATION]
+        workload, template = await self._find(Workload, job, said[WORKLOAD_ANNOTATION]), said[TEMPLATE_ANNOTATION]
         if workload is None:
             raise NotReadyError(f"there is no Workload {said[WORKLOAD_ANNOTATION]} yet")
         places = [place for place in walk_templates(workload) if place.template.name == template]
         if not places or kind_of(places[0]) is not PodGroup:
             raise NotReadyError(f"Workload {workload.metadata.name} has no template {template} of Pods yet")
-        group = self._group(job, workload, places[0], _parent_of(job), new=new, linked=False)
+        group = await self._group(job, workload, places[0], _parent_of(job), new=new, linked=False)
         if not isinstance(group, PodGroup):
             return {}
-        self._follow(job, group, with_count(group, counts_of(workload).get(template)))
+        await self._follow(job, group, with_count(group, counts_of(workload).get(template)))
         return {job.root.name: group.metadata.name}
 
-    def _find(self, kind: type[ObjT], job: Job, name: str) -> ObjT | None:
+    async def _find(self, kind: type[ObjT], job: Job, name: str) -> ObjT | None:
         try:
-            return self._client.get(kind, job.metadata.namespace, name)
+            return await self._client.get(kind, job.metadata.namespace, name)
         except NotFound:
             return None
 
-    def _follow(self, job: Job, stored: ObjT, wanted: ObjT) -> None:
+    async def _follow(self, job: Job, stored: ObjT, wanted: ObjT) -> None:
         """Update an object if it differs from `wanted`, the job controls it, and it is not being deleted.
 
         `wanted` is derived from the stored object, so it keeps the fields that the API server set.
         """
         if wanted != stored and controls(job, stored) and stored.metadata.deletion_timestamp is None:
             LOG.info("updating %s %s/%s", type(stored).__name__, stored.metadata.namespace, stored.metadata.name)
-            self._client.replace(wanted)
+            await self._client.replace(wanted)
 
-    def _create_pods(self, job: Job, part: Part, group: str | None, pods: Sequence[Pod]) -> None:
+    async def _create_pods(self, job: Job, part: Part, group: str | None, pods: Sequence[Pod]) -> None:
         taken = {pod.metadata.name for pod in pods}
         names = (pod_name(job.metadata.name, part.name, index) for index in range(part.parallelism))
         for name in names:
             if name not in taken:
-                self._client.create(_pod(job, part, name, group))
+                await self._client.create(_pod(job, part, name, group))
 
 
 def _names(workload: Workload) -> list[str]:

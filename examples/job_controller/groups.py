@@ -27,7 +27,9 @@ def new_group(builder: Builder, place: TemplatePlace, name: str, parent: str | N
     return builder.new_pod_group(name, place.template.name, parent=parent)
 
 
-def create_groups(client: Client, workload: Workload, prefix: str, options: BuildOptions | None = None) -> list[Group]:
+async def create_groups(
+    client: Client, workload: Workload, prefix: str, options: BuildOptions | None = None
+) -> list[Group]:
     """Create the groups `<prefix>-<template>` of a stored Workload. Those that exist are left as they are.
 
     It is safe to call again after a failure. A change to a template does not affect existing groups; it applies to
@@ -45,17 +47,17 @@ def create_groups(client: Client, workload: Workload, prefix: str, options: Buil
     for place in walk_templates(workload):
         parent = None if place.parent is None else f"{prefix}-{place.parent}"
         group = new_group(builder, place, f"{prefix}-{place.template.name}", parent)
-        groups.append(_created_or_found(client, group))
+        groups.append(await _created_or_found(client, group))
     return groups
 
 
-def _created_or_found(client: Client, group: Group) -> Group:
+async def _created_or_found(client: Client, group: Group) -> Group:
     meta = group.metadata
     try:
-        found = client.get(type(group), meta.namespace, meta.name)
+        found = await client.get(type(group), meta.namespace, meta.name)
     except NotFound:
         LOG.info("creating %s %s/%s", type(group).__name__, meta.namespace, meta.name)
-        return client.create(group)
+        return await client.create(group)
     if found.spec.workload_ref != group.spec.workload_ref:
         raise ValueError(f"{type(group).__name__} {meta.namespace}/{meta.name} exists, and is of another template")
     return found

@@ -11,7 +11,7 @@ _Key = tuple[str, str, str]
 
 
 class FakeApiServer:
-    """Implements Client with `review`, using the rule set `server` with all feature gates enabled.
+    """Stores what `review` accepts, using the rule set `server` with all feature gates enabled.
 
     `writes` lists what was stored, in order, as in "create PodGroup training-workers". A write whose line contains
     `broken` fails with 500 and stores nothing.
@@ -81,6 +81,19 @@ class FakeApiServer:
         body["metadata"]["resourceVersion"] = str(self._version)
         self._stored[key] = copy.deepcopy(body)
         return from_json(type(obj), body)
+
+
+class FakeClient:
+    """Stands in for the example's Client."""
+
+    def __init__(self, server: FakeApiServer) -> None:
+        self._server = server
+
+    def __getattr__(self, verb: str) -> Any:
+        async def call(*arguments: Any) -> Any:
+            return getattr(self._server, verb)(*arguments)
+
+        return call
 
 
 def _key(obj: AnyObject) -> _Key:

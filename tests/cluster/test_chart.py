@@ -24,6 +24,7 @@ from berth_server.kube.checkup import Checkup, NeededRight
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
 from berth_server.kube.client.exchange import Response
+from berth_server.kube.client.library import LibraryClient
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import LEASES, LeaseClient
 from testkit.chart.binaries import Binaries
@@ -179,8 +180,9 @@ async def test_renewals_have_another_priority_level_than_binds(bare_cluster, cha
             cluster.call("PUT", role_path, role)
             for verb in ("update", "patch"):
                 right = NeededRight(verb, LEASES, namespace=NAMESPACE, name="berth")
-                while await Checkup(connection).may(right) != (verb in verbs):
-                    await asyncio.sleep(0.02)
+                async with LibraryClient(connection) as library:
+                    while await Checkup(library).may(right) != (verb in verbs):
+                        await asyncio.sleep(0.02)
             take_requests()
 
         async def renewals():

@@ -1,10 +1,11 @@
-"""The example controller on a real API server, over its own HTTP client."""
+"""The example controller on a real API server."""
 
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 
 import pytest
+from kubernetes_asyncio.client import ApiClient, Configuration, CoreV1Api
 
-from examples.job_controller.http_client import HttpClient
+from examples.job_controller.client import Client
 from testkit.cluster.binaries import Binaries
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.processes import Cluster, running
@@ -25,9 +26,9 @@ class TestOnACluster(ControllerContract):
     """Runs the same suite as the in-memory API server."""
 
     @pytest.fixture
-    def place(self, cluster: Cluster) -> Place:
+    async def place(self, cluster: Cluster) -> AsyncIterator[Place]:
         """A new namespace, and a client that verifies the server's certificate."""
-        token, ca_file = cluster.tokens["admin"], str(cluster.certificate)
-        client = HttpClient(url=cluster.url, token=token, ca_file=ca_file)
-        namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"generateName": "controller-"}}
-        return Place(client, client.request("POST", "/api/v1/namespaces", namespace)["metadata"]["name"])
+        token = {"BearerToken": f"Bearer {cluster.tokens['admin']}"}
+        async with ApiClient(Configuration(cluster.url, api_key=token, ssl_ca_cert=str(cluster.certificate))) as api:
+            namespace = await CoreV1Api(api).create_namespace({"metadata": {"generateName": "controller-"}})
+            yield Place(Client(api), namespace.metadata.name)

@@ -31,13 +31,13 @@ def _as_sent(group: Group) -> Group:
     return replace(group, metadata=ObjectMeta(name=group.metadata.name), spec=spec)
 
 
-def stored_workload(client: Client, namespace: str) -> Workload:
+async def stored_workload(client: Client, namespace: str) -> Workload:
     """Create the documented Workload."""
-    return client.create(replace(WORKLOAD, metadata=replace(WORKLOAD.metadata, namespace=namespace)))
+    return await client.create(replace(WORKLOAD, metadata=replace(WORKLOAD.metadata, namespace=namespace)))
 
 
-def _groups(client: Client, namespace: str) -> list[Group]:
-    return [*client.list(CompositePodGroup, namespace), *client.list(PodGroup, namespace)]
+async def _groups(client: Client, namespace: str) -> list[Group]:
+    return [*await client.list(CompositePodGroup, namespace), *await client.list(PodGroup, namespace)]
 
 
 def _counts(groups: list[Group]) -> list[int | None]:
@@ -51,37 +51,37 @@ def _counts(groups: list[Group]) -> list[int | None]:
 class ControllerContract:
     """Tests that create groups from an existing Workload and from a job."""
 
-    def test_the_documented_tree_gives_exactly_the_documented_groups(self, place: Place) -> None:
+    async def test_the_documented_tree_gives_exactly_the_documented_groups(self, place: Place) -> None:
         """The groups are `workload-root`, `workload-workers` and `workload-driver`, in order and with their parents."""
-        workload = stored_workload(place.client, place.namespace)
-        groups = create_groups(place.client, workload, "workload")
+        workload = await stored_workload(place.client, place.namespace)
+        groups = await create_groups(place.client, workload, "workload")
         assert [write(_as_sent(group)) for group in groups] == [write(group) for group in WANTED_GROUPS]
         parents = [group.spec.parent_composite_pod_group_name for group in groups]
         assert parents == [None, "workload-root", "workload-root"]
-        stored = _groups(place.client, place.namespace)
+        stored = await _groups(place.client, place.namespace)
         assert sorted(map(repr, stored)) == sorted(map(repr, groups))
 
-    def test_a_changed_template_reaches_the_next_group_and_no_other(self, place: Place) -> None:
+    async def test_a_changed_template_reaches_the_next_group_and_no_other(self, place: Place) -> None:
         """A group copies its template, so only a new group gets the new count."""
-        workload = stored_workload(place.client, place.namespace)
-        before = create_groups(place.client, workload, "workload")
-        changed = place.client.replace(with_counts(workload, {"workers": 5}))
-        assert create_groups(place.client, changed, "workload") == before
-        following = create_groups(place.client, changed, "workload-2")
+        workload = await stored_workload(place.client, place.namespace)
+        before = await create_groups(place.client, workload, "workload")
+        changed = await place.client.replace(with_counts(workload, {"workers": 5}))
+        assert await create_groups(place.client, changed, "workload") == before
+        following = await create_groups(place.client, changed, "workload-2")
         assert (_counts(before), _counts(following)) == ([8, 1], [5, 1])
-        assert len(_groups(place.client, place.namespace)) == 6
+        assert len(await _groups(place.client, place.namespace)) == 6
 
-    def test_the_controller_makes_a_tree_and_follows_its_counts(self, place: Place) -> None:
+    async def test_the_controller_makes_a_tree_and_follows_its_counts(self, place: Place) -> None:
         """The server accepts the three kinds and the Pods as built, and the updates of the Workload and its group."""
         metadata = {"namespace": place.namespace}
         small, big = (
             tree(role("workers", count, schedulingPolicy=gang(), schedulingConstraints=rack()), role("driver"))
             for count in (2, 3)
         )
-        Controller(place.client).reconcile(job(small, metadata=metadata))
-        Controller(place.client).reconcile(job(big, metadata=metadata))
-        assert _counts(_groups(place.client, place.namespace)) == [3]
-        (workload,) = place.client.list(Workload, place.namespace)
+        await Controller(place.client).reconcile(job(small, metadata=metadata))
+        await Controller(place.client).reconcile(job(big, metadata=metadata))
+        assert _counts(await _groups(place.client, place.namespace)) == [3]
+        (workload,) = await place.client.list(Workload, place.namespace)
         (root,) = workload.spec.composite_pod_group_templates
         assert [leaf.scheduling_policy.gang for leaf in root.pod_group_templates if leaf.scheduling_policy.gang] == [
             gang_policy(3).gang

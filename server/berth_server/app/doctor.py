@@ -27,9 +27,11 @@ from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import API_GROUP
 from berth_server.kube.checkup import Checkup, NeededRight
+from berth_server.kube.client.about import version_and_clock
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.discovery import older_api, serves
+from berth_server.kube.client.library import LibraryClient
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.objects.clock import SECOND
 from berth_server.objects.followed import Api, Followed, Role
@@ -122,19 +124,20 @@ async def examine(settings: Settings, config: Config, *, now: int | None = None)
         yield finding
     source = Source(settings.kubeconfig, settings.context)
     try:
-        async with Connection(source, USER_AGENT) as connection:
-            async for finding in _cluster(settings, config, source, connection, now):
+        async with Connection(source, USER_AGENT) as connection, LibraryClient(connection) as client:
+            async for finding in _cluster(settings, config, source, client, now):
                 yield finding
     except CredentialsError as error:
         yield Finding("connection", State.FAILED, str(error), "Pass a kubeconfig file with --kubeconfig.")
 
 
 async def _cluster(
-    settings: Settings, config: Config, source: Source, connection: Connection, now: int | None
+    settings: Settings, config: Config, source: Source, client: LibraryClient, now: int | None
 ) -> AsyncIterator[Finding]:
-    checkup, kinds = Checkup(connection), Kinds(kinds_of(settings, config), groups_of(settings, config))
+    connection, checkup = client.connection, Checkup(client)
+    kinds = Kinds(kinds_of(settings, config), groups_of(settings, config))
     try:
-        version, there = await checkup.version()
+        version, there = await version_and_clock(connection)
     except KubeError as error:
         remedy = "Check the address, the credentials and the proxy, and that the API server is running."
         yield Finding("connection", State.FAILED, str(error), remedy)

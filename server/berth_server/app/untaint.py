@@ -1,22 +1,21 @@
 """`berth-server untaint`: removes the taints of `preemption.taintNodes` when no leader is left to do that."""
 
 import asyncio
-from http import HTTPStatus
 from typing import Any, Final
 
 import click
-import msgspec
+from kubernetes_asyncio.client import CoreV1Api
 
-from berth_server.api.ports import KubeError
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.app.wiring import USER_AGENT, StartError
 from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.kinds.pod.model.objects import NODE
 from berth_server.kinds.pod.model.taints import PREEMPTING
 from berth_server.kube.checkup import Checkup
-from berth_server.kube.client.api_errors import read_failure
-from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.connection import MERGE_PATCH, Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
+from berth_server.kube.client.library import LibraryClient
 from berth_server.objects.followed import Api
 
 _NODES: Final = Api(NODE, plural="nodes", namespaced=False)
@@ -35,31 +34,24 @@ def untaint(settings: Settings, _config: Config) -> None:
 
 
 async def _untaint_all(source: Source) -> None:
-    async with Connection(source, USER_AGENT) as connection:
+    async with Connection(source, USER_AGENT) as connection, LibraryClient(connection) as client:
         for _ in range(_PASSES):
-            are_done = [await _untaint(connection, node) async for node in Checkup(connection).objects(_NODES)]
+            are_done = [await _untaint(client, node) async for node in Checkup(client).objects(_NODES)]
             if all(are_done):
                 return
     raise StartError("some Nodes keep changing: run the command again")
 
 
-async def _untaint(connection: Connection, node: dict[str, Any]) -> bool:
+async def _untaint(client: LibraryClient, node: dict[str, Any]) -> bool:
     """Return False if the Node has changed since it was listed."""
     metadata, taints = node["metadata"], node.get("spec", {}).get("taints", [])
     others = [taint for taint in taints if taint["key"] != PREEMPTING]
     if others == taints:
         return True
     patch = {"metadata": {"resourceVersion": metadata["resourceVersion"]}, "spec": {"taints": others or None}}
-    answer = await connection.request(
-        "PATCH",
-        _NODES.path("", metadata["name"]),
-        body=msgspec.json.encode(patch),
-        content_type="application/merge-patch+json",
-        fenced=False,
-    )
-    if answer.code in (HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND):
+    try:
+        await CoreV1Api(client).patch_node(metadata["name"], patch, _content_type=MERGE_PATCH)
+    except (ConflictError, NotFoundError):
         return False
-    if answer.code != HTTPStatus.OK:
-        raise read_failure(answer.code, answer.body, answer.retry_after)
     click.echo(f"node/{metadata['name']} untainted")
     return True

@@ -137,3 +137,9 @@ def test_an_answer_from_files_imports_no_http_client():
     program = "import sys; from berth.cli import main; main(sys.argv[1:], standalone_mode=False); print(*sys.modules)"
     words = "get", "nodes", "--cluster", str(QUICKSTART)
     assert "aiohttp" not in subprocess.check_output([sys.executable, "-c", program, *words], text=True).split()  # noqa: S603
+
+
+@pytest.mark.slow
+def test_neither_a_server_nor_a_snapshot_loads_kubernetes_asyncio():
+    program = "import sys, berth_server.app.serve, berth_server.app.embedded.kubernetes; print(*sys.modules)"
+    assert "kubernetes_asyncio" not in subprocess.check_output([sys.executable, "-c", program], text=True)  # noqa: S603

@@ -33,7 +33,7 @@ from examples.job_controller.discovery import (
 )
 from examples.job_controller.job import Job
 from examples.job_controller.scheduling import builder_of
-from testkit.fakes.api_server import FakeApiServer
+from testkit.fakes.api_server import FakeApiServer, FakeClient
 from tests.unit.examples.jobs import TEMPLATE, gang, job, rack, role, tree
 
 FLAT = {"parallelism": 2, "scheduling": {"schedulingPolicy": gang(), "schedulingConstraints": rack()}}
@@ -55,10 +55,10 @@ def _count(group: PodGroup) -> int | None:
     return group.spec.scheduling_policy.gang.min_count if group.spec.scheduling_policy.gang else None
 
 
-def test_a_new_job_gets_workload_then_group_then_pods() -> None:
+async def test_a_new_job_gets_workload_then_group_then_pods() -> None:
     """Every Pod is linked to the group, and a second pass writes nothing."""
     server = FakeApiServer()
-    Controller(server).reconcile(job(FLAT))
+    await Controller(FakeClient(server)).reconcile(job(FLAT))
     assert _kinds(server) == ["create Workload", "create PodGroup", "create Pod", "create Pod"]
     (workload,), (group,) = server.list(Workload, "ml"), server.list(PodGroup, "ml")
     assert workload.spec.controller_ref == TypedLocalObjectReference(
@@ -72,23 +72,23 @@ def test_a_new_job_gets_workload_then_group_then_pods() -> None:
     ]
     assert _links(server) == [group.metadata.name] * 2
     server.writes.clear()
-    Controller(server).reconcile(job(FLAT))
+    await Controller(FakeClient(server)).reconcile(job(FLAT))
     assert server.writes == []
 
 
-def test_a_job_that_says_nothing_is_a_basic_group() -> None:
+async def test_a_job_that_says_nothing_is_a_basic_group() -> None:
     """Every job gets a group, so that all jobs are handled uniformly."""
     server = FakeApiServer()
-    Controller(server).reconcile(job())
+    await Controller(FakeClient(server)).reconcile(job())
     (group,) = server.list(PodGroup, "ml")
     assert group.spec.scheduling_policy == basic()
     assert _links(server) == [group.metadata.name]
 
 
-def test_a_job_with_roles_gets_a_tree() -> None:
+async def test_a_job_with_roles_gets_a_tree() -> None:
     """The composite group is created before its children, and each Pod is linked to the group of its role."""
     server = FakeApiServer()
-    Controller(server).reconcile(job(TREE))
+    await Controller(FakeClient(server)).reconcile(job(TREE))
     assert _kinds(server)[:4] == ["create Workload", "create CompositePodGroup", "create PodGroup", "create PodGroup"]
     (root,) = server.list(CompositePodGroup, "ml")
     assert root.spec.scheduling_policy == composite_gang(2)
@@ -104,15 +104,15 @@ def test_a_job_with_roles_gets_a_tree() -> None:
 
 
 @pytest.mark.parametrize("broken", ["Workload", "CompositePodGroup", "PodGroup", "Pod "])
-def test_a_failure_anywhere_is_completed_by_the_next_pass(broken: str) -> None:
+async def test_a_failure_anywhere_is_completed_by_the_next_pass(broken: str) -> None:
     """A retry after a failure gives the same writes in the same order, without duplicates."""
     server, undisturbed = FakeApiServer(), FakeApiServer()
     server.broken = f"create {broken}"
     with pytest.raises(ApiError, match="500"):
-        Controller(server).reconcile(job(TREE))
+        await Controller(FakeClient(server)).reconcile(job(TREE))
     server.broken = None
-    Controller(server).reconcile(job(TREE))
-    Controller(undisturbed).reconcile(job(TREE))
+    await Controller(FakeClient(server)).reconcile(job(TREE))
+    await Controller(FakeClient(undisturbed)).reconcile(job(TREE))
     assert server.writes == undisturbed.writes
 
 
@@ -125,35 +125,35 @@ def test_a_failure_anywhere_is_completed_by_the_next_pass(broken: str) -> None:
         pytest.param({"conditions": [{"type": "Suspended", "status": "False"}]}, id="was-suspended"),
     ],
 )
-def test_a_job_that_ever_started_gets_no_groups(started: dict[str, Any]) -> None:
+async def test_a_job_that_ever_started_gets_no_groups(started: dict[str, Any]) -> None:
     """The job started without a group, and its Pods cannot join one later."""
     server = FakeApiServer()
-    Controller(server).reconcile(job(FLAT, status=started))
+    await Controller(FakeClient(server)).reconcile(job(FLAT, status=started))
     assert _kinds(server) == ["create Pod", "create Pod"]
     assert _links(server) == [None, None]
 
 
-def test_a_job_with_pods_gets_no_groups() -> None:
+async def test_a_job_with_pods_gets_no_groups() -> None:
     """Existing Pods show that the job has started, even if its status lags."""
     server = FakeApiServer()
     one = job({**FLAT, "parallelism": 1}, status={"succeeded": 1})
-    Controller(server).reconcile(one)
-    Controller(server).reconcile(job(FLAT))
+    await Controller(FakeClient(server)).reconcile(one)
+    await Controller(FakeClient(server)).reconcile(job(FLAT))
     assert _kinds(server) == ["create Pod", "create Pod"]
 
 
-def test_a_running_job_uses_the_groups_that_it_has() -> None:
+async def test_a_running_job_uses_the_groups_that_it_has() -> None:
     """A recreated Pod is linked to the same group as the Pod that it replaces."""
     server = FakeApiServer()
-    Controller(server).reconcile(job(FLAT))
+    await Controller(FakeClient(server)).reconcile(job(FLAT))
     (pod, _) = server.list(Pod, "ml")
     server.delete(Pod, "ml", pod.metadata.name)
-    Controller(server).reconcile(job(FLAT, status={"startTime": "2026-09-01T00:00:00Z"}))
+    await Controller(FakeClient(server)).reconcile(job(FLAT, status={"startTime": "2026-09-01T00:00:00Z"}))
     assert len(set(_links(server))) == 1
     assert len(_links(server)) == 2
 
 
-def test_objects_of_others_are_neither_used_nor_touched() -> None:
+async def test_objects_of_others_are_neither_used_nor_touched() -> None:
     """The controller ignores a Workload and a group that refer to the job but are not owned by it."""
     mine = builder_of(job(FLAT)).build_workload()
     theirs = replace(mine, metadata=ObjectMeta(name="byo", namespace="ml"))
@@ -168,59 +168,59 @@ def test_objects_of_others_are_neither_used_nor_touched() -> None:
     )
     server.create(foreign)
     server.writes.clear()
-    Controller(server).reconcile(job(FLAT))
+    await Controller(FakeClient(server)).reconcile(job(FLAT))
     assert _kinds(server) == ["create Workload", "create PodGroup", "create Pod", "create Pod"]
     assert "byo" not in _links(server)
     assert _count(server.get(PodGroup, "ml", "byo")) == 7
 
 
-def test_a_workload_of_the_job_that_it_does_not_control_is_used_and_not_changed() -> None:
+async def test_a_workload_of_the_job_that_it_does_not_control_is_used_and_not_changed() -> None:
     """The Workload has the expected name but no owner reference, so its count is not updated."""
     mine = builder_of(job(FLAT)).build_workload()
     server = FakeApiServer(replace(mine, metadata=replace(mine.metadata, owner_references=())))
-    Controller(server).reconcile(job({**FLAT, "parallelism": 3}))
+    await Controller(FakeClient(server)).reconcile(job({**FLAT, "parallelism": 3}))
     assert _kinds(server) == ["create PodGroup", "replace PodGroup", *["create Pod"] * 3]
     assert counts_of(server.get(Workload, "ml", mine.metadata.name)) == {"training-pgt-0": 2}
 
 
-def test_a_workload_of_another_job_under_the_name_is_an_error() -> None:
+async def test_a_workload_of_another_job_under_the_name_is_an_error() -> None:
     """The Workload is not adopted; an operator must resolve the conflict."""
     mine = builder_of(job(FLAT)).build_workload()
     other = TypedLocalObjectReference(api_group="batch", kind="Job", name="x")
     server = FakeApiServer(replace(mine, spec=replace(mine.spec, controller_ref=other)))
     with pytest.raises(NotReadyError, match="is not of this job"):
-        Controller(server).reconcile(job(FLAT))
+        await Controller(FakeClient(server)).reconcile(job(FLAT))
     assert server.writes == []
 
 
-def test_a_group_of_another_template_under_the_name_is_an_error() -> None:
+async def test_a_group_of_another_template_under_the_name_is_an_error() -> None:
     server = FakeApiServer()
-    Controller(server).reconcile(job(FLAT))
+    await Controller(FakeClient(server)).reconcile(job(FLAT))
     (group,) = server.list(PodGroup, "ml")
     server.delete(PodGroup, "ml", group.metadata.name)
     metadata = replace(group.metadata, resource_version="", uid="")
     reference = WorkloadReference(workload_name="former", template_name="training-pgt-0")
     server.create(replace(group, metadata=metadata, spec=replace(group.spec, workload_ref=reference)))
     with pytest.raises(NotReadyError, match="is not of template training-pgt-0"):
-        Controller(server).reconcile(job(FLAT))
+        await Controller(FakeClient(server)).reconcile(job(FLAT))
 
 
-def test_names_are_those_of_kubernetes() -> None:
+async def test_names_are_those_of_kubernetes() -> None:
     """The object names can be derived from the job's name and UID."""
     server = FakeApiServer()
-    Controller(server).reconcile(job(FLAT))
+    await Controller(FakeClient(server)).reconcile(job(FLAT))
     workload = generate_workload_name("training", "job-uid")
     assert [item.metadata.name for item in server.list(Workload, "ml")] == [workload]
     (group,) = server.list(PodGroup, "ml")
     assert group.metadata.name == generate_pod_group_name(workload, "training-pgt-0", "job-uid")
 
 
-def test_a_gang_of_a_job_without_pods_has_a_count(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_gang_of_a_job_without_pods_has_a_count(caplog: pytest.LogCaptureFixture) -> None:
     """Parallelism may be 0, but minCount must be at least 1. This is normal, so no warning is logged."""
     server = FakeApiServer()
     with caplog.at_level(logging.WARNING):
-        Controller(server).reconcile(job({**FLAT, "parallelism": 0}))
-        Controller(server).reconcile(job({**FLAT, "parallelism": 0}))
+        await Controller(FakeClient(server)).reconcile(job({**FLAT, "parallelism": 0}))
+        await Controller(FakeClient(server)).reconcile(job({**FLAT, "parallelism": 0}))
     assert [_count(group) for group in server.list(PodGroup, "ml")] == [1]
     assert caplog.text == ""
 
@@ -232,12 +232,12 @@ def test_counts_change_gangs_only() -> None:
     assert [leaf.scheduling_policy for leaf in root.pod_group_templates] == [basic(), gang_policy(7)]
 
 
-def test_a_workload_of_another_shape_is_an_error() -> None:
+async def test_a_workload_of_another_shape_is_an_error() -> None:
     """The error is retryable and names the cause. No Pods are created."""
     mine = builder_of(job(TREE)).build_workload()
     server = FakeApiServer(mine)
     with pytest.raises(NotReadyError, match="has the templates driver, root, workers"):
-        Controller(server).reconcile(job(FLAT))
+        await Controller(FakeClient(server)).reconcile(job(FLAT))
     assert server.writes == []
 
 
@@ -256,12 +256,12 @@ def test_a_workload_of_another_shape_is_an_error() -> None:
         ),
     ],
 )
-def test_a_changed_count_reaches_workload_and_group(spec: dict[str, Any], changed: dict[str, Any]) -> None:
+async def test_a_changed_count_reaches_workload_and_group(spec: dict[str, Any], changed: dict[str, Any]) -> None:
     """This also applies to a running job. The update is based on the stored objects, and nothing else is rewritten."""
     server = FakeApiServer(classes=[PriorityClass(metadata=ObjectMeta(name="d"), value=7, global_default=True)])
-    Controller(server).reconcile(job(spec))
+    await Controller(FakeClient(server)).reconcile(job(spec))
     server.writes.clear()
-    Controller(server).reconcile(job(changed, status={"startTime": "2026-09-01T00:00:00Z"}))
+    await Controller(FakeClient(server)).reconcile(job(changed, status={"startTime": "2026-09-01T00:00:00Z"}))
     assert _kinds(server)[:2] == ["replace Workload", "replace PodGroup"]
     assert set(_kinds(server)[2:]) == {"create Pod"}
     assert 5 in [_count(group) for group in server.list(PodGroup, "ml")]
@@ -287,10 +287,10 @@ def _parent_workload(*names: str) -> Workload:
     )
 
 
-def test_a_delegated_job_gets_its_pod_group_only() -> None:
+async def test_a_delegated_job_gets_its_pod_group_only() -> None:
     """The group is owned only by the job and has no parent. Its count follows the parent Workload's template."""
     server = FakeApiServer(_parent_workload("workers", "driver"))
-    Controller(server).reconcile(job({"parallelism": 1}, metadata=DELEGATED))
+    await Controller(FakeClient(server)).reconcile(job({"parallelism": 1}, metadata=DELEGATED))
     assert _kinds(server) == ["create PodGroup", "create Pod"]
     (group,) = server.list(PodGroup, "ml")
     assert group.spec.workload_ref == WorkloadReference(workload_name="set", template_name="workers")
@@ -298,36 +298,36 @@ def test_a_delegated_job_gets_its_pod_group_only() -> None:
     assert (_count(group), group.spec.parent_composite_pod_group_name) == (4, None)
     assert _links(server) == [group.metadata.name]
     server.replace(with_counts(server.get(Workload, "ml", "set"), {"workers": 3}))
-    Controller(server).reconcile(job({"parallelism": 1}, metadata=DELEGATED))
+    await Controller(FakeClient(server)).reconcile(job({"parallelism": 1}, metadata=DELEGATED))
     assert _count(server.get(PodGroup, "ml", group.metadata.name)) == 3
 
 
 @pytest.mark.parametrize("template", ["workers", "driver"])
-def test_a_delegated_job_that_started_gets_no_pod_group(template: str) -> None:
+async def test_a_delegated_job_that_started_gets_no_pod_group(template: str) -> None:
     """As with any started job, the controller creates no new group."""
     server = FakeApiServer(_parent_workload("workers", "driver"))
     metadata = {**DELEGATED, "annotations": {**DELEGATION, TEMPLATE_ANNOTATION: template}}
-    Controller(server).reconcile(job(metadata=metadata, status={"failed": 1}))
+    await Controller(FakeClient(server)).reconcile(job(metadata=metadata, status={"failed": 1}))
     assert _kinds(server) == ["create Pod"]
     assert _links(server) == [None]
 
 
-def test_a_delegated_job_that_is_new_uses_the_pod_group_that_it_has() -> None:
+async def test_a_delegated_job_that_is_new_uses_the_pod_group_that_it_has() -> None:
     """The next pass completes one that failed after it created the group."""
     server = FakeApiServer(_parent_workload("workers"))
     server.broken = "create Pod "
     with pytest.raises(ApiError):
-        Controller(server).reconcile(job(metadata=DELEGATED))
+        await Controller(FakeClient(server)).reconcile(job(metadata=DELEGATED))
     server.broken = None
-    Controller(server).reconcile(job(metadata=DELEGATED))
+    await Controller(FakeClient(server)).reconcile(job(metadata=DELEGATED))
     assert _kinds(server) == ["create PodGroup", "create Pod"]
 
 
-def test_a_delegated_job_waits_for_the_workload_above() -> None:
+async def test_a_delegated_job_waits_for_the_workload_above() -> None:
     """No Pod is created until its group can be."""
     server = FakeApiServer()
     with pytest.raises(NotReadyError, match="no Workload set yet"):
-        Controller(server).reconcile(job(metadata=DELEGATED))
+        await Controller(FakeClient(server)).reconcile(job(metadata=DELEGATED))
     assert server.writes == []
 
 
@@ -341,27 +341,29 @@ def test_a_delegated_job_waits_for_the_workload_above() -> None:
         pytest.param({**DELEGATION, WORKLOAD_ANNOTATION: ""}, "workload-name is missing or empty", id="empty-workload"),
     ],
 )
-def test_a_delegation_that_cannot_be_followed_is_tried_again(annotations: dict[str, str], want: str) -> None:
+async def test_a_delegation_that_cannot_be_followed_is_tried_again(annotations: dict[str, str], want: str) -> None:
     """The missing template or annotation may appear later. Meanwhile no Pod is created without its group."""
     server = FakeApiServer(_parent_workload("workers"))
     with pytest.raises(NotReadyError, match=want):
-        Controller(server).reconcile(job(metadata={**DELEGATED, "annotations": annotations}))
+        await Controller(FakeClient(server)).reconcile(job(metadata={**DELEGATED, "annotations": annotations}))
     assert server.writes == []
 
 
-def test_a_delegated_job_of_its_own_goes_below_the_parent_that_it_names() -> None:
+async def test_a_delegated_job_of_its_own_goes_below_the_parent_that_it_names() -> None:
     """The user creates the Workload and the CompositePodGroup; the job needs no controlling owner."""
     server = FakeApiServer(_parent_workload("workers"))
-    Controller(server).reconcile(job(metadata={"annotations": {**DELEGATION, PARENT_ANNOTATION: "root-0"}}))
+    await Controller(FakeClient(server)).reconcile(
+        job(metadata={"annotations": {**DELEGATION, PARENT_ANNOTATION: "root-0"}})
+    )
     (group,) = server.list(PodGroup, "ml")
     assert group.spec.parent_composite_pod_group_name == "root-0"
 
 
-def test_two_jobs_of_one_template_have_a_group_each() -> None:
+async def test_two_jobs_of_one_template_have_a_group_each() -> None:
     """The job's UID is in the group's name."""
     server = FakeApiServer(_parent_workload("workers"))
     for name in ("a", "b"):
-        Controller(server).reconcile(job(metadata={**DELEGATED, "name": name, "uid": name}))
+        await Controller(FakeClient(server)).reconcile(job(metadata={**DELEGATED, "name": name, "uid": name}))
     assert len({group.metadata.name for group in server.list(PodGroup, "ml")}) == 2
     assert len(set(_links(server))) == 2
 
@@ -401,26 +403,28 @@ def test_what_is_managed(given: Job, want: Management) -> None:
     assert management_of(given) == want
 
 
-def test_a_link_of_the_user_is_kept() -> None:
+async def test_a_link_of_the_user_is_kept() -> None:
     server = FakeApiServer()
-    Controller(server).reconcile(job({"template": LINKED}))
+    await Controller(FakeClient(server)).reconcile(job({"template": LINKED}))
     assert _links(server) == ["mine"]
 
 
-def test_groups_of_a_quiet_class_say_so() -> None:
+async def test_groups_of_a_quiet_class_say_so() -> None:
     """With the cluster's classes the controller's groups pass admission."""
     quiet = PriorityClass(metadata=ObjectMeta(name="quiet"), value=5, preemption_policy="Never")
     server = FakeApiServer(classes=[quiet])
-    Controller(server, PriorityClasses([quiet])).reconcile(job({**TREE, "priorityClassName": "quiet"}))
+    await Controller(FakeClient(server), PriorityClasses([quiet])).reconcile(
+        job({**TREE, "priorityClassName": "quiet"})
+    )
     groups: list[PodGroup | CompositePodGroup] = [*server.list(PodGroup, "ml"), *server.list(CompositePodGroup, "ml")]
     assert [(group.spec.priority, group.spec.preemption_policy) for group in groups] == [(5, "Never")] * 3
     assert {pod.spec.priority for pod in server.list(Pod, "ml")} == {5}
 
 
-def test_pods_keep_what_the_controller_does_not_know() -> None:
+async def test_pods_keep_what_the_controller_does_not_know() -> None:
     """The Pod keeps the template's containers and labels."""
     server = FakeApiServer()
-    Controller(server).reconcile(job({"template": LINKED}))
+    await Controller(FakeClient(server)).reconcile(job({"template": LINKED}))
     (pod,) = server.list(Pod, "ml")
     assert pod.spec.extra == {"containers": [{"name": "main", "image": "busybox"}]}
     assert pod.spec.scheduling_group == PodSchedulingGroup(pod_group_name="mine")

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from berth.workload import ObjectMeta, PodGroup, WorkloadReference
 from examples.job_controller.client import ApiError
 from examples.job_controller.groups import create_groups
-from testkit.fakes.api_server import FakeApiServer
+from testkit.fakes.api_server import FakeApiServer, FakeClient
 from tests.contract.controller_contract import ControllerContract, Place, stored_workload
 
 
@@ -15,15 +15,15 @@ class TestInMemory(ControllerContract):
 
     @pytest.fixture
     def place(self) -> Place:
-        return Place(FakeApiServer(), "ml")
+        return Place(FakeClient(FakeApiServer()), "ml")
 
 
-def test_the_order_of_creation() -> None:
+async def test_the_order_of_creation() -> None:
     """Parents first; a second call writes nothing."""
     server = FakeApiServer()
-    workload = stored_workload(server, "ml")
-    create_groups(server, workload, "workload")
-    create_groups(server, workload, "workload")
+    workload = await stored_workload(FakeClient(server), "ml")
+    await create_groups(FakeClient(server), workload, "workload")
+    await create_groups(FakeClient(server), workload, "workload")
     assert server.writes[1:] == [
         "create CompositePodGroup workload-root",
         "create PodGroup workload-workers",
@@ -31,24 +31,24 @@ def test_the_order_of_creation() -> None:
     ]
 
 
-def test_a_failure_leaves_a_start_that_the_next_call_completes() -> None:
+async def test_a_failure_leaves_a_start_that_the_next_call_completes() -> None:
     """A group never exists without its parent."""
     server = FakeApiServer()
-    workload = stored_workload(server, "ml")
+    workload = await stored_workload(FakeClient(server), "ml")
     server.broken = "workload-workers"
     with pytest.raises(ApiError):
-        create_groups(server, workload, "workload")
+        await create_groups(FakeClient(server), workload, "workload")
     assert server.writes[1:] == ["create CompositePodGroup workload-root"]
     server.broken = None
-    create_groups(server, workload, "workload")
+    await create_groups(FakeClient(server), workload, "workload")
     assert server.writes[2:] == ["create PodGroup workload-workers", "create PodGroup workload-driver"]
 
 
-def test_a_name_that_is_taken_by_another_template_is_no_match() -> None:
+async def test_a_name_that_is_taken_by_another_template_is_no_match() -> None:
     """Linking Pods to another Workload's group would be worse than having no group."""
     server = FakeApiServer()
-    workload = stored_workload(server, "ml")
-    (*_, driver) = create_groups(server, workload, "workload")
+    workload = await stored_workload(FakeClient(server), "ml")
+    (*_, driver) = await create_groups(FakeClient(server), workload, "workload")
     other = replace(
         driver,
         metadata=ObjectMeta(name="other-driver", namespace="ml"),
@@ -57,4 +57,4 @@ def test_a_name_that_is_taken_by_another_template_is_no_match() -> None:
     assert isinstance(other, PodGroup)
     server.create(other)
     with pytest.raises(ValueError, match="other-driver exists"):
-        create_groups(server, workload, "other")
+        await create_groups(FakeClient(server), workload, "other")

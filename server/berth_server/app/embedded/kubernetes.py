@@ -24,7 +24,7 @@ from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import API_GROUP
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kube.checkup import Checkup
+from berth_server.kube.client.about import cluster_uid, version_and_clock
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.discovery import serves
@@ -56,7 +56,7 @@ async def is_cluster_of(kubeconfig: str, context: str, api_server: str, uid: str
         source = Source(kubeconfig, context, like_kubectl=True)
         async with Connection(source, _USER_AGENT, may_write=lambda _: False) as connection:
             # Behind a port-forward, a server knows its API server by an address inside the cluster.
-            return connection.server == api_server or (uid != "" and await Checkup(connection).cluster_uid() == uid)
+            return connection.server == api_server or (uid != "" and await cluster_uid(connection) == uid)
     except (CredentialsError, KubeError):
         return False
 
@@ -131,14 +131,14 @@ async def _server_time(connection: Connection) -> datetime:
 
     With this machine's clock, heartbeats could expire while a large cluster is listed, or because that clock is wrong.
     """
-    _, wall = await Checkup(connection).version()
+    _, wall = await version_and_clock(connection)
     return datetime.now(UTC) if wall is None else instant(wall)
 
 
 async def _is_far(connection: Connection) -> bool:
     """Time a small request. An earlier one must have opened the socket."""
     began = time.monotonic()
-    await Checkup(connection).version()
+    await version_and_clock(connection)
     return time.monotonic() - began > _NEAR_SECONDS
 
 

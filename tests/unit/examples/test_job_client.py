@@ -1,16 +1,16 @@
-"""The HTTP client's paths, bodies and errors, against a fake API server on loopback."""
+"""The client's paths, bodies and errors, against a fake API server on loopback."""
 
-from collections.abc import Iterator
+from collections.abc import AsyncIterator
 
 import pytest
+from kubernetes_asyncio.client import ApiClient, Configuration
 from msgspec.structs import replace
 
 from berth.workload import CompositePodGroup, ObjectMeta, PodGroup, PodGroupSpec, Workload, gang
 from berth.workload.models import Pod, PodSpec
-from examples.job_controller.client import ApiError, Conflict, NotFound
+from examples.job_controller.client import ApiError, Client, Conflict, NotFound
 from examples.job_controller.controller import Controller
-from examples.job_controller.http_client import HttpClient
-from testkit.fakes.api_server import FakeApiServer
+from testkit.fakes.api_server import FakeApiServer, FakeClient
 from tests.unit.examples.jobs import job, role, tree
 from tests.unit.examples.served import Handler, api_server
 
@@ -18,35 +18,36 @@ TOKEN = "t0"  # noqa: S105 - of a server in this file
 
 
 @pytest.fixture(name="served")
-def _served() -> Iterator[tuple[HttpClient, type[Handler]]]:
+async def _served() -> AsyncIterator[tuple[Client, type[Handler]]]:
     with api_server() as (url, handler):
-        yield HttpClient(url=url, token=TOKEN), handler
+        async with ApiClient(Configuration(url, api_key={"BearerToken": f"Bearer {TOKEN}"})) as api:
+            yield Client(api), handler
 
 
 def _group() -> PodGroup:
     return PodGroup(metadata=ObjectMeta(name="g", namespace="ml"), spec=PodGroupSpec(scheduling_policy=gang(2)))
 
 
-def test_the_controller_works_over_http(served: tuple[HttpClient, type[Handler]]) -> None:
+async def test_the_controller_works_over_http(served: tuple[Client, type[Handler]]) -> None:
     """The controller creates the same objects as in memory, and every request carries the token."""
     client, handler = served
     spec = tree(role("workers", 2, schedulingPolicy={"gang": {}}))
-    Controller(client).reconcile(job(spec))
+    await Controller(client).reconcile(job(spec))
     in_memory = FakeApiServer()
-    Controller(in_memory).reconcile(job(spec))
+    await Controller(FakeClient(in_memory)).reconcile(job(spec))
     assert handler.store.writes == in_memory.writes
     for kind in (Workload, PodGroup, CompositePodGroup, Pod):
-        assert client.list(kind, "ml") == in_memory.list(kind, "ml")
+        assert await client.list(kind, "ml") == in_memory.list(kind, "ml")
     assert {token for _, _, token in handler.seen} == {f"Bearer {TOKEN}"}
 
 
-def test_one_object_there_and_back(served: tuple[HttpClient, type[Handler]]) -> None:
+async def test_one_object_there_and_back(served: tuple[Client, type[Handler]]) -> None:
     """Create, get and replace each return the stored object."""
     client, handler = served
-    created = client.create(_group())
-    assert client.get(PodGroup, "ml", "g") == created
+    created = await client.create(_group())
+    assert await client.get(PodGroup, "ml", "g") == created
     changed = replace(created, spec=replace(created.spec, scheduling_policy=gang(3)))
-    assert client.replace(changed).spec.scheduling_policy == gang(3)
+    assert (await client.replace(changed)).spec.scheduling_policy == gang(3)
     assert [(method, path) for method, path, _ in handler.seen] == [
         ("POST", "/apis/scheduling.k8s.io/v1beta1/namespaces/ml/podgroups"),
         ("GET", "/apis/scheduling.k8s.io/v1beta1/namespaces/ml/podgroups/g"),
@@ -54,28 +55,28 @@ def test_one_object_there_and_back(served: tuple[HttpClient, type[Handler]]) -> 
     ]
 
 
-def test_errors_have_their_kind(served: tuple[HttpClient, type[Handler]]) -> None:
+async def test_errors_have_their_kind(served: tuple[Client, type[Handler]]) -> None:
     """Covers a duplicate name, a stale update, a missing object, and a validation error with the server's reason."""
     client, _ = served
-    created = client.create(_group())
+    created = await client.create(_group())
     with pytest.raises(Conflict, match="already exists"):
-        client.create(_group())
-    client.replace(created)
+        await client.create(_group())
+    await client.replace(created)
     with pytest.raises(Conflict, match="modified"):
-        client.replace(replace(created, metadata=replace(created.metadata, resource_version="99999")))
+        await client.replace(replace(created, metadata=replace(created.metadata, resource_version="99999")))
     with pytest.raises(NotFound):
-        client.get(PodGroup, "ml", "other")
+        await client.get(PodGroup, "ml", "other")
     with pytest.raises(ApiError, match=r"422: .*minCount"):
-        client.create(
+        await client.create(
             replace(
                 _group(), metadata=ObjectMeta(name="h", namespace="ml"), spec=PodGroupSpec(scheduling_policy=gang(0))
             )
         )
 
 
-def test_an_answer_that_is_no_json(served: tuple[HttpClient, type[Handler]]) -> None:
+async def test_an_answer_that_is_no_json(served: tuple[Client, type[Handler]]) -> None:
     """The response comes from something other than an API server, such as a proxy's error page."""
     client, handler = served
     handler.store.create(Pod(metadata=ObjectMeta(name="html", namespace="ml"), spec=PodSpec()))
     with pytest.raises(ApiError, match="no JSON"):
-        client.get(Pod, "ml", "html")
+        await client.get(Pod, "ml", "html")

@@ -1,0 +1,45 @@
+"""A client of kubernetes-asyncio that sends its requests through Berth's `Connection`, for calls that are not hot.
+
+The library's own transport reads a kubeconfig differently, and would have other rules for TLS, proxies and renewals.
+Loading the library is slow and takes much memory, so nothing that `serve` or the CLI loads may import this module.
+"""
+
+from types import SimpleNamespace
+from typing import Any, Final
+
+import msgspec
+from kubernetes_asyncio.client import ApiClient, Configuration
+from kubernetes_asyncio.client.rest import RESTResponse
+from typing_extensions import override
+
+from berth_server.kube.client.about import json_object
+from berth_server.kube.client.connection import JSON_TYPE, Connection
+
+_SECONDS: Final = 30.0
+
+
+class LibraryClient(ApiClient):
+    """Open it with `async with`. Its calls raise a KubeError, and need no leadership."""
+
+    def __init__(self, connection: Connection) -> None:
+        configuration = Configuration()
+        configuration.host = ""  # the connection adds it
+        configuration.client_side_validation = False  # the API server may be newer than the models
+        super().__init__(configuration)
+        self.connection = connection
+
+    @override
+    async def request(self, method: str, url: str, *_: Any, **given: Any) -> RESTResponse:
+        body = given["body"]
+        answer = await self.connection.request(
+            method,
+            url,
+            params=dict(given["query_params"] or ()),
+            body=None if body is None else msgspec.json.encode(body),
+            content_type=given["headers"].get("Content-Type", JSON_TYPE),
+            seconds=_SECONDS,
+            fenced=False,
+        )
+        json_object(answer)  # the library would turn a proxy's page into an empty model
+        head: Any = SimpleNamespace(status=answer.code, reason="", headers={})
+        return RESTResponse(head, answer.body)
