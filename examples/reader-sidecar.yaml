@@ -1,5 +1,14 @@
 # A controller that asks Berth where its Runs would go, with a reader of its own beside it: Filter and Score are answered
-# from memory over a unix socket, and nothing is decided or written. Reserve and Bind it asks of the leader.
+# from memory over a unix socket, and nothing is decided or written. For Reserve and Bind, the SDK goes on to the leader,
+# with the controller's own token:
+#
+#   credentials = berth.tls_credentials("/etc/berth/ca.crt", token_file="/etc/berth/token")
+#   client = berth.Client(os.environ["BERTH_TARGET"], credentials=credentials)
+#
+# Copy the CA of the release first:
+#
+#   kubectl create configmap berth-ca --from-literal=ca.crt="$(
+#     kubectl -n berth get secret berth-tls -o 'jsonpath={.data.ca\.crt}' | base64 -d)"
 #
 # Both containers have the group 2000, which may use the socket. Name your own images.
 apiVersion: v1
@@ -41,6 +50,25 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: berth-reader}
 subjects:
   - {kind: ServiceAccount, name: placement-aware, namespace: default}
 ---
+# What the controller may ask of the leader.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: placement-aware, namespace: default}
+rules:
+  - apiGroups: [placement.berth.dev]
+    resources: [reservations, bindings]
+    verbs: [create]
+  - apiGroups: [placement.berth.dev]
+    resources: [candidates]
+    verbs: [list]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: placement-aware, namespace: default}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: placement-aware}
+subjects:
+  - {kind: ServiceAccount, name: placement-aware, namespace: default}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: placement-aware, namespace: default}
@@ -53,6 +81,7 @@ spec:
       labels: {app: placement-aware}
     spec:
       serviceAccountName: placement-aware
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 1000
@@ -68,8 +97,9 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          volumeMounts: &socket
+          volumeMounts:
             - {name: socket, mountPath: /run/berth}
+            - {name: credentials, mountPath: /etc/berth, readOnly: true}
         - name: reader
           image: example.com/berth-server:1.0
           command: [berth-server, serve]
@@ -86,7 +116,13 @@ spec:
           livenessProbe:
             grpc: {port: 50052}
           securityContext: *restricted
-          volumeMounts: *socket
+          volumeMounts:
+            - {name: socket, mountPath: /run/berth}
       volumes:
         - name: socket
           emptyDir: {}
+        - name: credentials
+          projected:
+            sources:
+              - serviceAccountToken: {audience: berth, path: token}
+              - configMap: {name: berth-ca}

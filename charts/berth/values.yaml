@@ -32,8 +32,10 @@ replicaCount: 2
 nodeNames: []
 # -- `scheduler`, or `reader` for replicas that answer reads and never write.
 role: scheduler
-# -- `in-process` schedules the queue in the server; `off` leaves that to `berth-server drive`.
+# -- `in-process` schedules the queue in the server, and `remote` in a Deployment of `replicaCount` drivers. `off` leaves that to your own.
 driver: in-process
+# -- Resources of a remote driver; those of the server if empty.
+driverResources: {}
 # -- Write Kubernetes Events.
 events: true
 # -- Log format: `json` or `text`.

@@ -116,7 +116,7 @@ def test_the_test_pod_runs_where_the_server_does(chart: Chart) -> None:
     rendered = chart.render({**shared, "networkPolicy": {"enabled": True, "callers": [caller]}})
     pod, policy = rendered["Pod"], rendered["NetworkPolicy"]["spec"]
     assert {key: pod["spec"][key] for key in shared} == shared
-    given, own = policy["ingress"][0]["from"]
+    given, own, _replicas = policy["ingress"][0]["from"]
     assert given == caller
     assert own["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
     assert policy["policyTypes"] == ["Ingress", "Egress"]

@@ -84,6 +84,12 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/component: test
 {{- end -}}
 
+{{/* Selects the Pods of the remote driver. Their name differs, so that the Services do not match them. */}}
+{{- define "berth.driverSelector" -}}
+app.kubernetes.io/name: {{ include "berth.name" . | trunc 56 }}-driver
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end -}}
+
 {{/* Not empty if objects of the Prometheus Operator can be rendered. */}}
 {{- define "berth.monitored" -}}
 {{- if not .Values.metrics.enabled -}}

@@ -11,7 +11,7 @@
   "healthListen" "0.0.0.0:50052"
   "metricsListen" (ternary (printf "[::]:%d" (int .Values.metrics.port)) "off" .Values.metrics.enabled)
   "role" .Values.role
-  "driver" (ternary "off" .Values.driver (eq .Values.role "reader"))
+  "driver" (ternary "off" .Values.driver (or (eq .Values.role "reader") (eq .Values.driver "remote")))
   "events" .Values.events
   "logFormat" .Values.logFormat
   "leaseName" .Values.leaderElection.leaseName

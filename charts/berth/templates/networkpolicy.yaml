@@ -9,7 +9,15 @@ spec:
   podSelector:
     matchLabels: {{- include "berth.selector" . | nindent 6 }}
   policyTypes: [Ingress, Egress]
-  egress: {{- toYaml .Values.networkPolicy.egress | nindent 4 }}
+  egress:
+    {{- with .Values.networkPolicy.egress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+    # A standby forwards calls to the leader.
+    - ports: [{port: 50051}]
+      to:
+        - podSelector:
+            matchLabels: {{- include "berth.selector" . | nindent 14 }}
   # The kubelet's probes need no rule: a Pod's own Node always reaches it.
   ingress:
     - ports: [{port: grpc}]
@@ -18,6 +26,12 @@ spec:
         {{- toYaml . | nindent 8 }}
         - podSelector:
             matchLabels: {{- include "berth.testSelector" $ | nindent 14 }}
+        - podSelector:
+            matchLabels: {{- include "berth.selector" $ | nindent 14 }}
+        {{- if eq $.Values.driver "remote" }}
+        - podSelector:
+            matchLabels: {{- include "berth.driverSelector" $ | nindent 14 }}
+        {{- end }}
       {{- end }}
     {{- if and (include "berth.extender" . | fromJson) (ne .Values.tls.mode "disabled") }}
     # kube-scheduler usually runs on a host's network, which no selector matches. It needs a client certificate.

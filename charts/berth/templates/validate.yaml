@@ -5,6 +5,14 @@
 {{- if and .Values.tls.clientCertificates (eq .Values.tls.mode "generated") -}}
 {{- fail "tls.clientCertificates: the key of a generated CA is not kept, so it can sign none: set tls.mode to secret or certManager" -}}
 {{- end -}}
+{{- if eq .Values.driver "remote" -}}
+{{- if or (eq .Values.role "reader") (eq .Values.tls.mode "disabled") .Values.tls.clientCertificates -}}
+{{- fail "driver: remote calls the Service with a token: it needs role scheduler, and TLS without tls.clientCertificates" -}}
+{{- end -}}
+{{- if .Values.nodeNames -}}
+{{- fail "driver: remote has Pods that need a scheduler: with nodeNames, leave driver at in-process" -}}
+{{- end -}}
+{{- end -}}
 {{- if and .Values.metrics.tls (eq .Values.tls.mode "disabled") -}}
 {{- fail "metrics.tls: needs a certificate, see tls.mode" -}}
 {{- end -}}

@@ -46,4 +46,5 @@ def test_its_rights_are_those_of_a_reader() -> None:
     followed = Kinds((run_kind(),)).followed.values()
     want = {(each.api.group, each.api.plural): ["get", "list", "watch"] for each in followed}
     assert rights("ClusterRole") == want
-    assert rights("Role") == {("coordination.k8s.io", "leases"): ["get"]}
+    on_the_api_server = {key: verbs for key, verbs in rights("Role").items() if key[0] != "placement.berth.dev"}
+    assert on_the_api_server == {("coordination.k8s.io", "leases"): ["get"]}
