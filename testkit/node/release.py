@@ -21,6 +21,7 @@ USER: Final = f"system:serviceaccount:{NAMESPACE}:berth"
 RUNS_PER_SECOND: Final = 10
 RUNTIME_PODS: Final = (
     ("default", "python-0", 4),
+    ("team-a", "py-0", 1000),
     *(("batch", f"py-{number}", 50) for number in range(4)),
     *(("load", f"py-{number}", 10_000) for number in range(2)),
 )

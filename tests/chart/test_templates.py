@@ -86,8 +86,9 @@ def test_what_is_rendered(chart: Chart, values: Json, want_more: set[str], want_
 
 
 def test_every_template_is_covered(chart: Chart) -> None:
-    """The values in `ALL` render every template that produces objects."""
-    sources = set(re.findall(r"^# Source: berth/(.+)$", chart.render(ALL).text, re.MULTILINE))
+    """The values in `ALL`, with the remote driver, render every template that produces objects."""
+    text = chart.render(ALL | {"driver": "remote"}).text
+    sources = set(re.findall(r"^# Source: berth/(.+)$", text, re.MULTILINE))
     files = {str(path.relative_to(CHART)) for path in (CHART / "templates").rglob("*.yaml")}
     assert sources == files - {"templates/validate.yaml"}
 

@@ -23,6 +23,7 @@ from testkit.cluster.processes import CRDS
 from testkit.declared_gangs import COSCHEDULING, VOLCANO, crd_of
 from testkit.e2e.usage import usage_of
 from testkit.node.audit import Handover
+from testkit.node.callers import TEAM, marked, start_controller, start_sidecar_example
 from testkit.node.commands import PATIENCE, eventually, sh, until_prints
 from testkit.node.daemons import Node, running_node
 from testkit.node.launch import REPOSITORY, VERSION
@@ -332,6 +333,85 @@ async def test_the_roles_are_exactly_what_was_used(release: Release) -> None:
         # Only replicas of an older version renew by patch, during an upgrade.
         assert used - {own_rights} == granted - {("coordination.k8s.io", "leases", "patch")}
         print(f"\n  {account}: {len(granted)} rights granted and used", end=" ")
+
+
+async def test_callers_keep_their_reservations_through_an_upgrade(release: Release) -> None:
+    """The example controller holds places while both replicas are replaced, and goes on placing other items."""
+    api, log = release.api, f"kubectl -n {TEAM} logs controller"
+
+    def pod(name: str, port: int = 0, **spec: object) -> JSON:
+        made = idle_pod(TEAM, name, schedulerName="berth", **spec)
+        made["spec"]["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": port}]
+        return made
+
+    await start_controller()
+    gang = {"metadata": {"name": "slow-gang"}, "spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}}
+    await api.send("POST", f"/apis/scheduling.k8s.io/v1beta1/namespaces/{TEAM}/podgroups", gang)
+    member = {"schedulingGroup": {"podGroupName": "slow-gang"}}
+    slow = [pod("slow-pod", 9000), pod("slow-0", 9001, **member), pod("slow-1", 9002, **member)]
+    held = [(await api.create(marked(each)))["metadata"]["name"] for each in (*slow, run_manifest(TEAM, "slow-run"))]
+    for name in held:
+        await until_prints(log, f"{name}: preparing")
+    # The driver would give a port to its rival at once, if a reservation lapsed for a moment.
+    for port in (9000, 9001, 9002):
+        await api.create(pod(f"rival-{port}", port))
+
+    old, quick = await release.replicas(), list[str]()
+
+    async def keep_submitting() -> None:
+        for number in count():
+            quick.append(name := f"quick-{number}")
+            is_pod = number % 4 == 0 and number < 60  # the Node takes 110 Pods
+            await asyncio.shield(api.create(marked(pod(name) if is_pod else run_manifest(TEAM, name))))
+            await asyncio.sleep(1)
+
+    async with asyncio.TaskGroup() as tasks:
+        submitting = tasks.create_task(keep_submitting())
+        await sh(f"helm upgrade berth ~/berth-{NEXT_VERSION}.tgz -n berth --reuse-values --set driver=remote {WAIT}")
+        assert not old.keys() & (await release.replicas()).keys()
+        submitting.cancel()
+
+    controller = json.loads(await sh(f"kubectl -n {TEAM} get pod controller -o json"))
+    await sh(f"ctr tasks kill --signal USR1 {container_id(controller)}")
+
+    async def all_are_bound_once() -> None:
+        binds = [each.target for each in release.audit.requests() if each.binds and each.user == USER]
+        assert sorted(target.split("/")[2] for target in binds if f"/{TEAM}/" in target) == sorted(held + quick)
+
+    await eventually(all_are_bound_once)
+    output = await sh(log)
+    assert [output.count(f"{name}: preparing") for name in held] == [1] * len(held), output
+    assert all(f"{name}: preparing" in output for name in quick), "the driver took none of them"
+    print(f"\n  {len(held)} held throughout, {len(quick)} more placed, {output.count('waits')} retried", end=" ")
+    await sh(f"kubectl -n {TEAM} delete pod controller --wait=false")
+
+
+async def test_callers_without_the_sdk_get_every_answer(release: Release) -> None:
+    """Grpcurl follows no redirect. It calls the Service 20 times, and then each replica."""
+    service = await sh("kubectl -n berth get service berth -o jsonpath={.spec.clusterIP}")
+    token = await sh(f"kubectl -n {TEAM} create token placing-controller --audience berth")
+    request = json.dumps({"item": {"pod": {"namespace": TEAM, "name": "rival-9000"}}})
+    flags = f"-cacert ~/berth-ca.crt -authority berth.berth.svc -H 'authorization: Bearer {token}' -d '{request}'"
+    for address in [service] * 20 + [pod["status"]["podIP"] for pod in (await release.replicas()).values()]:
+        answer = await sh(f"grpcurl {flags} {address}:50051 berth.v1.PlacementService/Score")
+        assert json.loads(answer)["snapshot"]["leader"]
+
+
+async def test_callers_drive_the_queue_from_their_own_deployment(release: Release) -> None:
+    """The servers' own driver has been off since the last upgrade."""
+    await release.until_assigned(
+        [await release.api.create(run_manifest("load", f"d{number}")) for number in range(100)]
+    )
+    leader = (await release.leader())["metadata"]["name"]
+    assert f"{USER}-driver" in await sh(f"kubectl -n berth logs {leader}")
+
+
+async def test_callers_beside_a_reader_reach_the_leader(release: Release) -> None:
+    """The plain manifests of the sidecar: Score on the socket, then Reserve and Bind over TLS."""
+    run = await release.api.create(marked(run_manifest("default", "by-sidecar", runtime="python")))
+    await start_sidecar_example(run["metadata"]["uid"])
+    await until_prints("kubectl logs deploy/placement-aware -c controller", "bound to python-0")
+    await sh("kubectl delete -f examples/reader-sidecar.yaml")
 
 
 async def test_uninstall_leaves_nothing() -> None:

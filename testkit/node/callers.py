@@ -1,0 +1,85 @@
+"""The example controller and the sidecar example, as Pods on the test node."""
+
+from typing import Final
+
+import yaml
+
+from testkit.cluster.api import JSON
+from testkit.markdown import ROOT
+from testkit.node.commands import sh
+from testkit.node.launch import VERSION
+
+TEAM: Final = "team-a"
+"""The namespace of examples/controller-rbac.yaml."""
+_IMAGE: Final = f"berth-server:{VERSION}"
+_CONTROLLER: Final = f"""
+import asyncio, signal
+from placing_controller import main, warm_up
+
+async def run():
+    is_prepared = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, is_prepared.set)
+
+    async def prepare(reservations):
+        await warm_up(reservations)
+        if reservations[0].item.name.startswith("slow"):
+            await is_prepared.wait()
+
+    await main("berth.berth.svc:50051", "{TEAM}", "ca.crt", "token", prepare)
+
+asyncio.run(run())
+"""
+_BESIDE_A_READER: Final = """
+import os, sys, time
+import berth
+
+credentials = berth.tls_credentials("/etc/berth/ca.crt", token_file="/etc/berth/token")
+run = berth.run("by-sidecar", uid=sys.argv[1])
+with berth.SyncClient(os.environ["BERTH_TARGET"], credentials=credentials) as client:
+    while True:
+        try:
+            with client.hold(run, client.score(run, any_replica=True).chosen) as held:
+                print("bound to", held.bind().candidate.name)
+        except berth.BerthError as error:  # the reader may still be starting
+            print(error)
+        time.sleep(1)
+"""
+
+
+def marked(manifest: JSON) -> JSON:
+    """Leave an object's placement to the example controller."""
+    manifest["metadata"].setdefault("labels", {})["berth.dev/placed-by"] = "placing-controller"
+    return manifest
+
+
+async def start_controller() -> None:
+    """Start the Pod `controller`. It prepares the items named `slow...` until it gets SIGUSR1."""
+    await sh("kubectl apply -f examples/controller-rbac.yaml")
+    files = "--from-file=examples/placing_controller.py --from-file=ca.crt=$HOME/berth-ca.crt"
+    await sh(f"kubectl -n {TEAM} create configmap controller {files}")
+    sources = [{"serviceAccountToken": {"audience": "berth", "path": "token"}}, {"configMap": {"name": "controller"}}]
+    container = {"name": "main", "image": _IMAGE, "command": ["python", "-c", _CONTROLLER], "workingDir": "/app"}
+    spec = {
+        "serviceAccountName": "placing-controller",
+        "restartPolicy": "Never",
+        "terminationGracePeriodSeconds": 1,
+        "containers": [container | {"volumeMounts": [{"name": "app", "mountPath": "/app"}]}],
+        "volumes": [{"name": "app", "projected": {"sources": sources}}],
+    }
+    await _apply(
+        {"apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": TEAM, "name": "controller"}, "spec": spec}
+    )
+
+
+async def start_sidecar_example(uid: str) -> None:
+    """Apply examples/reader-sidecar.yaml, with a controller that places the Run `by-sidecar` of that UID."""
+    await sh("kubectl create configmap berth-ca --from-file=ca.crt=$HOME/berth-ca.crt")
+    *rights, deployment = yaml.safe_load_all((ROOT / "examples/reader-sidecar.yaml").read_text())
+    controller, reader = deployment["spec"]["template"]["spec"]["containers"]
+    controller |= {"image": _IMAGE, "command": ["python", "-c", _BESIDE_A_READER, uid]}
+    reader["image"] = _IMAGE
+    await _apply(*rights, deployment)
+
+
+async def _apply(*manifests: JSON) -> None:
+    await sh(f"kubectl apply -f - <<'END'\n{yaml.safe_dump_all(manifests)}END")
