@@ -35,6 +35,7 @@ OPTIONS: Final = (
     # Keepalive detects half-open connections. The server allows one ping every 10 s.
     ("grpc.keepalive_time_ms", 30_000),
     ("grpc.keepalive_timeout_ms", 10_000),
+    ("grpc.http2.ping_timeout_ms", 10_000),
     # By default the pause grows to two minutes, and a call would miss a server that is back.
     ("grpc.max_reconnect_backoff_ms", 2000),
 )

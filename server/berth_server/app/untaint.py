@@ -50,7 +50,7 @@ async def _untaint(client: LibraryClient, node: dict[str, Any]) -> bool:
         return True
     patch = {"metadata": {"resourceVersion": metadata["resourceVersion"]}, "spec": {"taints": others or None}}
     try:
-        await CoreV1Api(client).patch_node(metadata["name"], patch, _content_type=MERGE_PATCH)
+        await CoreV1Api(client).patch_node(metadata["name"], patch, _content_type=MERGE_PATCH)  # type: ignore[call-arg] # not in the stubs
     except (ConflictError, NotFoundError):
         return False
     click.echo(f"node/{metadata['name']} untainted")

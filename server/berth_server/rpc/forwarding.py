@@ -84,10 +84,8 @@ class Forwarder:
             if channel is None:
                 self._check_for_failover(context)
                 return None
-            response: bytes = await channel.unary_unary(method)(
-                request, timeout=time_remaining(context), metadata=_metadata(context)
-            )
-            return response
+            send: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(method)
+            return await send(request, timeout=time_remaining(context), metadata=_metadata(context))
 
     async def stream(self, method: str, requests: bytes | AsyncIterator[bytes], context: Context) -> bool:
         """Relay a stream until it ends. Return False, with no request read, if it was not forwarded. See `unary`."""
@@ -95,9 +93,8 @@ class Forwarder:
             if channel is None:
                 return False
             outgoing = iter([requests]) if isinstance(requests, bytes) else requests
-            call: grpc.aio.StreamStreamCall[bytes, bytes] = channel.stream_stream(method)(
-                outgoing, timeout=time_remaining(context), metadata=_metadata(context)
-            )
+            send: grpc.aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(method)
+            call = send(outgoing, timeout=time_remaining(context), metadata=_metadata(context))
             try:
                 async for response in call:
                     await context.write(response)
