@@ -117,6 +117,7 @@ async def test_a_reader_sends_no_write(shared_cluster: Cluster) -> None:
             await reader.until_serving()
             async with berth.Client(reader.process.listen[0]) as client:
                 assert (await client.score(f"{namespace}/a", any_replica=True)).chosen.name == "p"
+                client.waits_for_leader = False
                 with pytest.raises(berth.BerthError) as caught:
                     await client.plan(f"{namespace}/a", dry_run=True)
             assert (caught.value.code, caught.value.reason) == (grpc.StatusCode.UNAVAILABLE, "NO_LEADER")
