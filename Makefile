@@ -53,6 +53,8 @@ $(VENV)/.installed: requirements/dev.lock pyproject.toml | $(BIN)/python
 	@test -x $(UV) || $(BIN)/python -m pip install --quiet --disable-pip-version-check uv
 	@$(UV) pip sync --quiet --python $(BIN)/python --require-hashes requirements/dev.lock
 	@$(UV) pip install --quiet --python $(BIN)/python --no-deps --no-build-isolation --editable .
+	@# Where Python may not write bytecode, each run of doctor would compile this package for seconds.
+	@$(BIN)/python -m compileall -q $(VENV)/lib/*/site-packages/kubernetes_asyncio
 	@touch $@
 
 .PHONY: venv

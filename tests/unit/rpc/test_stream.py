@@ -309,6 +309,7 @@ async def test_a_stream_that_ended_is_opened_again() -> None:
             asking = asyncio.create_task(client.plan(item()))
             await first.service.entered.wait()
             await first.server.drain()
+            client.waits_for_leader = False
             with pytest.raises(berth.BerthError) as caught:
                 await asking
             assert caught.value.reason == "SHUTTING_DOWN"

@@ -27,6 +27,7 @@ async def test_the_token_of_a_file_goes_with_each_call(tmp_path: Path) -> None:
     path.write_text("one\n")
     credentials = berth.with_token_file(files.caller(), path, now=clock.monotonic)
     async with berth.Client(str(server.addresses[0]), credentials=credentials) as client:
+        client.waits_for_leader = False
         with pytest.raises(berth.BerthError) as denied:
             await client.list_runs()
         assert 'User "first" cannot list' in str(denied.value)
