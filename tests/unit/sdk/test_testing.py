@@ -31,7 +31,14 @@ def python(*arguments: str, folder: Path) -> str:
 
 def test_the_programs_of_the_page_work(tmp_path: Path) -> None:
     """The programs run as written, except for the address."""
-    wants = ["gpu-", "finetune-large 0/4 runtime pods", "UNKNOWN_ITEM no-such-run", "3\n", "True\n"]
+    wants = [
+        "gpu-",
+        "finetune-large 0/4 runtime pods",
+        "NOT_PLACED Pod shop/web-1",
+        "UNKNOWN_ITEM no-such-run",
+        "3\n",
+        "True\n",
+    ]
     simulations = blocks((ROOT / "docs" / "tasks" / "simulate.md").read_text(encoding="utf-8"), "python")
     with Cluster(QUICKSTART, driver=True) as cluster:
         for program, want in zip([*PROGRAMS, *simulations], wants, strict=True):
