@@ -28,6 +28,13 @@ _OUTAGES: Final = (aiohttp.ClientError, OSError)
 _TEMPORARY: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.TOO_MANY_REQUESTS)
 _OUTDATED: Final = (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT)
 _ENDED: Final = ("Succeeded", "Failed")
+_ATTACHMENTS: Final = "/apis/storage.k8s.io/v1/volumeattachments"
+_STORAGE: Final = (
+    _ATTACHMENTS,
+    "/apis/storage.k8s.io/v1/csidrivers",
+    "/api/v1/persistentvolumes",
+    "/api/v1/persistentvolumeclaims",
+)
 
 
 class Exit(NamedTuple):
@@ -45,7 +52,16 @@ class Kubelet:
         http: aiohttp.ClientSession,
         stop_seconds: Callable[[JSON], float],
         exit_of: Callable[[JSON], Exit | None],
+        gets_ready: Callable[[JSON], bool],
+        *,
+        attaches: bool,
     ) -> None:
+        self.dead: set[str] = set()
+        """The Nodes on which no Pod starts or stops any more."""
+        self._gets_ready = gets_ready
+        self._attaches = attaches
+        self._storage: dict[tuple[str, str, str], JSON] = {}
+        """By kind, namespace and name. A VolumeAttachment is under its Node and its volume."""
         self._http = http
         self._stop_seconds = stop_seconds
         self._exit_of = exit_of
@@ -69,6 +85,8 @@ class Kubelet:
             "metadata": {"name": name, "labels": all_labels},
             "status": {"capacity": resources, "allocatable": resources, "conditions": [ready], **status},
         }
+        if self._attaches:
+            node["metadata"]["annotations"] = {"volumes.kubernetes.io/controller-managed-attach-detach": "true"}
         await self._write("POST", "/api/v1/nodes", node)
 
     async def run(self) -> None:
@@ -76,6 +94,8 @@ class Kubelet:
         async with self._tasks:
             self._tasks.create_task(self._watch("/api/v1/pods?watch=1&fieldSelector=spec.nodeName!=", self._on_pod))
             self._tasks.create_task(self._watch("/api/v1/nodes?watch=1", self._on_node))
+            for path in _STORAGE if self._attaches else ():
+                self._tasks.create_task(self._watch(f"{path}?watch=1", self._on_storage))
 
     async def _watch(self, path: str, handle: Callable[[str, JSON], None]) -> None:
         # A watch without a version starts with the current objects, so no list is needed after an outage.
@@ -99,10 +119,32 @@ class Kubelet:
             }
             self._tasks.create_task(self._write("PATCH", f"/api/v1/nodes/{metadata['name']}/status", patch))
 
+    def _on_storage(self, change: str, thing: JSON) -> None:
+        """Keep the spec, and confirm a new attachment as a CSI driver would."""
+        kind, metadata, spec = thing["kind"], thing["metadata"], thing["spec"]
+        key = kind, metadata.get("namespace", ""), metadata["name"]
+        if kind == "VolumeAttachment":
+            key = kind, spec["nodeName"], spec["source"]["persistentVolumeName"]
+            if change == "ADDED":
+                path = f"{_ATTACHMENTS}/{metadata['name']}/status"
+                self._tasks.create_task(self._write("PATCH", path, {"status": {"attached": True}}))
+        self._storage[key] = {} if change == "DELETED" else spec
+
+    def _can_mount(self, pod: JSON, volume: JSON) -> bool:
+        if "persistentVolumeClaim" not in volume:
+            return True
+        claim = "PersistentVolumeClaim", pod["metadata"]["namespace"], volume["persistentVolumeClaim"]["claimName"]
+        name = self._storage.get(claim, {}).get("volumeName", "")
+        driver = self._storage.get(("PersistentVolume", "", name), {}).get("csi", {}).get("driver", "")
+        needs_attachment = self._storage.get(("CSIDriver", "", driver), {}).get("attachRequired", True)
+        return not needs_attachment or bool(self._storage.get(("VolumeAttachment", pod["spec"]["nodeName"], name)))
+
     def _on_pod(self, change: str, pod: JSON) -> None:
         uid = pod["metadata"]["uid"]
         if change == "DELETED":
             self._stopping.discard(uid)
+            self._cancel_worker(uid)
+        elif pod["spec"]["nodeName"] in self.dead:
             self._cancel_worker(uid)
         elif "deletionTimestamp" in pod["metadata"]:
             if uid not in self._stopping:
@@ -120,6 +162,8 @@ class Kubelet:
             self._workers.pop(uid).cancel()
 
     async def _run_pod(self, pod: JSON) -> None:
+        while self._attaches and not all(self._can_mount(pod, volume) for volume in pod["spec"].get("volumes", ())):
+            await asyncio.sleep(_RETRY_SECONDS)
         await self._report(pod, None)
         ending = self._exit_of(pod)
         if ending is not None:
@@ -138,8 +182,9 @@ class Kubelet:
         await self._write("DELETE", _path(pod), {"gracePeriodSeconds": 0, "preconditions": {"uid": metadata["uid"]}})
 
     async def _report(self, pod: JSON, exit_code: int | None) -> None:
+        status = _status(pod, exit_code, gets_ready=self._gets_ready(pod))
         # The UID protects a new Pod of the same name.
-        patch = {"metadata": {"uid": pod["metadata"]["uid"]}, "status": _status(pod, exit_code)}
+        patch = {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status}
         await self._write("PATCH", f"{_path(pod)}/status", patch)
 
     async def _write(self, method: str, path: str, body: JSON) -> None:
@@ -164,11 +209,14 @@ async def fake_kubelet(
     *,
     stop_seconds: Callable[[JSON], float] = lambda _: 0.0,
     exit_of: Callable[[JSON], Exit | None] = lambda _: None,
+    gets_ready: Callable[[JSON], bool] = lambda _: True,
+    attaches: bool = False,
 ) -> AsyncIterator[Kubelet]:
     """Run the kubelet in this event loop. If it failed, its error is raised at the end.
 
     `stop_seconds` returns how long a deleted Pod takes to stop; its grace period is the limit. `exit_of` returns when
-    a Pod ends by itself, or None if it runs until it is deleted.
+    a Pod ends by itself, or None if it runs until it is deleted. `gets_ready` returns whether it passes its probes.
+    With `attaches`, a Pod starts only once the attach-detach controller has attached its CSI volumes.
     """
     async with aiohttp.ClientSession(
         cluster.url,
@@ -177,7 +225,7 @@ async def fake_kubelet(
         timeout=aiohttp.ClientTimeout(total=None),
         read_bufsize=2**21,  # a watch event must fit
     ) as http:
-        kubelet = Kubelet(http, stop_seconds, exit_of)
+        kubelet = Kubelet(http, stop_seconds, exit_of, gets_ready, attaches=attaches)
         task = asyncio.create_task(kubelet.run())
         try:
             yield kubelet
@@ -187,16 +235,17 @@ async def fake_kubelet(
                 await task
 
 
-def _status(pod: JSON, exit_code: int | None) -> JSON:
+def _status(pod: JSON, exit_code: int | None, *, gets_ready: bool) -> JSON:
     """Return the status of a Pod whose containers have exited with this code, or still run if it is None."""
     running = exit_code is None
+    ready = running and gets_ready
     if running:
         phase, state = "Running", {"running": {"startedAt": _now()}}
     else:
         phase, state = "Failed" if exit_code else "Succeeded", {"terminated": {"exitCode": exit_code}}
-    truths = {"PodScheduled": True, "Initialized": True, "ContainersReady": running, "Ready": running}
+    truths = {"PodScheduled": True, "Initialized": True, "ContainersReady": ready, "Ready": ready}
     conditions = [{"type": kind, "status": str(true), "lastTransitionTime": _now()} for kind, true in truths.items()]
-    shared = {"imageID": "", "ready": running, "started": running, "restartCount": 0, "state": state}
+    shared = {"imageID": "", "ready": ready, "started": running, "restartCount": 0, "state": state}
     containers = [{"name": spec["name"], "image": spec["image"], **shared} for spec in pod["spec"]["containers"]]
     started = pod["status"].get("startTime") or _now()
     return {"phase": phase, "startTime": started, "conditions": conditions, "containerStatuses": containers}

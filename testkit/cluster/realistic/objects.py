@@ -64,6 +64,11 @@ class Objects:
     async def patch(self, raw: JSON, patch: JSON, subresource: str = "") -> None:
         await self._api.send("PATCH", self._path(raw) + subresource, patch, content_type=MERGE_PATCH)
 
+    async def replace(self, raw: JSON, pointer: str, value: Any, subresource: str = "") -> None:
+        """Replace one field as a whole."""
+        patch = [{"op": "replace", "path": pointer, "value": value}]
+        await self._api.send("PATCH", self._path(raw) + subresource, patch, content_type="application/json-patch+json")
+
     async def delete(self, raw: JSON, options: JSON = _AT_ONCE) -> None:
         await self._api.send("DELETE", self._path(raw), options)
 

@@ -1,0 +1,48 @@
+"""Prints how Berth's forecasts compare with the real outcomes.
+
+    python -m testkit.cluster.forecasts SEED CASES FOLDER
+
+The real outcomes are kept in the folder, so a second run only asks Berth again.
+"""
+
+import asyncio
+import sys
+from collections import Counter
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+import msgspec
+
+from testkit.cluster.binaries import require
+from testkit.cluster.forecasts.answers import COMPLETES, DEPENDS, STUCK, ask, forecast_of
+from testkit.cluster.forecasts.judge import Case, judge
+from testkit.cluster.forecasts.worlds import draw
+
+_AT_ONCE: Final = 125
+
+
+def _recorded(seed: int, numbers: range, folder: Path) -> list[Case]:
+    path = folder / f"{seed}-{numbers.start}-{numbers.stop}.json"
+    if not path.exists():
+        with TemporaryDirectory() as scratch:
+            cases = asyncio.run(judge(require(), Path(scratch), [draw(seed, number) for number in numbers]))
+        path.write_bytes(msgspec.json.encode(cases))
+    return msgspec.json.decode(path.read_bytes(), type=list[Case])
+
+
+def main(seed: int, count: int, folder: Path) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    table = Counter[tuple[str, str]]()
+    for first in range(0, count, _AT_ONCE):
+        for case in _recorded(seed, range(first, min(first + _AT_ONCE, count)), folder):
+            real, forecast = COMPLETES if case.completes else STUCK, forecast_of(asyncio.run(ask(case)))
+            table[real, forecast] += 1
+            if forecast not in (real, DEPENDS):
+                print(f"{case.world.name}: really {real}, but Berth says {forecast}", flush=True)
+    for real in (COMPLETES, STUCK):
+        print(f"really {real}:", ", ".join(f"{table[real, said]} {said}" for said in (COMPLETES, DEPENDS, STUCK)))
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]), int(sys.argv[2]), Path(sys.argv[3]))
