@@ -301,8 +301,9 @@ agree-realistic: apiserver ## Compare 300 worlds of Pods that real controllers m
 	@$(NEW_SEED) BERTH_REALISTIC_WORLDS=300 $(BIN)/pytest -q -n 0 tests/cluster/test_realistic_agreement.py
 
 .PHONY: rules-docs
-rules-docs: venv ## Regenerate docs/generated/scheduler-rules.md from its table and Kubernetes' sources; needs Go
+rules-docs: venv ## Regenerate docs/generated/scheduler-rules.md and the known fields from Kubernetes' sources; needs Go
 	@$(BIN)/python -m testkit.generators.scheduler_rules
+	@$(BIN)/python -m testkit.generators.manifest_fields
 
 .PHONY: fuzz
 fuzz: venv ## Send INPUTS that nobody would send on purpose to both ports of a server, and print what came back

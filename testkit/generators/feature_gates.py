@@ -34,9 +34,9 @@ def store(gates: Gates) -> None:
 
 def from_sources(types: Collection[str]) -> Gates:
     """Return the gated fields of these types of core/v1 and resource/v1, in the release of the tests. Needs Go."""
-    lifecycles = yaml.safe_load((_module("k8s.io/kubernetes") / _LIFECYCLES).read_text())
+    lifecycles = yaml.safe_load((module_folder("k8s.io/kubernetes") / _LIFECYCLES).read_text())
     newest = {gate["name"]: gate["versionedSpecs"][-1] for gate in lifecycles}
-    api = _module("k8s.io/api")
+    api = module_folder("k8s.io/api")
     return {
         field: {name: {"stage": newest[name]["preRelease"], "default": newest[name]["default"]} for name in names}
         for group in ("core", "resource")
@@ -51,7 +51,7 @@ def _gated_fields(source: str, types: Collection[str]) -> Iterator[tuple[str, li
                 yield f"{struct}.{field}", ",".join(markers).split(",")
 
 
-def _module(name: str) -> Path:
+def module_folder(name: str) -> Path:
     """Return the folder of a module from which the API server is built."""
     command = ["go", "mod", "download", "-json", name]
     output = subprocess.check_output(command, cwd=MODULES / RELEASE, env=os.environ | GO_ENVIRONMENT)

@@ -157,6 +157,7 @@ ALLOWED = {
     "client/berth/manifests/archives.py": ["GzipFile", "ZipFile", "open", "open"],
     "client/berth/manifests/settings_yaml.py": ["load"],
     # These read the package's own files.
+    "client/berth/application/fields.py": ["read_bytes"],
     "client/berth/ui/rendering.py": ["read_text"],
     "client/berth/ui/server.py": ["read_text"],
     # One call locks a folder, and the other only writes.

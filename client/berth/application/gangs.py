@@ -1,11 +1,12 @@
 """Expresses Pod sets as Jobs, and the gangs and topologies of operators and of Kueue as PodGroups."""
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from berth.application.kinds import KindRule
+from berth.application.kinds import Exclusive, KindRule
+from berth.application.labels import Labeller, with_labels
 from berth.application.model import Entry, Origin
 from berth.application.pod_sets import PodSet, Scope
 from berth.application.values import (
@@ -85,15 +86,18 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
     sets = [pod_set for pod_set in sets if pod_set.replicas * pod_set.size * copies]
     gangs: dict[str, _Gang] = {}
     loose: list[Entry] = []
+    labeller = Labeller(whole, kind, sets, name, copies)
     for number, pod_set in enumerate(sets):
-        own, template = f"{name}-{pod_set.name}-{number}", _labelled(pod_set, kind, name)
+        own, template = f"{name}-{pod_set.name}-{number}", pod_set.template
         where = Scope(template, pod_set.path, whole.origin)
         annotations = mapping(template, "metadata", "annotations")
         key = ("metadata", "annotations", kind.exclusive.annotation if kind.exclusive else "")
-        exclusive = text(pod_set.parent, *key) or text(whole.value, *key)
+        exclusive = "" if labeller.has_own_nodes(pod_set) else text(pod_set.parent, *key) or text(whole.value, *key)
         if not (topology := exclusive or text(annotations, _REQUIRED)):
-            loose.append(_job(whole.origin, own, template, pod_set, copies * pod_set.replicas * pod_set.size))
-            expansion.add(where, loose[-1].manifest)
+            specs = labeller.job_specs(number, range(copies * pod_set.replicas * pod_set.size))
+            for job in _jobs(whole.origin, own, pod_set, specs):
+                expansion.add(where, job.manifest)
+                loose.append(job)
             continue
         whole.origin.exclusive |= bool(exclusive)
         # A copy is a unit of its own. Without copies, an exclusive topology applies to each replica.
@@ -102,12 +106,14 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
         shared = "group" if exclusive and kind.copies else text(annotations, f"{_KUEUE}podset-group-name")
         for unit in range(units):
             group = f"{name}-{shared}-{unit}" if shared else f"{own}-{unit}"
-            made = _apart(template, kind.exclusive.label, group, topology) if kind.exclusive and exclusive else template
-            job = _job(whole.origin, f"{own}-{unit}", made, pod_set, size)
-            expansion.add(where, [job.manifest, group])
+            specs = labeller.job_specs(number, range(unit * size, (unit + 1) * size))
+            if kind.exclusive and exclusive:
+                specs = (_apart(spec, kind.exclusive, group, topology) for spec in specs)
             if group not in gangs:
                 expansion.add_gang(where)
-            gangs.setdefault(group, _Gang(topology)).members.append(job)
+            for job in _jobs(whole.origin, f"{own}-{unit}", pod_set, specs):
+                expansion.add(where, [job.manifest, group])
+                gangs.setdefault(group, _Gang(topology)).members.append(job)
     total = copies * sum(pod_set.replicas * pod_set.size for pod_set in sets)
     terms = _operator_terms(loose)
     minimum = whole.number(kind.minimum, 0) or (total if terms or _is_gang(whole, kind, sets) else 0)
@@ -223,25 +229,18 @@ def _grouped(name: str, minimum: int, topology: str, members: Sequence[Entry], o
         yield replace(member, manifest=put(member.manifest, path, {"podGroupName": name}))
 
 
-def _job(origin: Origin, name: str, template: JSON, source: PodSet, count: int) -> Entry:
-    metadata, spec = {"name": name, "namespace": origin.namespace}, {"parallelism": count, "template": template}
-    return Entry({"kind": "Job", "metadata": metadata, "spec": spec}, origin, source.path, source.name)
+def _jobs(origin: Origin, name: str, source: PodSet, parts: Iterable[JSON]) -> Iterator[Entry]:
+    for number, spec in enumerate(parts):
+        metadata = {"name": f"{name}-part{number}" if number else name, "namespace": origin.namespace}
+        yield Entry({"kind": "Job", "metadata": metadata, "spec": spec}, origin, source.path, source.name)
 
 
-def _labelled(pods: PodSet, kind: KindRule, name: str) -> JSON:
-    added = {key: value.replace("{name}", name).replace("{set}", pods.name) for key, value in kind.labels.items()}
-    return _with_labels(pods.template, added)
-
-
-def _with_labels(template: JSON, added: dict[str, str]) -> JSON:
-    changed: JSON = put(template, ("metadata", "labels"), {**mapping(template, "metadata", "labels"), **added})
-    return changed
-
-
-def _apart(template: JSON, label: str, value: str, topology: str) -> JSON:
-    """Keep the Pods out of every domain that has a Pod with another value of the label."""
-    value = value[-63:].lstrip("-.")
+def _apart(job: JSON, rule: Exclusive, value: str, topology: str) -> JSON:
+    """Keep the Pods of a Job's spec out of every domain that has a Pod with another value of the rule's label."""
+    template, label, value = job["template"], rule.label, value[-63:].lstrip("-.")
     others = [{"key": label, "operator": "Exists"}, {"key": label, "operator": "NotIn", "values": [value]}]
-    term = {"labelSelector": {"matchExpressions": others}, "topologyKey": topology, "namespaceSelector": {}}
+    term: JSON = {"labelSelector": {"matchExpressions": others}, "topologyKey": topology}
+    if rule.all_namespaces:
+        term["namespaceSelector"] = {}
     path = ("spec", "affinity", "podAntiAffinity", "requiredDuringSchedulingIgnoredDuringExecution")
-    return _with_labels(put(template, path, [*sequence(template, *path), term]), {label: value})
+    return job | {"template": with_labels(put(template, path, [*sequence(template, *path), term]), {label: value})}

@@ -40,12 +40,20 @@ class PodSetRule(_Strict, frozen=True, kw_only=True):
         if not (self.template or self.pod_fields or self.default_template):
             raise ValueError("a Pod set needs a template")
 
+    @property
+    def paths(self) -> list[str]:
+        """The paths of all fields that it reads."""
+        least = self.min_replicas if isinstance(self.min_replicas, str) else ""
+        counts = (self.replicas, least, self.max_replicas, self.size, self.max_size)
+        return [*counts, self.name_from, self.unless, *self.template, *self.resources, *self.when, *self.caveats]
+
 
 class Exclusive(_Strict, frozen=True, kw_only=True):
     """The annotation that gives each replica a topology domain of its own, and the label that tells replicas apart."""
 
     annotation: str
     label: str
+    all_namespaces: bool = True
 
 
 class Embeds(_Strict, frozen=True, kw_only=True):
@@ -72,6 +80,13 @@ class KindRule(_Strict, frozen=True, kw_only=True):
     exclusive: Exclusive | None = None
     labels: dict[str, str] = {}
     caveats: dict[str, str] = {}
+
+    @property
+    def paths(self) -> list[str]:
+        """The paths of all fields that it reads, except those inside lists and maps."""
+        of_sets = (path for rule in self.pod_sets for path in ([rule.each] if rule.each else rule.paths))
+        embedded = self.embeds.each or self.embeds.path if self.embeds else ""
+        return [self.copies, self.minimum, embedded, *self.caveats, *of_sets]
 
 
 class _File(_Strict, frozen=True, kw_only=True):

@@ -2,7 +2,18 @@
 kinds:
   - group: jobset.x-k8s.io
     kind: JobSet
-    labels: {jobset.sigs.k8s.io/jobset-name: "{name}", jobset.sigs.k8s.io/replicatedjob-name: "{set}"}
+    labels:
+      jobset.sigs.k8s.io/jobset-name: "{name}"
+      jobset.sigs.k8s.io/jobset-uid: "{name}"
+      jobset.sigs.k8s.io/replicatedjob-name: "{set}"
+      jobset.sigs.k8s.io/job-index: "{index}"
+      jobset.sigs.k8s.io/job-global-index: "{globalIndex}"
+      jobset.sigs.k8s.io/job-key: &job "{name}-{set}-{index}"
+      batch.kubernetes.io/job-completion-index: "{pod}"
+      batch.kubernetes.io/job-name: *job
+      batch.kubernetes.io/controller-uid: *job
+      job-name: *job
+      controller-uid: *job
     exclusive: {annotation: alpha.jobset.sigs.k8s.io/exclusive-topology, label: jobset.sigs.k8s.io/job-key}
     caveats:
       spec.scheduling: the scheduling policy of the JobSet
@@ -19,8 +30,15 @@ kinds:
   - group: leaderworkerset.x-k8s.io
     kind: LeaderWorkerSet
     copies: spec.replicas
-    labels: {leaderworkerset.sigs.k8s.io/name: "{name}"}
-    exclusive: {annotation: leaderworkerset.sigs.k8s.io/exclusive-topology, label: leaderworkerset.sigs.k8s.io/group-key}
+    labels:
+      leaderworkerset.sigs.k8s.io/name: "{name}"
+      leaderworkerset.sigs.k8s.io/group-index: "{index}"
+      leaderworkerset.sigs.k8s.io/group-key: "{name}-group-{index}"
+      leaderworkerset.sigs.k8s.io/worker-index: "{pod}"
+    exclusive:
+      annotation: leaderworkerset.sigs.k8s.io/exclusive-topology
+      label: leaderworkerset.sigs.k8s.io/group-key
+      allNamespaces: false
     caveats:
       spec.leaderWorkerTemplate.subGroupPolicy: its subgroups
       spec.leaderWorkerTemplate.volumeClaimTemplates: its volume claim templates
@@ -30,7 +48,12 @@ kinds:
       - {name: worker, template: [spec.leaderWorkerTemplate.workerTemplate], size: spec.leaderWorkerTemplate.size, sizeOffset: -1}
   - group: ray.io
     kind: RayCluster
-    labels: {ray.io/cluster: "{name}", ray.io/group: "{set}"}
+    labels:
+      ray.io/cluster: "{name}"
+      ray.io/group: "{Set}"
+      ray.io/worker-group-replica-name: "{Set}-{index}"
+      ray.io/worker-group-replica-index: "{index}"
+      ray.io/replica-host-index: "{pod}"
     gangLabel: [ray.io/gang-scheduling-enabled, ray.io/scheduler-name, volcano.sh/queue-name, kai.scheduler/queue]
     gangSchedulers: [volcano, kai-scheduler]
     caveats: {spec.enableInTreeAutoscaling: the workers that its autoscaler adds}
@@ -63,7 +86,10 @@ kinds:
   - &training
     group: kubeflow.org
     kind: PyTorchJob
-    labels: {training.kubeflow.org/job-name: "{name}", training.kubeflow.org/replica-type: "{set}"}
+    labels:
+      training.kubeflow.org/job-name: "{name}"
+      training.kubeflow.org/replica-type: "{set}"
+      training.kubeflow.org/replica-index: "{pod}"
     minimum: spec.runPolicy.schedulingPolicy.minAvailable
     gangSchedulers: [volcano]
     caveats: {spec.elasticPolicy.metrics: the workers that its autoscaler adds}
@@ -79,10 +105,11 @@ kinds:
       training.kubeflow.org/job-name: "{name}"
       training.kubeflow.org/job-role: "{set}"
       training.kubeflow.org/replica-type: "{set}"
+      training.kubeflow.org/replica-index: "{index}"
     podSets: [{each: spec.mpiReplicaSpecs, template: [template], replicas: replicas, defaultReplicas: {worker: 0}}]
   - group: batch.volcano.sh
     kind: Job
-    labels: {volcano.sh/job-name: "{name}", volcano.sh/task-spec: "{set}"}
+    labels: {volcano.sh/job-name: "{name}", volcano.sh/task-spec: "{set}", volcano.sh/task-index: "{index}"}
     gang: true
     minimum: spec.minAvailable
     caveats: {spec.networkTopology: its network topology, spec.volumes: the volumes of the Job}
@@ -108,7 +135,7 @@ kinds:
     podSets: [{template: [spec.template], podFields: spec, replicas: spec.replicas, minReplicas: 1}]
   - group: serving.kserve.io
     kind: InferenceService
-    labels: {serving.kserve.io/inferenceservice: "{name}"}
+    labels: {serving.kserve.io/inferenceservice: "{name}", component: predictor}
     caveats:
       spec: the containers and the default requests that KServe adds
       spec.transformer: its transformer
@@ -120,6 +147,10 @@ kinds:
         resources:
           - spec.predictor.model.resources
           - spec.predictor.huggingface.resources
+          - spec.predictor.lightgbm.resources
+          - spec.predictor.onnx.resources
+          - spec.predictor.paddle.resources
+          - spec.predictor.pmml.resources
           - spec.predictor.pytorch.resources
           - spec.predictor.sklearn.resources
           - spec.predictor.tensorflow.resources

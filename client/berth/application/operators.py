@@ -9,6 +9,13 @@ from typing import Any, Final
 from berth.application.values import JSON, api_group, get, mapping, put, sequence, text
 
 _HEAD: Final = ("headGroupSpec", "template")
+_JOB_SET: Final = "alpha.jobset.sigs.k8s.io/"
+_RAY_LABELS: Final = {
+    "ray.io/is-ray-node": "yes",
+    "app.kubernetes.io/name": "kuberay",
+    "app.kubernetes.io/created-by": "kuberay-operator",
+}
+"""A template can override these."""
 
 
 def _container(name: str, requests: tuple[str, str], limits: tuple[str, str]) -> JSON:
@@ -66,4 +73,18 @@ def _appended(parent: Any, template: tuple[str, ...], field: str, *containers: J
 def _of_type(parent: Any, template: tuple[str, ...], node_type: str) -> Any:
     if not mapping(parent, *template):
         return parent
-    return put(parent, (*template, "metadata", "labels", "ray.io/node-type"), node_type)
+    path, of_group = (*template, "metadata", "labels"), mapping(parent, *template[:-1], "labels")
+    return put(parent, path, _RAY_LABELS | mapping(parent, *path) | of_group | {"ray.io/node-type": node_type})
+
+
+def selects_own_nodes(owner: Any) -> bool:
+    """Whether a JobSet, or one of its Jobs, keeps its topology exclusive by labels and taints on Nodes."""
+    annotations = mapping(owner, "metadata", "annotations")
+    return f"{_JOB_SET}exclusive-topology" in annotations and f"{_JOB_SET}node-selector" in annotations
+
+
+def on_own_nodes(template: JSON, namespace: str, job: str) -> Any:
+    """Add to the template of such a Job the selector and the toleration for its Nodes."""
+    toleration = {"key": f"{_JOB_SET}no-schedule", "operator": "Exists", "effect": "NoSchedule"}
+    selecting = put(template, ("spec", "nodeSelector", f"{_JOB_SET}namespaced-job"), f"{namespace}_{job}")
+    return _appended(selecting, (), "tolerations", toleration)

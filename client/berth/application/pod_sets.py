@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
+from berth.application.fields import Findings, beside_template, inert_fields, near_misses, pod_fields
 from berth.application.kinds import KindRule, PodSetRule
 from berth.application.model import InputError, Origin
-from berth.application.pod_fields import INERT_FIELDS, POD_FIELDS
 from berth.application.values import JSON, get, mapping, sequence, text
 from berth.manifests.places import Path
 
@@ -27,6 +27,10 @@ class PodSet:
     replicas: int
     size: int = 1
     parent: Any = None
+    spelling: str = ""
+    """Its name as the object has it. `name` is in lowercase."""
+    first_pod: int = 0
+    """The index of its first Pod within a replica."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +69,10 @@ class Scope:
         keys: list[str | int] = [*mapping(field.value), *range(len(sequence(field.value)))]
         return [Scope(get(field.value, key), (*field.path, key), self.origin) for key in keys]
 
+    def located(self, findings: Findings) -> Findings:
+        """Turn the paths of findings within this part into paths of the input."""
+        return ((self.at(".".join(map(str, path))).path, problem) for path, problem in findings)
+
     def note(self, caveats: dict[str, str]) -> None:
         """Record the caveat of each field that is set."""
         self.origin.caveats += [caveat for path, caveat in caveats.items() if self.at(path).value]
@@ -86,7 +94,18 @@ def described(whole: Scope, kind: KindRule) -> Iterator[PodSet]:
             )
             template, replicas = _template(element, rule, kind), _replicas(element, rule, name.lower())
             parent = get(element.value, *template.path[len(element.path) : -2])
-            yield PodSet(name.lower(), template.value, template.path, replicas, max(size, 0), parent)
+            first_pod = max(-rule.size_offset, 0)
+            yield PodSet(name.lower(), template.value, template.path, replicas, max(size, 0), parent, name, first_pod)
+
+
+def typos(whole: Scope, kind: KindRule) -> Findings:
+    """Find the fields outside the Pod templates that were probably meant to be ones that Berth reads."""
+    yield from whole.located(near_misses(whole.value, kind.paths))
+    for rule in kind.pod_sets:
+        for element in whole.elements(rule.each):
+            yield from element.located(near_misses(element.value, rule.paths if rule.each else ()))
+            for template in () if rule.pod_fields else rule.template[-1:]:
+                yield from element.located(beside_template(element.value, tuple(template.split("."))))
 
 
 def _replicas(scope: Scope, rule: PodSetRule, name: str) -> int:
@@ -115,7 +134,8 @@ def _template(scope: Scope, rule: PodSetRule, kind: KindRule) -> Scope:
 
 def _of_fields(fields: JSON, resources: Any) -> JSON:
     """Build a Pod template from an object that has the fields of a Pod spec. `resources` are the main container's."""
-    spec = {key: value for key, value in fields.items() if key in POD_FIELDS and key != "resources"}
+    known = pod_fields() - {"resources"}
+    spec = {key: value for key, value in fields.items() if key in known}
     containers = sequence(fields, "containers")
     if resources or not containers:
         containers = [{"name": "main", "resources": resources or {}}, *containers]
@@ -124,10 +144,9 @@ def _of_fields(fields: JSON, resources: Any) -> JSON:
 
 def _dropped(scope: Scope, rule: PodSetRule, kind: KindRule) -> list[str]:
     """Return the fields at `podFields` that are neither part of a Pod nor named in the description."""
-    counts = (rule.replicas, rule.min_replicas, rule.max_replicas, rule.size, rule.max_size, kind.copies, kind.minimum)
-    others = (rule.name_from, rule.unless, *rule.resources, *rule.when, *rule.caveats, *kind.caveats)
-    described_keys = {str(path).removeprefix(f"{rule.pod_fields}.").partition(".")[0] for path in (*counts, *others)}
-    return sorted(mapping(scope.at(rule.pod_fields).value).keys() - POD_FIELDS - INERT_FIELDS - described_keys)
+    paths = (*rule.paths, kind.copies, kind.minimum, *kind.caveats)
+    described_keys = {path.removeprefix(f"{rule.pod_fields}.").partition(".")[0] for path in paths}
+    return sorted(mapping(scope.at(rule.pod_fields).value).keys() - pod_fields() - inert_fields() - described_keys)
 
 
 def guessed(value: Any, path: Path, replicas: int = 1) -> Iterator[PodSet]:

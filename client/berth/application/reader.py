@@ -10,9 +10,9 @@ import msgspec
 
 from berth import items
 from berth.application import gangs, operators, pod_sets, queues, trainer
+from berth.application.fields import POD_TEMPLATE, Findings, near_misses, type_of, unknown_fields
 from berth.application.kinds import KindRule, Rules, load
 from berth.application.model import Application, Entry, InputError, Origin
-from berth.application.pod_fields import unknown_fields
 from berth.application.pod_sets import PodSet, Scope
 from berth.application.values import GROUPS, JSON, TEMPLATES, api_group, get, mapping, put, text
 from berth.manifests import files, limits
@@ -21,9 +21,8 @@ from berth.manifests.faults import Fault
 from berth.manifests.gangs import API_GROUPS
 from berth.manifests.models import Model, as_json
 from berth.manifests.objects import Object, objects
-from berth.manifests.places import Path
 
-_APPLIED: Final = (
+APPLIED: Final = (
     *("Namespace", "Service", "PersistentVolumeClaim", "PersistentVolume", "StorageClass", "PriorityClass"),
     *("RuntimeClass", "LimitRange", "ResourceQuota", "ResourceClaim", "ResourceClaimTemplate", "DeviceClass"),
     *("ResourceSlice", "DeviceTaintRule"),
@@ -42,6 +41,17 @@ _BUILT_IN_GROUPS: Final = (
 """The API groups of which Berth knows every kind that creates Pods."""
 _RELEASE_HOOKS: Final = frozenset(("pre-install", "post-install", "pre-upgrade", "post-upgrade"))
 _MAX_NESTING: Final = 8
+_READ_PATHS: Final = {
+    "TrainJob": (
+        "spec.trainer.numNodes",
+        "spec.trainer.resourcesPerNode.requests",
+        "spec.trainer.resourcesPerNode.limits",
+    ),
+    "Run": ("spec.resources.requests", "spec.affinity"),
+}
+"""The fields that decide the answer in the kinds which have neither a schema nor a description."""
+_OF_WHOLE_POD: Final = ("apiVersion", "kind", "status")
+"""Some operators take a Pod where others take a template."""
 
 
 def read(
@@ -137,16 +147,16 @@ class _Reader:
         group, kind = api_group(body), text(body, "kind")
         if not kind or depth > _MAX_NESTING:
             raise whole.error("is nested too deeply" if kind else "must be an object with kind, metadata and spec")
+        self._warn(origin, unknown_fields(body, whole.path, type_of(body)))
+        self._warn(origin, whole.located(near_misses(body, _READ_PATHS.get(kind, ()))))
         if rule := self._rules.get((group, kind)):
             self._described(replace(whole, value=operators.completed(body)), rule, name, depth)
         elif (group, kind) == (trainer.GROUP, "TrainJob"):
             self._train_job(whole, name, depth)
         elif group in _OWN_GROUPS and kind in (*TEMPLATES, *GROUPS, "Run"):
             path = (*whole.path, *TEMPLATES.get(kind, ()))
-            if kind in TEMPLATES:
-                self._check(get(body, *TEMPLATES[kind]), path, origin)
             self._entries.append(Entry(_in_namespace(body, origin), origin, path))
-        elif group in _OWN_GROUPS and kind in _APPLIED:
+        elif group in _OWN_GROUPS and kind in APPLIED:
             self._applied.append(Entry(_in_namespace(body, origin), origin))
         elif group in API_GROUPS and kind == "PodGroup":
             self._foreign.append(Entry(_in_namespace(body, origin), origin))
@@ -183,12 +193,13 @@ class _Reader:
     def _misspelled(self, group: str, kind: str) -> str:
         """Return the known kind that differs from `kind` only in case, punctuation or the width of its letters."""
         known = [name for its_group, name in self._rules if its_group == group]
-        known += (*TEMPLATES, *GROUPS, "Run", *_APPLIED) if group in _OWN_GROUPS else ()
+        known += (*TEMPLATES, *GROUPS, "Run", *APPLIED) if group in _OWN_GROUPS else ()
         letters = "".join(filter(str.isalnum, unicodedata.normalize("NFKC", kind))).lower()
         return next((name for name in known if name.lower() == letters), "")
 
     def _described(self, whole: Scope, rule: KindRule, name: str, depth: int) -> None:
         before = len(self._entries)
+        self._warn(whole.origin, pod_sets.typos(whole, rule))
         if embeds := rule.embeds:
             for number, element in enumerate(whole.elements(embeds.each)):
                 inner = element.at(embeds.path)
@@ -218,10 +229,11 @@ class _Reader:
         unique = self._names.unique(whole.origin.namespace, name)
         self._entries += gangs.expanded(whole, rule, sets, unique, self._expansion)
         for pod_set in sets:
-            self._check(pod_set.template, pod_set.path, whole.origin)
+            template = {key: value for key, value in pod_set.template.items() if key not in _OF_WHOLE_POD}
+            self._warn(whole.origin, unknown_fields(template, pod_set.path, POD_TEMPLATE))
 
-    def _check(self, template: Any, path: Path, origin: Origin) -> None:
-        for where, problem in unknown_fields(template, path):
+    def _warn(self, origin: Origin, findings: Findings) -> None:
+        for where, problem in findings:
             self._warnings.append(origin.say(where, problem))
 
 

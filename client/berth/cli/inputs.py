@@ -101,12 +101,14 @@ def finish(verdict: "Verdict", data: Any, application: "Application", *, exit_co
 
     if exit_code and is_negative(verdict):
         raise click.exceptions.Exit(UNSCHEDULABLE)
-    if strict and (application.warnings or _has_caveats(data)):
+    if strict and (application.warnings or verdict.invalid_fields or _has_caveats(data)):
         raise click.exceptions.Exit(UNCERTAIN)
 
 
 def _has_caveats(data: Any) -> bool:
     if isinstance(data, dict):
-        is_partial = isinstance(data.get("caveats"), list) or data.get("incomplete") is True
+        is_partial = (
+            isinstance(data.get("caveats") or data.get("invalidFields"), list) or data.get("incomplete") is True
+        )
         return is_partial or any(map(_has_caveats, data.values()))
     return isinstance(data, list) and any(map(_has_caveats, data))

@@ -94,5 +94,8 @@ def simulate(
     if form in ("json", "yaml"):
         print_data(data, form)
     else:
+        for result in report.answer.results[len(given["names"]) :]:
+            if result.verdict.invalid_fields:  # the warning has the same text, with the file and the line
+                result.message = f"see the warning about {result.verdict.invalid_fields[0].field}"
         print_lines(report.lines(wide=form == "wide"))
     inputs.finish(report.verdict, data, application, exit_code=exit_code, strict=strict)

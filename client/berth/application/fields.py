@@ -1,0 +1,118 @@
+"""Finds misspelled and misplaced fields in manifests. It does not check values, or the objects of a cluster."""
+
+import pathlib
+from collections.abc import Collection, Iterable, Iterator
+from difflib import get_close_matches
+from functools import cache, lru_cache
+from typing import Any, Final
+
+import msgspec
+
+from berth.application.values import dotted, get, mapping, text
+from berth.manifests.places import Path
+
+STORED: Final = pathlib.Path(__file__).with_suffix(".json")
+"""For each type, its fields with their types. A type is "" if it has no fields. `make rules-docs` writes it."""
+POD_TEMPLATE: Final = "core.v1.PodTemplateSpec"
+_PLACEMENT_RULES: Final = ("nodeSelector", "affinity", "tolerations", "topologySpreadConstraints")
+Findings = Iterator[tuple[Path, str]]
+"""The path of each unknown field, and a message."""
+
+
+@cache
+def _types() -> dict[str, dict[str, str]]:
+    return msgspec.json.decode(STORED.read_bytes(), type=dict[str, dict[str, str]])
+
+
+def pod_fields() -> set[str]:
+    """Return the fields of a Pod's spec."""
+    return set(_types()["core.v1.PodSpec"])
+
+
+def inert_fields() -> set[str]:
+    """Return the fields of a container that do not affect placement, once its resources are counted."""
+    return set(_types()["core.v1.Container"]) - {"ports"}
+
+
+def type_of(manifest: Any) -> str:
+    """Return the type of a built-in object, or "" if its kind or version is not known."""
+    version, kind = text(manifest, "apiVersion"), text(manifest, "kind")
+    names = [f"{version}/{kind}"] if version else [f"{group}v1/{kind}" for group in ("", "apps/", "batch/")]
+    return next(filter(_types().__contains__, names), "")
+
+
+def unknown_fields(value: Any, path: Path, of_type: str) -> Findings:
+    """Check a value of a built-in type."""
+    return _unknown(value, ((path, of_type),)) if of_type else iter(())
+
+
+def _unknown(value: Any, trail: tuple[tuple[Path, str], ...]) -> Findings:
+    """`trail` has the path and the type of the value, and then of each object around it."""
+    path, of_type = trail[0]
+    known = _types()[of_type]
+    for key, field in mapping(value).items():
+        if key not in known:
+            yield _finding(path, key, _hint(key, known, trail))
+        elif known[key] and isinstance(field, list):
+            for index, element in enumerate(field):
+                yield from _unknown(element, (((*path, key, index), known[key]), *trail))
+        elif known[key]:
+            yield from _unknown(field, (((*path, key), known[key]), *trail))
+
+
+def _hint(key: str, known: Collection[str], trail: tuple[tuple[Path, str], ...]) -> str:
+    """A near miss is the best guess, then the nearest object that has such a field, then a similar name."""
+    homes = [
+        (steps_up + len(below), dotted((*path, *below)))
+        for steps_up, (path, of_type) in enumerate(trail)
+        if (below := _homes(of_type).get(key)) is not None
+    ]
+    if meant := _similar(key, known, 0.85 if homes else 0.7):
+        return f'did you mean "{meant}"?'
+    return f"it belongs in {min(homes, key=lambda home: home[0])[1] or 'the top level'}" if homes else ""
+
+
+@lru_cache(maxsize=64)
+def _homes(root: str) -> dict[str, Path]:
+    """Return for each field name in or below a type the path of the nearest object that has it."""
+    homes: dict[str, Path] = {}
+    queue: list[tuple[str, Path]] = [(root, ())]
+    seen = {"", root}
+    for of_type, path in queue:
+        for key, inner in _types()[of_type].items():
+            homes.setdefault(key, path)
+            if inner not in seen:
+                seen.add(inner)
+                queue.append((inner, (*path, key)))
+    return homes
+
+
+def near_misses(value: Any, paths: Iterable[str]) -> Findings:
+    """Check a custom object, of which Berth knows only these dotted paths. Any other field may be a valid one."""
+    known: dict[Path, set[str]] = {}
+    for steps in (path.split(".") for path in paths if path):
+        for depth, step in enumerate(steps):
+            known.setdefault(tuple(steps[:depth]), set()).add(step)
+    for path, names in known.items():
+        given = mapping(value, *path)
+        absent = [name for name in names if name not in given]
+        for key in given:
+            if key not in names and (meant := _similar(key, absent, 0.85)):
+                yield _finding(path, key, f'did you mean "{meant}"?')
+
+
+def beside_template(value: Any, template: Path) -> Findings:
+    """Find the rules of a Pod that a custom object has on the way to its template, and not in it."""
+    for depth in range(len(template)):
+        for key in _PLACEMENT_RULES:
+            if get(value, *template[:depth], key):
+                yield _finding(template[:depth], key, f"it belongs in {dotted((*template[depth:], 'spec'))}")
+
+
+def _similar(key: str, names: Iterable[str], cutoff: float) -> str:
+    by_lowercase = {name.lower(): name for name in names}
+    return "".join(by_lowercase[close] for close in get_close_matches(str(key).lower(), by_lowercase, 1, cutoff))
+
+
+def _finding(path: Path, key: str, hint: str) -> tuple[Path, str]:
+    return (*path, key), f'unknown field "{key}" is ignored{f"; {hint}" if hint else ""}'

@@ -1,0 +1,96 @@
+"""Gives the Pods of a custom object the labels that its operator would.
+
+Pods with different labels need a Job each. So a Pod set is split by an index only if a rule of the object reads it.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from itertools import accumulate
+from typing import Any, Final
+
+from berth.application import operators
+from berth.application.kinds import KindRule
+from berth.application.pod_sets import PodSet, Scope
+from berth.application.values import JSON, get, mapping, put, sequence
+
+_PLACEHOLDER: Final = re.compile(r"\{(name|set|Set|index|globalIndex|pod)\}")
+_MAX_PARTS: Final = 500
+"""Half of the steps of a request."""
+_OF_JOBS: Final = ("job-name", "batch.kubernetes.io/job-name")
+
+
+class Labeller:
+    """Serves one object. The Pods of a Pod set are numbered from 0, through all its replicas and copies."""
+
+    def __init__(self, whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, copies: int) -> None:
+        self._whole = whole
+        self._kind = kind
+        self._sets = sets
+        self._name = name
+        self._replicas_before = [0, *accumulate(pods.replicas for pods in sets)]
+        words = {word for pods in sets for word in _words_in_rules(pods.template)}
+        self._read = words & kind.labels.keys()
+        prefixes = tuple(key[: key.index("/") + 1] for key in kind.labels if "/" in key)
+        stated = {key for pods in sets for key in mapping(pods.template, "metadata", "labels")}
+        if unknown := sorted(word for word in words - self._read - stated if word.startswith(prefixes)):
+            whole.origin.caveats.append(f"the label {unknown[0]}, which its operator may add")
+        self._splits = True
+        totals = ((pods, copies * pods.replicas * pods.size) for pods in sets)
+        if sum(total // size for pods, total in totals if (size := self._part_size(pods))) > _MAX_PARTS:
+            whole.origin.caveats.append(f"the indexes of its Pods, because more than {_MAX_PARTS} differ")
+            self._splits = False
+
+    def job_specs(self, number: int, numbers: range) -> Iterator[JSON]:
+        """Yield the specs of the Jobs that stand in for these Pods of the Pod set with that number."""
+        # Otherwise such a Job would label its Pods with its own name, and not with that of the operator's Job.
+        manual = {} if self._read.isdisjoint(_OF_JOBS) else {"manualSelector": True}
+        pods = self._sets[number]
+        size = (self._splits and self._part_size(pods)) or numbers.stop - numbers.start
+        for first in numbers[::size]:
+            values = {"name": self._name, "set": pods.name, "Set": pods.spelling}
+            index, position = divmod(first, self._replica_size(pods))
+            if size <= self._replica_size(pods):
+                values |= {"index": str(index), "globalIndex": str(self._replicas_before[number] + index)}
+            if 1 in (size, self._replica_size(pods)):
+                values["pod"] = str(pods.first_pod + position)
+            template = with_labels(pods.template, self._labels(values))
+            if self.has_own_nodes(pods):
+                job = f"{self._name}-{pods.name}-{index}"
+                template = operators.on_own_nodes(template, self._whole.origin.namespace, job)
+            yield {"parallelism": size, "template": template, **manual}
+
+    def has_own_nodes(self, pods: PodSet) -> bool:
+        """Whether each replica selects Nodes that were labelled for it, instead of an exclusive topology."""
+        return any(map(operators.selects_own_nodes, (pods.parent, self._whole.value)))
+
+    def _labels(self, values: dict[str, str]) -> dict[str, str]:
+        """A label whose value differs among the Pods is left out."""
+        return {
+            key: _PLACEHOLDER.sub(lambda found: values[found[1]], pattern)[-63:].lstrip("-.")
+            for key, pattern in self._kind.labels.items()
+            if values.keys() >= set(_PLACEHOLDER.findall(pattern))
+        }
+
+    def _replica_size(self, pods: PodSet) -> int:
+        return pods.replicas * pods.size if self._kind.copies else pods.size
+
+    def _part_size(self, pods: PodSet) -> int:
+        """Return how many Pods in a row are alike for the rules, or 0 if all are."""
+        needed = {name for key in self._read for name in _PLACEHOLDER.findall(self._kind.labels[key])}
+        if "pod" in needed and self._replica_size(pods) > 1:
+            return 1
+        return self._replica_size(pods) if needed & {"index", "globalIndex"} or self.has_own_nodes(pods) else 0
+
+
+def with_labels(template: JSON, added: dict[str, str]) -> JSON:
+    """Return the template with more labels."""
+    changed: JSON = put(template, ("metadata", "labels"), {**mapping(template, "metadata", "labels"), **added})
+    return changed
+
+
+def _words_in_rules(template: JSON) -> Iterator[str]:
+    parts: list[Any] = [get(template, "spec", "affinity"), get(template, "spec", "topologySpreadConstraints")]
+    for part in parts:
+        parts += [*mapping(part), *mapping(part).values(), *sequence(part)]
+        if isinstance(part, str):
+            yield part

@@ -1,0 +1,51 @@
+"""A field that kubectl would refuse is named with the likely one, and fails `--strict`."""
+
+import json
+
+import pytest
+
+from berth import application
+from berth.application.values import put
+from testkit.pods import node_json, pod_json
+from tests.unit.cli.asking import Cluster
+from tests.unit.inspection.simulate.test_updates import RAY, release
+
+CLAIM = {"apiVersion": "v1", "kind": "PersistentVolumeClaim"}
+TYPOS = [
+    (release(), "spec.replica", 'did you mean "replicas"?'),
+    (release(), "spec.nodeSelector", "it belongs in spec.template.spec"),
+    (release(), "replicas", "it belongs in spec"),
+    (release(), "spec.template.spec.replicas", "it belongs in spec"),
+    (release(), "spec.strategy.maxSurge", "it belongs in spec.strategy.rollingUpdate"),
+    (release(), "spec.template.metadata.label", 'did you mean "labels"?'),
+    (release(), "metadata.nameSpace", 'did you mean "namespace"?'),
+    (release("StatefulSet"), "spec.strategy", 'did you mean "updateStrategy"?'),
+    (CLAIM, "spec.storageClass", 'did you mean "storageClassName"?'),
+    (
+        {"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler"},
+        "spec.minReplica",
+        'did you mean "minReplicas"?',
+    ),
+    (RAY, "spec.workerGroupSpec", 'did you mean "workerGroupSpecs"?'),
+    (RAY, "spec.headGroupSpec.nodeSelector", "it belongs in template.spec"),
+]
+
+
+@pytest.mark.parametrize(("manifest", "path", "want"), TYPOS, ids=[path for _, path, _ in TYPOS])
+def test_the_warning(manifest, path, want):
+    (warning,) = application.of_manifests([put(manifest, tuple(path.split(".")), 12)]).warnings
+    assert warning.endswith(f'{path}: unknown field "{path.rpartition(".")[2]}" is ignored; {want}')
+
+
+@pytest.mark.parametrize(
+    ("manifest", "want_code", "want_once"),
+    [
+        pytest.param(release(cpu="1", replica=12), 4, "unknown field", id="typo"),
+        pytest.param(release(cpu="1GB"), 4, "1GB", id="quantity"),
+        pytest.param(release(cpu="1") | {"status": {"newer": 1}}, 0, "2 of 2 fit", id="newer-fields-of-a-cluster"),
+    ],
+)
+def test_strict(tmp_path, manifest, want_code, want_once):
+    cluster = Cluster(tmp_path, node_json(cpu="4"), pod_json(on="n1", newerField=True))
+    result = cluster.ask("simulate", "--strict", "-f", "-", text=json.dumps(manifest))
+    assert (result.exit_code, (result.stdout + result.stderr).count(want_once)) == (want_code, 1), result.output
