@@ -24,6 +24,60 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Whether a rollout or a drain gets to its end.
+type ForecastOutcome int32
+
+const (
+	ForecastOutcome_FORECAST_OUTCOME_UNSPECIFIED ForecastOutcome = 0
+	ForecastOutcome_FORECAST_OUTCOME_COMPLETES   ForecastOutcome = 1
+	// It can complete, and it can get stuck. The result describes a course that completes, and has a caveat.
+	ForecastOutcome_FORECAST_OUTCOME_DEPENDS ForecastOutcome = 2
+	ForecastOutcome_FORECAST_OUTCOME_STUCK   ForecastOutcome = 3
+)
+
+// Enum value maps for ForecastOutcome.
+var (
+	ForecastOutcome_name = map[int32]string{
+		0: "FORECAST_OUTCOME_UNSPECIFIED",
+		1: "FORECAST_OUTCOME_COMPLETES",
+		2: "FORECAST_OUTCOME_DEPENDS",
+		3: "FORECAST_OUTCOME_STUCK",
+	}
+	ForecastOutcome_value = map[string]int32{
+		"FORECAST_OUTCOME_UNSPECIFIED": 0,
+		"FORECAST_OUTCOME_COMPLETES":   1,
+		"FORECAST_OUTCOME_DEPENDS":     2,
+		"FORECAST_OUTCOME_STUCK":       3,
+	}
+)
+
+func (x ForecastOutcome) Enum() *ForecastOutcome {
+	p := new(ForecastOutcome)
+	*p = x
+	return p
+}
+
+func (x ForecastOutcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ForecastOutcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_berth_v1_simulation_proto_enumTypes[0].Descriptor()
+}
+
+func (ForecastOutcome) Type() protoreflect.EnumType {
+	return &file_berth_v1_simulation_proto_enumTypes[0]
+}
+
+func (x ForecastOutcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ForecastOutcome.Descriptor instead.
+func (ForecastOutcome) EnumDescriptor() ([]byte, []int) {
+	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{0}
+}
+
 // Describes a simulation: hypothetical changes to the cluster, then items and groups to submit in order.
 type SimulateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -650,7 +704,7 @@ type ClusterChange_WithoutCompositePodGroup struct {
 }
 
 type ClusterChange_Drain struct {
-	// Cordon a candidate, and place its items elsewhere. DaemonSet Pods and static Pods stay.
+	// Cordon a candidate, and evict its items as `kubectl drain` does. DaemonSet Pods and static Pods stay.
 	Drain *CandidateKey `protobuf:"bytes,8,opt,name=drain,proto3,oneof"`
 }
 
@@ -754,7 +808,7 @@ type SimulationResult struct {
 	Caveats []string `protobuf:"bytes,13,rep,name=caveats,proto3" json:"caveats,omitempty"`
 	// True for a DaemonSet. `requested` is then the number of Nodes that it selects.
 	PerNode bool `protobuf:"varint,14,opt,name=per_node,json=perNode,proto3" json:"per_node,omitempty"`
-	// With `preempt`, the evictions for all copies of this step. Unset if they all fit without preemption.
+	// With `preempt`, `update` or a drain, the evictions for all copies of this step. Unset if they need none.
 	Preemption *PreviewPreemptionResponse `protobuf:"bytes,15,opt,name=preemption,proto3" json:"preemption,omitempty"`
 	// The verdict on the first copy that was not placed, or on the last copy if the step fits.
 	Verdict *Verdict `protobuf:"bytes,16,opt,name=verdict,proto3" json:"verdict,omitempty"`
@@ -769,7 +823,9 @@ type SimulationResult struct {
 	// The number of running Pods that the workload has already. Without `update`, they use capacity too.
 	Existing int32 `protobuf:"varint,20,opt,name=existing,proto3" json:"existing,omitempty"`
 	// With `update`, set for a workload of a built-in kind that has such Pods. `fits` is about the end of the rollout.
-	Rollout       *Rollout `protobuf:"bytes,21,opt,name=rollout,proto3" json:"rollout,omitempty"`
+	Rollout *Rollout `protobuf:"bytes,21,opt,name=rollout,proto3" json:"rollout,omitempty"`
+	// Whether the rollout or the drain gets there. Set for evicted items and, with `update`, for built-in kinds.
+	Forecast      *Forecast `protobuf:"bytes,22,opt,name=forecast,proto3" json:"forecast,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -965,13 +1021,94 @@ func (x *SimulationResult) GetRollout() *Rollout {
 	return nil
 }
 
-// How far a controller gets with replacing its Pods. A Pod counts as available once it is placed.
+func (x *SimulationResult) GetForecast() *Forecast {
+	if x != nil {
+		return x.Forecast
+	}
+	return nil
+}
+
+// How a rollout or a drain ends for one workload.
+type Forecast struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Outcome ForecastOutcome        `protobuf:"varint,1,opt,name=outcome,proto3,enum=berth.v1.ForecastOutcome" json:"outcome,omitempty"`
+	// What blocks it, or may. The reason is one of SimulationResult, or DisruptionBudget, NodeUnreachable, OutdatedPod,
+	// Paused, PodNotReady, PodReturns, UnfinishedRollout or VolumeInUse.
+	Verdict *Verdict `protobuf:"bytes,2,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	// What removes that obstacle.
+	Fix string `protobuf:"bytes,3,opt,name=fix,proto3" json:"fix,omitempty"`
+	// With DEPENDS, what decides the outcome. The result's `caveats` have the same text.
+	DependsOn     string `protobuf:"bytes,4,opt,name=depends_on,json=dependsOn,proto3" json:"depends_on,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Forecast) Reset() {
+	*x = Forecast{}
+	mi := &file_berth_v1_simulation_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Forecast) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Forecast) ProtoMessage() {}
+
+func (x *Forecast) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_simulation_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
+func (*Forecast) Descriptor() ([]byte, []int) {
+	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Forecast) GetOutcome() ForecastOutcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return ForecastOutcome_FORECAST_OUTCOME_UNSPECIFIED
+}
+
+func (x *Forecast) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
+}
+
+func (x *Forecast) GetFix() string {
+	if x != nil {
+		return x.Fix
+	}
+	return ""
+}
+
+func (x *Forecast) GetDependsOn() string {
+	if x != nil {
+		return x.DependsOn
+	}
+	return ""
+}
+
+// How far a controller gets with replacing its Pods.
 type Rollout struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Completes bool                   `protobuf:"varint,1,opt,name=completes,proto3" json:"completes,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if it gets stuck, or may; see Forecast.
+	Completes bool `protobuf:"varint,1,opt,name=completes,proto3" json:"completes,omitempty"`
 	// False if no running Pod is replaced, as when the template of a Deployment has not changed.
 	ReplacesPods bool `protobuf:"varint,2,opt,name=replaces_pods,json=replacesPods,proto3" json:"replaces_pods,omitempty"`
-	// The number of Pods that are as the manifest wants them when the rollout ends or gets stuck.
+	// The number of available Pods that are as the manifest wants them when the rollout ends or gets stuck.
 	Updated int32 `protobuf:"varint,3,opt,name=updated,proto3" json:"updated,omitempty"`
 	// The limits of a rolling update, as numbers of Pods. Both are 0 for other strategies.
 	MaxSurge       int32 `protobuf:"varint,4,opt,name=max_surge,json=maxSurge,proto3" json:"max_surge,omitempty"`
@@ -984,7 +1121,7 @@ type Rollout struct {
 
 func (x *Rollout) Reset() {
 	*x = Rollout{}
-	mi := &file_berth_v1_simulation_proto_msgTypes[8]
+	mi := &file_berth_v1_simulation_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -996,7 +1133,7 @@ func (x *Rollout) String() string {
 func (*Rollout) ProtoMessage() {}
 
 func (x *Rollout) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_simulation_proto_msgTypes[8]
+	mi := &file_berth_v1_simulation_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1009,7 +1146,7 @@ func (x *Rollout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rollout.ProtoReflect.Descriptor instead.
 func (*Rollout) Descriptor() ([]byte, []int) {
-	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Rollout) GetCompletes() bool {
@@ -1068,7 +1205,7 @@ type AddedCandidates struct {
 
 func (x *AddedCandidates) Reset() {
 	*x = AddedCandidates{}
-	mi := &file_berth_v1_simulation_proto_msgTypes[9]
+	mi := &file_berth_v1_simulation_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1080,7 +1217,7 @@ func (x *AddedCandidates) String() string {
 func (*AddedCandidates) ProtoMessage() {}
 
 func (x *AddedCandidates) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_simulation_proto_msgTypes[9]
+	mi := &file_berth_v1_simulation_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1093,7 +1230,7 @@ func (x *AddedCandidates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddedCandidates.ProtoReflect.Descriptor instead.
 func (*AddedCandidates) Descriptor() ([]byte, []int) {
-	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AddedCandidates) GetLike() string {
@@ -1122,7 +1259,8 @@ type SimulateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The state that the simulation started from.
 	Snapshot *Snapshot `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	// True if every step and every evicted item fits, and every rollout completes. With `fill_copies`, one copy is enough.
+	// True if every step and every evicted item fits, and no rollout or drain is sure to get stuck. With `fill_copies`,
+	// one copy is enough.
 	Fits bool `protobuf:"varint,2,opt,name=fits,proto3" json:"fits,omitempty"`
 	// One for each step, in order. With `copies` or `fill_copies`, they describe the last copy that was tried.
 	Results []*SimulationResult `protobuf:"bytes,3,rep,name=results,proto3" json:"results,omitempty"`
@@ -1147,7 +1285,7 @@ type SimulateResponse struct {
 
 func (x *SimulateResponse) Reset() {
 	*x = SimulateResponse{}
-	mi := &file_berth_v1_simulation_proto_msgTypes[10]
+	mi := &file_berth_v1_simulation_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1159,7 +1297,7 @@ func (x *SimulateResponse) String() string {
 func (*SimulateResponse) ProtoMessage() {}
 
 func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_simulation_proto_msgTypes[10]
+	mi := &file_berth_v1_simulation_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1172,7 +1310,7 @@ func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateResponse.ProtoReflect.Descriptor instead.
 func (*SimulateResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_simulation_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SimulateResponse) GetSnapshot() *Snapshot {
@@ -1302,7 +1440,7 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\x06change\"D\n" +
 	"\x0eCandidateCount\x12\x1c\n" +
 	"\tcandidate\x18\x01 \x01(\tR\tcandidate\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x05R\x05count\"\xb4\x06\n" +
+	"\x05count\x18\x02 \x01(\x05R\x05count\"\xe4\x06\n" +
 	"\x10SimulationResult\x12\x14\n" +
 	"\x05title\x18\x01 \x01(\tR\x05title\x12\x12\n" +
 	"\x04fits\x18\x02 \x01(\bR\x04fits\x12\x1c\n" +
@@ -1332,7 +1470,14 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\x05cause\x18\x1e \x01(\v2\x0f.berth.v1.CauseR\x05cause\x12#\n" +
 	"\rmissing_kinds\x18\x1f \x03(\tR\fmissingKinds\x12\x1a\n" +
 	"\bexisting\x18\x14 \x01(\x05R\bexisting\x12+\n" +
-	"\arollout\x18\x15 \x01(\v2\x11.berth.v1.RolloutR\arollout\"\xd9\x01\n" +
+	"\arollout\x18\x15 \x01(\v2\x11.berth.v1.RolloutR\arollout\x12.\n" +
+	"\bforecast\x18\x16 \x01(\v2\x12.berth.v1.ForecastR\bforecast\"\x9d\x01\n" +
+	"\bForecast\x123\n" +
+	"\aoutcome\x18\x01 \x01(\x0e2\x19.berth.v1.ForecastOutcomeR\aoutcome\x12+\n" +
+	"\averdict\x18\x02 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12\x10\n" +
+	"\x03fix\x18\x03 \x01(\tR\x03fix\x12\x1d\n" +
+	"\n" +
+	"depends_on\x18\x04 \x01(\tR\tdependsOn\"\xd9\x01\n" +
 	"\aRollout\x12\x1c\n" +
 	"\tcompletes\x18\x01 \x01(\bR\tcompletes\x12#\n" +
 	"\rreplaces_pods\x18\x02 \x01(\bR\freplacesPods\x12\x18\n" +
@@ -1355,7 +1500,12 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\averdict\x18\a \x01(\v2\x11.berth.v1.VerdictR\averdict\x12,\n" +
 	"\bremedies\x18\x1e \x03(\v2\x10.berth.v1.RemedyR\bremedies\x12/\n" +
 	"\x13remedies_incomplete\x18\x1f \x01(\bR\x12remediesIncomplete\x124\n" +
-	"\arefused\x18\b \x03(\v2\x1a.berth.v1.SimulationResultR\arefusedb\x06proto3"
+	"\arefused\x18\b \x03(\v2\x1a.berth.v1.SimulationResultR\arefused*\x8d\x01\n" +
+	"\x0fForecastOutcome\x12 \n" +
+	"\x1cFORECAST_OUTCOME_UNSPECIFIED\x10\x00\x12\x1e\n" +
+	"\x1aFORECAST_OUTCOME_COMPLETES\x10\x01\x12\x1c\n" +
+	"\x18FORECAST_OUTCOME_DEPENDS\x10\x02\x12\x1a\n" +
+	"\x16FORECAST_OUTCOME_STUCK\x10\x03b\x06proto3"
 
 var (
 	file_berth_v1_simulation_proto_rawDescOnce sync.Once
@@ -1369,75 +1519,81 @@ func file_berth_v1_simulation_proto_rawDescGZIP() []byte {
 	return file_berth_v1_simulation_proto_rawDescData
 }
 
-var file_berth_v1_simulation_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_berth_v1_simulation_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_berth_v1_simulation_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_berth_v1_simulation_proto_goTypes = []any{
-	(*SimulateRequest)(nil),           // 0: berth.v1.SimulateRequest
-	(*SimulationStep)(nil),            // 1: berth.v1.SimulationStep
-	(*CandidateKey)(nil),              // 2: berth.v1.CandidateKey
-	(*AddCandidates)(nil),             // 3: berth.v1.AddCandidates
-	(*ResizeCandidate)(nil),           // 4: berth.v1.ResizeCandidate
-	(*ClusterChange)(nil),             // 5: berth.v1.ClusterChange
-	(*CandidateCount)(nil),            // 6: berth.v1.CandidateCount
-	(*SimulationResult)(nil),          // 7: berth.v1.SimulationResult
-	(*Rollout)(nil),                   // 8: berth.v1.Rollout
-	(*AddedCandidates)(nil),           // 9: berth.v1.AddedCandidates
-	(*SimulateResponse)(nil),          // 10: berth.v1.SimulateResponse
-	nil,                               // 11: berth.v1.AddCandidates.CapacityEntry
-	nil,                               // 12: berth.v1.ResizeCandidate.CapacityEntry
-	(*ReadOptions)(nil),               // 13: berth.v1.ReadOptions
-	(*structpb.Struct)(nil),           // 14: google.protobuf.Struct
-	(*Item)(nil),                      // 15: berth.v1.Item
-	(*ObjectKey)(nil),                 // 16: berth.v1.ObjectKey
-	(*InlineGroup)(nil),               // 17: berth.v1.InlineGroup
-	(*Diagnosis)(nil),                 // 18: berth.v1.Diagnosis
-	(*PlanGroupResponse)(nil),         // 19: berth.v1.PlanGroupResponse
-	(*PreviewPreemptionResponse)(nil), // 20: berth.v1.PreviewPreemptionResponse
-	(*Verdict)(nil),                   // 21: berth.v1.Verdict
-	(*Cause)(nil),                     // 22: berth.v1.Cause
-	(*Snapshot)(nil),                  // 23: berth.v1.Snapshot
-	(*Remedy)(nil),                    // 24: berth.v1.Remedy
+	(ForecastOutcome)(0),              // 0: berth.v1.ForecastOutcome
+	(*SimulateRequest)(nil),           // 1: berth.v1.SimulateRequest
+	(*SimulationStep)(nil),            // 2: berth.v1.SimulationStep
+	(*CandidateKey)(nil),              // 3: berth.v1.CandidateKey
+	(*AddCandidates)(nil),             // 4: berth.v1.AddCandidates
+	(*ResizeCandidate)(nil),           // 5: berth.v1.ResizeCandidate
+	(*ClusterChange)(nil),             // 6: berth.v1.ClusterChange
+	(*CandidateCount)(nil),            // 7: berth.v1.CandidateCount
+	(*SimulationResult)(nil),          // 8: berth.v1.SimulationResult
+	(*Forecast)(nil),                  // 9: berth.v1.Forecast
+	(*Rollout)(nil),                   // 10: berth.v1.Rollout
+	(*AddedCandidates)(nil),           // 11: berth.v1.AddedCandidates
+	(*SimulateResponse)(nil),          // 12: berth.v1.SimulateResponse
+	nil,                               // 13: berth.v1.AddCandidates.CapacityEntry
+	nil,                               // 14: berth.v1.ResizeCandidate.CapacityEntry
+	(*ReadOptions)(nil),               // 15: berth.v1.ReadOptions
+	(*structpb.Struct)(nil),           // 16: google.protobuf.Struct
+	(*Item)(nil),                      // 17: berth.v1.Item
+	(*ObjectKey)(nil),                 // 18: berth.v1.ObjectKey
+	(*InlineGroup)(nil),               // 19: berth.v1.InlineGroup
+	(*Diagnosis)(nil),                 // 20: berth.v1.Diagnosis
+	(*PlanGroupResponse)(nil),         // 21: berth.v1.PlanGroupResponse
+	(*PreviewPreemptionResponse)(nil), // 22: berth.v1.PreviewPreemptionResponse
+	(*Verdict)(nil),                   // 23: berth.v1.Verdict
+	(*Cause)(nil),                     // 24: berth.v1.Cause
+	(*Snapshot)(nil),                  // 25: berth.v1.Snapshot
+	(*Remedy)(nil),                    // 26: berth.v1.Remedy
 }
 var file_berth_v1_simulation_proto_depIdxs = []int32{
-	1,  // 0: berth.v1.SimulateRequest.steps:type_name -> berth.v1.SimulationStep
-	5,  // 1: berth.v1.SimulateRequest.changes:type_name -> berth.v1.ClusterChange
-	13, // 2: berth.v1.SimulateRequest.read:type_name -> berth.v1.ReadOptions
-	14, // 3: berth.v1.SimulateRequest.objects:type_name -> google.protobuf.Struct
-	15, // 4: berth.v1.SimulationStep.item:type_name -> berth.v1.Item
-	16, // 5: berth.v1.SimulationStep.pod_group:type_name -> berth.v1.ObjectKey
-	16, // 6: berth.v1.SimulationStep.composite_pod_group:type_name -> berth.v1.ObjectKey
-	17, // 7: berth.v1.SimulationStep.inline_group:type_name -> berth.v1.InlineGroup
-	2,  // 8: berth.v1.AddCandidates.like:type_name -> berth.v1.CandidateKey
-	11, // 9: berth.v1.AddCandidates.capacity:type_name -> berth.v1.AddCandidates.CapacityEntry
-	2,  // 10: berth.v1.ResizeCandidate.candidate:type_name -> berth.v1.CandidateKey
-	12, // 11: berth.v1.ResizeCandidate.capacity:type_name -> berth.v1.ResizeCandidate.CapacityEntry
-	3,  // 12: berth.v1.ClusterChange.add:type_name -> berth.v1.AddCandidates
-	4,  // 13: berth.v1.ClusterChange.resize:type_name -> berth.v1.ResizeCandidate
-	2,  // 14: berth.v1.ClusterChange.cordon:type_name -> berth.v1.CandidateKey
-	2,  // 15: berth.v1.ClusterChange.without_candidate:type_name -> berth.v1.CandidateKey
-	15, // 16: berth.v1.ClusterChange.without_item:type_name -> berth.v1.Item
-	16, // 17: berth.v1.ClusterChange.without_pod_group:type_name -> berth.v1.ObjectKey
-	16, // 18: berth.v1.ClusterChange.without_composite_pod_group:type_name -> berth.v1.ObjectKey
-	2,  // 19: berth.v1.ClusterChange.drain:type_name -> berth.v1.CandidateKey
-	6,  // 20: berth.v1.SimulationResult.placements:type_name -> berth.v1.CandidateCount
-	18, // 21: berth.v1.SimulationResult.diagnosis:type_name -> berth.v1.Diagnosis
-	19, // 22: berth.v1.SimulationResult.group:type_name -> berth.v1.PlanGroupResponse
-	20, // 23: berth.v1.SimulationResult.preemption:type_name -> berth.v1.PreviewPreemptionResponse
-	21, // 24: berth.v1.SimulationResult.verdict:type_name -> berth.v1.Verdict
-	22, // 25: berth.v1.SimulationResult.cause:type_name -> berth.v1.Cause
-	8,  // 26: berth.v1.SimulationResult.rollout:type_name -> berth.v1.Rollout
-	21, // 27: berth.v1.Rollout.verdict:type_name -> berth.v1.Verdict
-	23, // 28: berth.v1.SimulateResponse.snapshot:type_name -> berth.v1.Snapshot
-	7,  // 29: berth.v1.SimulateResponse.results:type_name -> berth.v1.SimulationResult
-	7,  // 30: berth.v1.SimulateResponse.evicted:type_name -> berth.v1.SimulationResult
-	9,  // 31: berth.v1.SimulateResponse.added:type_name -> berth.v1.AddedCandidates
-	21, // 32: berth.v1.SimulateResponse.verdict:type_name -> berth.v1.Verdict
-	24, // 33: berth.v1.SimulateResponse.remedies:type_name -> berth.v1.Remedy
-	7,  // 34: berth.v1.SimulateResponse.refused:type_name -> berth.v1.SimulationResult
-	35, // [35:35] is the sub-list for method output_type
-	35, // [35:35] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	2,  // 0: berth.v1.SimulateRequest.steps:type_name -> berth.v1.SimulationStep
+	6,  // 1: berth.v1.SimulateRequest.changes:type_name -> berth.v1.ClusterChange
+	15, // 2: berth.v1.SimulateRequest.read:type_name -> berth.v1.ReadOptions
+	16, // 3: berth.v1.SimulateRequest.objects:type_name -> google.protobuf.Struct
+	17, // 4: berth.v1.SimulationStep.item:type_name -> berth.v1.Item
+	18, // 5: berth.v1.SimulationStep.pod_group:type_name -> berth.v1.ObjectKey
+	18, // 6: berth.v1.SimulationStep.composite_pod_group:type_name -> berth.v1.ObjectKey
+	19, // 7: berth.v1.SimulationStep.inline_group:type_name -> berth.v1.InlineGroup
+	3,  // 8: berth.v1.AddCandidates.like:type_name -> berth.v1.CandidateKey
+	13, // 9: berth.v1.AddCandidates.capacity:type_name -> berth.v1.AddCandidates.CapacityEntry
+	3,  // 10: berth.v1.ResizeCandidate.candidate:type_name -> berth.v1.CandidateKey
+	14, // 11: berth.v1.ResizeCandidate.capacity:type_name -> berth.v1.ResizeCandidate.CapacityEntry
+	4,  // 12: berth.v1.ClusterChange.add:type_name -> berth.v1.AddCandidates
+	5,  // 13: berth.v1.ClusterChange.resize:type_name -> berth.v1.ResizeCandidate
+	3,  // 14: berth.v1.ClusterChange.cordon:type_name -> berth.v1.CandidateKey
+	3,  // 15: berth.v1.ClusterChange.without_candidate:type_name -> berth.v1.CandidateKey
+	17, // 16: berth.v1.ClusterChange.without_item:type_name -> berth.v1.Item
+	18, // 17: berth.v1.ClusterChange.without_pod_group:type_name -> berth.v1.ObjectKey
+	18, // 18: berth.v1.ClusterChange.without_composite_pod_group:type_name -> berth.v1.ObjectKey
+	3,  // 19: berth.v1.ClusterChange.drain:type_name -> berth.v1.CandidateKey
+	7,  // 20: berth.v1.SimulationResult.placements:type_name -> berth.v1.CandidateCount
+	20, // 21: berth.v1.SimulationResult.diagnosis:type_name -> berth.v1.Diagnosis
+	21, // 22: berth.v1.SimulationResult.group:type_name -> berth.v1.PlanGroupResponse
+	22, // 23: berth.v1.SimulationResult.preemption:type_name -> berth.v1.PreviewPreemptionResponse
+	23, // 24: berth.v1.SimulationResult.verdict:type_name -> berth.v1.Verdict
+	24, // 25: berth.v1.SimulationResult.cause:type_name -> berth.v1.Cause
+	10, // 26: berth.v1.SimulationResult.rollout:type_name -> berth.v1.Rollout
+	9,  // 27: berth.v1.SimulationResult.forecast:type_name -> berth.v1.Forecast
+	0,  // 28: berth.v1.Forecast.outcome:type_name -> berth.v1.ForecastOutcome
+	23, // 29: berth.v1.Forecast.verdict:type_name -> berth.v1.Verdict
+	23, // 30: berth.v1.Rollout.verdict:type_name -> berth.v1.Verdict
+	25, // 31: berth.v1.SimulateResponse.snapshot:type_name -> berth.v1.Snapshot
+	8,  // 32: berth.v1.SimulateResponse.results:type_name -> berth.v1.SimulationResult
+	8,  // 33: berth.v1.SimulateResponse.evicted:type_name -> berth.v1.SimulationResult
+	11, // 34: berth.v1.SimulateResponse.added:type_name -> berth.v1.AddedCandidates
+	23, // 35: berth.v1.SimulateResponse.verdict:type_name -> berth.v1.Verdict
+	26, // 36: berth.v1.SimulateResponse.remedies:type_name -> berth.v1.Remedy
+	8,  // 37: berth.v1.SimulateResponse.refused:type_name -> berth.v1.SimulationResult
+	38, // [38:38] is the sub-list for method output_type
+	38, // [38:38] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_simulation_proto_init() }
@@ -1469,13 +1625,14 @@ func file_berth_v1_simulation_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_simulation_proto_rawDesc), len(file_berth_v1_simulation_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   13,
+			NumEnums:      1,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_berth_v1_simulation_proto_goTypes,
 		DependencyIndexes: file_berth_v1_simulation_proto_depIdxs,
+		EnumInfos:         file_berth_v1_simulation_proto_enumTypes,
 		MessageInfos:      file_berth_v1_simulation_proto_msgTypes,
 	}.Build()
 	File_berth_v1_simulation_proto = out.File

@@ -31,7 +31,7 @@ ADMISSION = ["limitranges", "resourcequotas", "runtimeclasses", "priorityclasses
 DEVICES = ["deviceclasses", "resourceslices", "devicetaintrules", "resourceclaims", "resourceclaimtemplates"]
 STORAGE = ["storageclasses", "csidrivers", "csistoragecapacities", "volumeattachments", *DEVICES]
 BUDGETS = ["poddisruptionbudgets"]
-SPREAD = ["jobs", "services", "replicationcontrollers", "replicasets", "statefulsets"]
+SPREAD = ["jobs", "services", "replicationcontrollers", "replicasets", "statefulsets", "daemonsets"]
 
 
 def pod(name, cpu, **spec):

@@ -41,7 +41,7 @@ rules:
     resources: [services, replicationcontrollers]
     verbs: [list, watch]
   - apiGroups: [apps]
-    resources: [replicasets, statefulsets]
+    resources: [replicasets, statefulsets, daemonsets]
     verbs: [list, watch]
   - apiGroups: [batch]
     resources: [jobs]

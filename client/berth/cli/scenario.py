@@ -64,6 +64,8 @@ class Scenario:
             raise click.UsageError("--add: give `auto` once, and not together with `max`")
         for origin in (entry.origin for entry in self.application.entries if self.copies and entry.origin.exclusive):
             origin.caveats.append("the exclusive topology between copies, which may share a domain")
+        if self.drain and self.application.skipped["PodDisruptionBudget"] and self.application.entries:
+            self.application.entries[0].origin.caveats.append("the PodDisruptionBudgets of the input, for the drain")
         manifests = [entry.manifest for entry in self.application.entries]
         drained = ["Pod" if drained.is_node else "Run" for drained in self.drain]
         session = self.session.about(*subjects_of(*self.names, *manifests), *drained)
@@ -101,7 +103,9 @@ class Scenario:
         for workload, result in zip(self.application.workloads, report.results()[len(self.names) :], strict=False):
             if workload.has_mixed_gang and result.verdict.code == VERDICT_CODE_UNSCHEDULABLE:
                 own = replace(self.application, entries=[entry for part in workload.parts for entry in part])
-                alone = replace(self, application=own.without_gangs(with_caveat=False), names=(), remedies=False)
+                alone = replace(
+                    self, application=own.without_gangs(with_caveat=False), names=(), remedies=False, warns=False
+                )
                 reports[workload.title] = await alone._once(client, profile, 0)  # noqa: SLF001
         return reports
 

@@ -17,6 +17,11 @@ from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.resources_pb2 import Verdict
 
 _EXPLANATION: Final = ("diagnosis", "group", "reason", "would_fit_if", "cause")
+_OUTCOMES: Final = {
+    pb.FORECAST_OUTCOME_COMPLETES: "completes",
+    pb.FORECAST_OUTCOME_DEPENDS: "depends",
+    pb.FORECAST_OUTCOME_STUCK: "stuck",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,23 +69,29 @@ class SimulationReport:
 
     def details(self, *, wide: bool = False, remedies: bool = False) -> Iterator[list[str]]:
         """Yield the lines of each of `results`."""
-        new = self._new_workloads(self.results())
+        results = self.results()
+        new, changes = self._new_workloads(results), self._changes(results)
         for position, (result, failing) in enumerate(self._with_failing_sets()):
             # Each Pod set has its own explanation. That of a gang also says how many members it lacks.
             for name in _EXPLANATION if failing and result.title not in self.without_gang else ():
                 result.ClearField(name)
-            lines = list(simulation_text.lines(result, wide=wide, remedies=remedies))
+            lines = list(simulation_text.lines(result, wide=wide, remedies=remedies, change=changes[position]))
             for pod_set in failing:
                 lines += indented(simulation_text.lines(pod_set, wide=wide, remedies=remedies))
             if position in new:
                 lines += indented(["No running Pods of it were found, so it counts as new"])
             yield lines
 
+    def _changes(self, results: Sequence[pb.SimulationResult]) -> list[str]:
+        """Return what the forecast of each result is about."""
+        drained = len(self.answer.evicted)
+        return ["rollout"] * (len(results) - drained) + ["drain"] * drained
+
     def _new_workloads(self, results: Sequence[pb.SimulationResult]) -> set[int]:
         """Return the positions of the workloads for which an update found no Pods. Their names may be wrong."""
         end = len(results) - len(self.answer.evicted)
         positions = range(end - len(self.application.workloads), end) if self.updates else ()
-        return {position for position in positions if not (results[position].existing or is_runs(results[position]))}
+        return {position for position in positions if _is_new(results[position])}
 
     def data(self) -> dict[str, Any]:
         """Return the response as JSON, with the totals of each workload and the last line of the text.
@@ -93,6 +104,7 @@ class SimulationReport:
             | {"itemsPlaced": result.items_placed}
             | ({"caveats": caveats} if (caveats := _caveats(result)) else {})
             | ({"rolloutCompletes": result.rollout.completes} if result.HasField("rollout") else {})
+            | ({"forecast": _OUTCOMES[result.forecast.outcome]} if result.forecast.outcome in _OUTCOMES else {})
             | ({"failingPodSets": [_pod_set_data(pod_set) for pod_set in failing]} if failing else {})
             for result, failing in self._with_failing_sets()
         ]
@@ -113,7 +125,7 @@ class SimulationReport:
         ]
         heading += self.remedies()
         if not self.counting:
-            heading += ["", *_table(results), ""] if len(results) > 1 else []
+            heading += ["", *_table(results, self._changes(results)), ""] if len(results) > 1 else []
             heading.append(self._last_line(results))
         return list(map(printable, heading))
 
@@ -125,6 +137,16 @@ class SimulationReport:
     def summary(self) -> str:
         """Return the last line of the text."""
         return self._last_line(self.results())
+
+    def _setbacks(self, results: Sequence[pb.SimulationResult]) -> Iterator[str]:
+        evicted = self.answer.evicted
+        for verb, applies in (("would", simulation_text.is_stuck), ("may", simulation_text.may_get_stuck)):
+            if count := sum(map(applies, results[: len(results) - len(evicted)])):
+                yield f"{group_text.counted(count, 'rollout')} {verb} get stuck"
+        if any(map(simulation_text.is_stuck, evicted)):
+            yield "the drain would get stuck"
+        elif any(map(simulation_text.may_get_stuck, evicted)):
+            yield "the drain may get stuck"
 
     def _last_line(self, results: Sequence[pb.SimulationResult]) -> str:
         if self.copies:
@@ -140,11 +162,13 @@ class SimulationReport:
             workloads = f"{group_text.counted(len(results), 'workload')} {'fits' if len(results) == 1 else 'fit'}"
             line = f"{sum(result.fits for result in results)} of {workloads}"
             line += "" if self.counting else f" ({placed} of {wanted} {noun})"
-        if self.preempts and (victims := sum(result.preemption.victim_count for result in results)):
+        if (self.preempts or self.updates or self.answer.evicted) and (
+            victims := sum(result.preemption.victim_count for result in results)
+        ):
             line += f", after {group_text.counted(victims, 'eviction')}"
-        if stuck := sum(map(simulation_text.is_stuck, results)):
-            line += f", but {group_text.counted(stuck, 'rollout')} would get stuck"
-        if uncertain := sum(bool(_caveats(result)) for result in results):
+        if setbacks := " and ".join(self._setbacks(results)):
+            line += f", but {setbacks}"
+        if uncertain := sum(bool(set(_caveats(result)) - {result.forecast.depends_on}) for result in results):
             line += f", {uncertain} with caveats"
         if refused := len(self.answer.refused):
             line += f", {group_text.counted(refused, 'object')} refused"
@@ -219,16 +243,22 @@ def is_runs(result: pb.SimulationResult) -> bool:
     return result.kind == "Run" or any(member.kind == "Run" for member in group_text.members_of(result.group))
 
 
-def _table(results: Sequence[pb.SimulationResult]) -> Iterator[str]:
+def _is_new(result: pb.SimulationResult) -> bool:
+    return bool(result.items_requested) and not (result.existing or is_runs(result))
+
+
+def _table(results: Sequence[pb.SimulationResult], changes: Sequence[str]) -> Iterator[str]:
     rows = [
-        [*_kind_and_name(result), f"{result.items_placed}/{result.items_requested}", _fits(result)]
-        for result in results
+        [*_kind_and_name(result), f"{result.items_placed}/{result.items_requested}", _fits(result, change)]
+        for result, change in zip(results, changes, strict=True)
     ]
     return Table(["KIND", "NAME", "PLACED", "FITS"], rows).lines()
 
 
-def _fits(result: pb.SimulationResult) -> str:
-    return "rollout stuck" if simulation_text.is_stuck(result) else "yes" if result.fits else "no"
+def _fits(result: pb.SimulationResult, change: str) -> str:
+    if simulation_text.may_get_stuck(result):
+        return "it depends"
+    return f"{change} stuck" if simulation_text.is_stuck(result) else "yes" if result.fits else "no"
 
 
 def _kind_and_name(result: pb.SimulationResult) -> tuple[str, str]:

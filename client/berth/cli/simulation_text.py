@@ -12,7 +12,7 @@ MOST_CANDIDATES: Final = 8
 LIMIT_REACHED: Final = "LimitReached"
 
 
-def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False) -> Iterator[str]:
+def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False, change: str = "rollout") -> Iterator[str]:
     """Yield the verdict, where the copies go, and why the next copy does not fit. `wide` disables truncation."""
     verdict = f"{result.title}: {_verdict(result)}"
     if result.HasField("cause"):
@@ -20,32 +20,49 @@ def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False) ->
     else:
         yield verdict
     yield from indented(_details(result, wide=wide))
-    if result.HasField("rollout"):
-        yield from indented(_rollout(result))
+    yield from indented(_forecast(result, change))
     if preemption_text.is_relevant(result.preemption):
         yield from indented(preemption_text.summary(result.preemption, wide=wide))
-    yield from indented(map(caveat, result.caveats))
+    yield from indented(caveat(text) for text in result.caveats if text != result.forecast.depends_on)
     if remedies and result.would_fit_if and not result.HasField("cause"):  # those of Pods follow the last step
         yield from indented([Line("It would fit with:", "remedy"), *bullets(result.would_fit_if)])
 
 
 def is_stuck(result: pb.SimulationResult) -> bool:
-    """Whether the result of an update would fit, but its rollout cannot get there."""
-    return result.fits and result.HasField("rollout") and not result.rollout.completes
+    """Whether the result of an update or a drain would fit, but cannot be reached."""
+    return result.fits and _outcome(result) == pb.FORECAST_OUTCOME_STUCK
 
 
-def _rollout(result: pb.SimulationResult) -> Iterator[str]:
-    rollout, limits = result.rollout, ""
+def may_get_stuck(result: pb.SimulationResult) -> bool:
+    """Whether an update or a drain can end either way."""
+    return _outcome(result) == pb.FORECAST_OUTCOME_DEPENDS
+
+
+def _outcome(result: pb.SimulationResult) -> int:
+    if result.HasField("forecast") or not result.HasField("rollout"):
+        return result.forecast.outcome
+    return pb.FORECAST_OUTCOME_COMPLETES if result.rollout.completes else pb.FORECAST_OUTCOME_STUCK  # an older server
+
+
+def _forecast(result: pb.SimulationResult, change: str) -> Iterator[str]:
+    rollout, forecast, limits = result.rollout, result.forecast, ""
     if rollout.max_surge or rollout.max_unavailable:
         limits = f" (maxSurge {rollout.max_surge}, maxUnavailable {rollout.max_unavailable})"
-    if not rollout.replaces_pods:
+    progress = f" with {rollout.updated} of {result.requested} updated{limits}" if rollout.replaces_pods else ""
+    if result.HasField("rollout") and not rollout.replaces_pods:
         yield "The update replaces no running Pod"
-    elif rollout.completes:
+    if may_get_stuck(result):
+        yield f"It depends on {forecast.depends_on}"
+        yield f"The {change} may get stuck{progress}"
+    elif _outcome(result) == pb.FORECAST_OUTCOME_STUCK:
+        yield f"The {change} gets stuck{progress}"
+    elif rollout.replaces_pods:
         yield f"The rollout completes{limits}"
-    else:
-        yield f"The rollout gets stuck with {rollout.updated} of {result.requested} updated{limits}"
-    if is_stuck(result):
-        yield from indented([rollout.verdict.message])
+    blocker = forecast.verdict.message or rollout.verdict.message
+    if blocker and blocker != result.message and not result.verdict.invalid_fields:
+        yield from indented([blocker])
+    if forecast.fix:
+        yield from indented([Line(f"Fix: {forecast.fix}", "remedy")])
 
 
 def _verdict(result: pb.SimulationResult) -> str:

@@ -11,6 +11,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf import struct_pb2 as _struct_pb2
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -21,6 +22,28 @@ else:
     from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class _ForecastOutcome:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _ForecastOutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ForecastOutcome.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    FORECAST_OUTCOME_UNSPECIFIED: _ForecastOutcome.ValueType  # 0
+    FORECAST_OUTCOME_COMPLETES: _ForecastOutcome.ValueType  # 1
+    FORECAST_OUTCOME_DEPENDS: _ForecastOutcome.ValueType  # 2
+    """It can complete, and it can get stuck. The result describes a course that completes, and has a caveat."""
+    FORECAST_OUTCOME_STUCK: _ForecastOutcome.ValueType  # 3
+
+class ForecastOutcome(_ForecastOutcome, metaclass=_ForecastOutcomeEnumTypeWrapper):
+    """Whether a rollout or a drain gets to its end."""
+
+FORECAST_OUTCOME_UNSPECIFIED: ForecastOutcome.ValueType  # 0
+FORECAST_OUTCOME_COMPLETES: ForecastOutcome.ValueType  # 1
+FORECAST_OUTCOME_DEPENDS: ForecastOutcome.ValueType  # 2
+"""It can complete, and it can get stuck. The result describes a course that completes, and has a caveat."""
+FORECAST_OUTCOME_STUCK: ForecastOutcome.ValueType  # 3
+Global___ForecastOutcome: _TypeAlias = ForecastOutcome  # noqa: Y015
 
 @_typing.final
 class SimulateRequest(_message.Message):
@@ -321,7 +344,7 @@ class ClusterChange(_message.Message):
 
     @_builtins.property
     def drain(self) -> Global___CandidateKey:
-        """Cordon a candidate, and place its items elsewhere. DaemonSet Pods and static Pods stay."""
+        """Cordon a candidate, and evict its items as `kubectl drain` does. DaemonSet Pods and static Pods stay."""
 
     def __init__(
         self,
@@ -398,6 +421,7 @@ class SimulationResult(_message.Message):
     MISSING_KINDS_FIELD_NUMBER: _builtins.int
     EXISTING_FIELD_NUMBER: _builtins.int
     ROLLOUT_FIELD_NUMBER: _builtins.int
+    FORECAST_FIELD_NUMBER: _builtins.int
     title: _builtins.str
     """A human-readable name for the step, such as `Run data/train`."""
     fits: _builtins.bool
@@ -445,7 +469,7 @@ class SimulationResult(_message.Message):
 
     @_builtins.property
     def preemption(self) -> _preemption_pb2.PreviewPreemptionResponse:
-        """With `preempt`, the evictions for all copies of this step. Unset if they all fit without preemption."""
+        """With `preempt`, `update` or a drain, the evictions for all copies of this step. Unset if they need none."""
 
     @_builtins.property
     def verdict(self) -> _resources_pb2.Verdict:
@@ -462,6 +486,10 @@ class SimulationResult(_message.Message):
     @_builtins.property
     def rollout(self) -> Global___Rollout:
         """With `update`, set for a workload of a built-in kind that has such Pods. `fits` is about the end of the rollout."""
+
+    @_builtins.property
+    def forecast(self) -> Global___Forecast:
+        """Whether the rollout or the drain gets there. Set for evicted items and, with `update`, for built-in kinds."""
 
     def __init__(
         self,
@@ -489,18 +517,56 @@ class SimulationResult(_message.Message):
         missing_kinds: _abc.Iterable[_builtins.str] | None = ...,
         existing: _builtins.int = ...,
         rollout: Global___Rollout | None = ...,
+        forecast: Global___Forecast | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "diagnosis", b"diagnosis", "group", b"group", "preemption", b"preemption", "rollout", b"rollout", "verdict", b"verdict"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "diagnosis", b"diagnosis", "forecast", b"forecast", "group", b"group", "preemption", b"preemption", "rollout", b"rollout", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "caveats", b"caveats", "diagnosis", b"diagnosis", "existing", b"existing", "fits", b"fits", "group", b"group", "items_placed", b"items_placed", "items_requested", b"items_requested", "kind", b"kind", "message", b"message", "missing_kinds", b"missing_kinds", "name", b"name", "namespace", b"namespace", "per_node", b"per_node", "placed", b"placed", "placements", b"placements", "preemption", b"preemption", "reason", b"reason", "requested", b"requested", "rollout", b"rollout", "title", b"title", "verdict", b"verdict", "would_fit_if", b"would_fit_if"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "caveats", b"caveats", "diagnosis", b"diagnosis", "existing", b"existing", "fits", b"fits", "forecast", b"forecast", "group", b"group", "items_placed", b"items_placed", "items_requested", b"items_requested", "kind", b"kind", "message", b"message", "missing_kinds", b"missing_kinds", "name", b"name", "namespace", b"namespace", "per_node", b"per_node", "placed", b"placed", "placements", b"placements", "preemption", b"preemption", "reason", b"reason", "requested", b"requested", "rollout", b"rollout", "title", b"title", "verdict", b"verdict", "would_fit_if", b"would_fit_if"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SimulationResult: _TypeAlias = SimulationResult  # noqa: Y015
 
 @_typing.final
+class Forecast(_message.Message):
+    """How a rollout or a drain ends for one workload."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OUTCOME_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
+    FIX_FIELD_NUMBER: _builtins.int
+    DEPENDS_ON_FIELD_NUMBER: _builtins.int
+    outcome: Global___ForecastOutcome.ValueType
+    fix: _builtins.str
+    """What removes that obstacle."""
+    depends_on: _builtins.str
+    """With DEPENDS, what decides the outcome. The result's `caveats` have the same text."""
+    @_builtins.property
+    def verdict(self) -> _resources_pb2.Verdict:
+        """What blocks it, or may. The reason is one of SimulationResult, or DisruptionBudget, NodeUnreachable, OutdatedPod,
+        Paused, PodNotReady, PodReturns, UnfinishedRollout or VolumeInUse.
+        """
+
+    def __init__(
+        self,
+        *,
+        outcome: Global___ForecastOutcome.ValueType = ...,
+        verdict: _resources_pb2.Verdict | None = ...,
+        fix: _builtins.str = ...,
+        depends_on: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["verdict", b"verdict"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["depends_on", b"depends_on", "fix", b"fix", "outcome", b"outcome", "verdict", b"verdict"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Forecast: _TypeAlias = Forecast  # noqa: Y015
+
+@_typing.final
 class Rollout(_message.Message):
-    """How far a controller gets with replacing its Pods. A Pod counts as available once it is placed."""
+    """How far a controller gets with replacing its Pods."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -511,10 +577,11 @@ class Rollout(_message.Message):
     MAX_UNAVAILABLE_FIELD_NUMBER: _builtins.int
     VERDICT_FIELD_NUMBER: _builtins.int
     completes: _builtins.bool
+    """False if it gets stuck, or may; see Forecast."""
     replaces_pods: _builtins.bool
     """False if no running Pod is replaced, as when the template of a Deployment has not changed."""
     updated: _builtins.int
-    """The number of Pods that are as the manifest wants them when the rollout ends or gets stuck."""
+    """The number of available Pods that are as the manifest wants them when the rollout ends or gets stuck."""
     max_surge: _builtins.int
     """The limits of a rolling update, as numbers of Pods. Both are 0 for other strategies."""
     max_unavailable: _builtins.int
@@ -586,7 +653,9 @@ class SimulateResponse(_message.Message):
     REMEDIES_INCOMPLETE_FIELD_NUMBER: _builtins.int
     REFUSED_FIELD_NUMBER: _builtins.int
     fits: _builtins.bool
-    """True if every step and every evicted item fits, and every rollout completes. With `fill_copies`, one copy is enough."""
+    """True if every step and every evicted item fits, and no rollout or drain is sure to get stuck. With `fill_copies`,
+    one copy is enough.
+    """
     copies: _builtins.int
     """With `copies` or `fill_copies`, the number of whole copies that fit."""
     remedies_incomplete: _builtins.bool

@@ -136,8 +136,6 @@ class InlineObject:
     """The name of the Job that would create the object, if any."""
 
 
-JOB_NAME_LABEL: Final = "batch.kubernetes.io/job-name"
-"""The label with which a Job marks its Pods."""
 MAX_MEMBERS: Final = 5000
 """The maximum number of members in an inline group."""
 

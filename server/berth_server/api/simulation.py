@@ -17,43 +17,10 @@ from berth_server.objects.advice import Cause, Remedy
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.updates import UpdatePolicy
 
 MAX_PLACED: Final = 50_000
 """The maximum number of items that one simulation places."""
-
-
-class Strategy(Enum):
-    """How a controller replaces its Pods. The values are those of its manifest."""
-
-    ROLLING = "RollingUpdate"
-    RECREATE = "Recreate"
-    ON_DELETE = "OnDelete"
-
-
-@dataclass(frozen=True, slots=True)
-class IntOrPercent:
-    """A number of Pods, or a percentage of them."""
-
-    amount: int
-    is_percent: bool = False
-
-    def of(self, pods: int, *, round_up: bool) -> int:
-        """Return the number of Pods, which is at most `pods`."""
-        return min((self.amount * pods + 99 * round_up) // 100 if self.is_percent else self.amount, pods)
-
-
-@dataclass(frozen=True, slots=True)
-class UpdatePolicy:
-    """How the Pods of a manifest replace those that run."""
-
-    strategy: Strategy
-    max_surge: IntOrPercent = IntOrPercent(0)
-    max_unavailable: IntOrPercent = IntOrPercent(0)
-    by_ordinal: bool = False
-    partition: int = 0
-    """The number of ordinals that are not replaced."""
-    template: bytes = b""
-    """The Pod template of a Deployment, as JSON. If it is the one that runs, nothing is replaced."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,6 +165,24 @@ class StepName(NamedTuple):
         return f"{self.kind} {self.namespace}/{self.name}" if self.name else self.kind
 
 
+class Completion(Enum):
+    """Whether a rollout or a drain gets to its end. From the best to the worst."""
+
+    COMPLETES = 1
+    DEPENDS = 2
+    STUCK = 3
+
+
+@dataclass(frozen=True, slots=True)
+class StepForecast:
+    """How a rollout or a drain ends for one workload. `verdict` and `fix` are about what blocks it, or may."""
+
+    outcome: Completion
+    verdict: Verdict = FITS
+    fix: str = ""
+    depends_on: str = ""
+
+
 @dataclass(frozen=True, slots=True)
 class RolloutResult:
     """How far a controller gets with replacing its Pods."""
@@ -237,6 +222,12 @@ class StepResult:
     existing: int = 0
     """The number of running Pods that the workload has already."""
     rollout: RolloutResult | None = None
+    forecast: StepForecast | None = None
+
+    @property
+    def passes(self) -> bool:
+        """Whether the step fits, and its rollout or drain can get there."""
+        return self.fits and not self.verdict.is_negative
 
     @property
     def fits(self) -> bool:
@@ -246,8 +237,13 @@ class StepResult:
     @property
     def verdict(self) -> Verdict:
         """The verdict on the step. A `fill` step always ends with a copy that does not fit."""
+        if self.fits and self.forecast is not None:
+            if self.forecast.outcome is Completion.STUCK:
+                return self.forecast.verdict
+            if self.forecast.outcome is Completion.DEPENDS:
+                return Verdict(VerdictCode.NOT_JUDGED, "Depends", f"it depends on {self.forecast.depends_on}")
         if self.fits and self.rollout is not None and not self.rollout.completes:
-            return self.rollout.verdict
+            return self.rollout.verdict  # it was broken off
         return FITS if self.fits and self.last.is_negative else self.last
 
     @property

@@ -61,7 +61,8 @@ def simulated(result: StepResult) -> StepResult:
     has_failed = result.last.reason == SCHEDULER_ERROR  # the messages of a group then repeat the error
     group = None if result.group is None or has_failed else decided(result.group)
     rollout = None if result.rollout is None else replace(result.rollout, verdict=_verdict(result.rollout.verdict))
-    bare = replace(result, placements={}, would_fit_if=(), diagnosis=diagnosis, group=group)
+    forecast = result.forecast and replace(result.forecast, verdict=_verdict(result.forecast.verdict))
+    bare = replace(result, placements={}, would_fit_if=(), diagnosis=diagnosis, group=group, forecast=forecast)
     return replace(bare, cause=_public(result.cause), last=_verdict(result.last), rollout=rollout)
 
 

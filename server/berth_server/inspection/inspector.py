@@ -66,7 +66,7 @@ class Inspector(Inspection):
         self._as_of = as_of
         self._dump_records = dump_records
         self._cluster = cluster
-        self._simulator = Simulator(service.reader)
+        self._simulator = Simulator(service.reader, self._preemption_planner)
         self._explainer = Explainer(service.reader, service.reservations, service.queue, service.binding.health, as_of)
         self._pending = PendingExplainer(service, self._explainer)
 
@@ -85,7 +85,7 @@ class Inspector(Inspection):
     async def simulate(self, request: simulation.SimulateRequest) -> simulation.SimulateResult:
         if request.remedies and not (request.repeats or request.preempt):
             return await simulate_with_remedies(self._simulator, request)
-        return await self._simulator.simulate(request, self._preemption_planner())
+        return await self._simulator.simulate(request)
 
     @override
     async def preview_preemption(self, request: preemption.PreviewRequest) -> preemption.PreviewResult:

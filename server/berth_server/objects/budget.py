@@ -21,6 +21,14 @@ class Budget(Referring):
     """The names in `status.disruptedPods`. The budget has already counted their eviction."""
     covers_unready: bool = True
     """Whether the eviction of an item that is not ready counts too."""
+    # Only the forecast of a drain reads the fields below.
+    min_available: int | str | None = None
+    """`status.desiredHealthy` or, without a status, the field of the spec."""
+    max_unavailable: int | str | None = None
+    evicts_unready: bool = False
+    """Whether its unhealthyPodEvictionPolicy is AlwaysAllow."""
+    is_failing: bool = False
+    """Whether it allows nothing however many items are ready, as when their controller has no scale."""
 
     def covers(self, item: Item) -> bool:
         """Whether the eviction of an item counts against this budget, as it would in the Eviction API."""

@@ -53,6 +53,8 @@ class Related:
     """For a controller that has not created all its items. No decision reads it."""
     revision: str = field(default="", kw_only=True, compare=False, metadata=OMITTED)
     """A digest of the template of a controller. Only simulations read it."""
+    controller: bytes = field(default=b"", kw_only=True, compare=False, repr=False, metadata=OMITTED)
+    """What the model of a controller is built from, as JSON. No decision reads it."""
 
     @property
     def key(self) -> RelatedKey:

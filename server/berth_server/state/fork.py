@@ -4,14 +4,19 @@ A `Trial` reads the live state and can only place and remove items. A fork can a
 in a fork, so its heartbeats do not expire. It shares all immutable values with the original.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
+from functools import partial
 from itertools import count
+
+from typing_extensions import override
 
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.cluster import ClusterState
 from berth_server.state.journal import Table
 from berth_server.state.occupancy import Named, Presence
@@ -27,6 +32,7 @@ class Fork(ClusterState):
         super().__init__()
         self._serial = count()
         self._copied_uids: Mapping[Named, str] = {}
+        self._undo: list[Callable[[], object]] | None = None
 
     def copy_from(
         self, state: ClusterState, namespaces: AbstractSet[str], only: Sequence[str] | None = None
@@ -71,6 +77,11 @@ class Fork(ClusterState):
 
         return index()
 
+    def checkpoint(self) -> Callable[[], Iterator[None]]:
+        """Return a function that undoes, step by step, all that is placed, created or deleted from now on."""
+        self._undo = []
+        return self._roll_back
+
     def is_running(self, like: Item) -> bool:
         """Whether an item of the cluster with this kind and name runs in the fork, outside the group of `like`."""
         item = self.items.get(self._copied_uids.get((like.kind, like.namespace, like.name), ""))
@@ -84,48 +95,83 @@ class Fork(ClusterState):
     def place(self, item: Item, candidate: str, assumed: Assumptions = ()) -> None:
         """Put a known or new item on the candidate of that UID."""
         item = replace(item, admitted=None)  # it exists from now on
+        self._remember(item.uid)
         self._know(item)
         self._end_holds(item.uid)
         self.reserve(item, candidate, assumed=assumed)
         self.take_events()
 
     def move(self, item: Item, candidate: str, assumed: Assumptions) -> None:
-        """Put the replacement of a running item that was deleted on a candidate. It runs there under the same UID."""
+        """Let an item run on a candidate. It may have the UID of one that waits, or that was deleted."""
         name = self.candidates[candidate].name
         item = replace(item, assigned_name=name, assigned_uid=candidate if item.assigned_uid else "")
+        self._remember(item.uid)
         self._changing(Table.ITEMS, item.uid, None)
         self._know(item)
+        self.holds.forget(item.uid)
+        self._end_holds(item.uid)
         self.occupancy.place(item, None)
         self._assume(item.uid, assumed)
         self.take_events()
+
+    def terminate(self, uid: str) -> None:
+        """Mark an item as being deleted. It keeps its capacity, but topology spread no longer counts it."""
+        if uid in self.items:
+            self._remember(uid)
+            self.generation += 1
+            self._know(replace(self.items[uid], terminating=True))
+            self.occupancy.place(self.items[uid], self.reserved_on(uid))
+            self.take_events()
 
     def place_copy(self, presence: Presence, candidate: str, assumed: Assumptions = ()) -> None:
         """Place an anonymous item on a candidate. It is cheaper than `place`, but cannot be referred to later."""
         self.generation += 1
         uid = f"copy:{next(self._serial)}"
+        self._remember(uid)
         self.occupancy.occupy(uid, {candidate: presence})
         self.assumed.set(uid, assumed)
         self.take_events()
 
     def delete(self, uid: str) -> None:
         """Remove an item, or a candidate with all that runs on it. A Runtime Pod is both."""
+        self._remember(uid)
         self.unreserve(uid)
         self._assume(uid, ())
         if (item := self.items.pop(uid, None)) is not None:
-            self.removed[uid] = item
+            self.removed.setdefault(uid, item)
             self.generation += 1
             self.groups.follow(item, None)
             self.occupancy.vacate(uid)
             self.holds.forget(uid)
             self._end_holds(uid)
         if uid in self.candidates:
+            self._on_undo(partial(self.set_candidate, self.candidates[uid]))
             self.remove_candidate(uid)
             for other in list(self.occupancy.ledger.items_on(uid)):
                 if other in self.items and self.items[other].holds_capacity:
                     self.delete(other)
                 else:
+                    self._remember(other)
                     self.unreserve(other)
         self.take_events()
+
+    @override
+    def put_related(self, related: Related) -> None:
+        before = self.related.get(related.key)
+        self._on_undo(partial(self.put_related, before) if before else partial(self.remove_related, related.key))
+        super().put_related(related)
+
+    @override
+    def remove_related(self, key: RelatedKey) -> None:
+        if key in self.related:
+            self._on_undo(partial(self.put_related, self.related[key]))
+        super().remove_related(key)
+
+    @override
+    def put_group(self, group: Group) -> None:
+        before = self.groups.named(group.kind, group.namespace, group.name)
+        self._on_undo(partial(self.put_group, before) if before else partial(super().remove_group, group.uid))
+        super().put_group(group)
 
     def remove_group(self, uid: str) -> None:
         """Remove a group. Its members are not changed."""
@@ -136,6 +182,43 @@ class Fork(ClusterState):
     def close(self) -> None:
         """Free the memory now. A state has reference cycles, and the server rarely runs a full garbage collection."""
         vars(self).clear()
+
+    def _on_undo(self, undo: Callable[[], object]) -> None:
+        if self._undo is not None:
+            self._undo.append(undo)
+
+    def _roll_back(self) -> Iterator[None]:
+        steps, self._undo = self._undo or [], None
+        for undo in reversed(steps):
+            undo()
+            self.take_events()
+            yield
+        self._undo = []
+
+    def _remember(self, uid: str) -> None:
+        """Note how to restore all that is stored under an item's UID."""
+        if self._undo is None:
+            return
+        item, where, assumed = self.items.get(uid), dict(self.occupancy.where(uid)), self.assumed.of_holder(uid)
+        reserved, was_removed = self.reserved.get(uid), uid in self.removed
+
+        def restore() -> None:
+            self.generation += 1
+            self.reserved.pop(uid, None)
+            if reserved is not None:
+                self.reserved[uid] = reserved
+            if not was_removed:
+                self.removed.pop(uid, None)
+            self.occupancy.vacate(uid)
+            self.occupancy.occupy(uid, where)
+            self.assumed.set(uid, assumed)
+            if item is not None:
+                self._know(item)
+                self._follow_nominee(item)
+            elif uid in self.items:
+                self.groups.follow(self.items.pop(uid), None)
+
+        self._undo.append(restore)
 
     def _know(self, item: Item) -> None:
         self.groups.follow(self.items.get(item.uid), item)

@@ -11,6 +11,7 @@ from typing import Final, Self
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.model.controllers import JOBS
 from berth_server.kinds.pod.model.objects import POD, CSINode, PersistentVolume, PersistentVolumeClaim
+from berth_server.kinds.pod.model.pod_selectors import DaemonSet
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.run.objects import RUN, PersistentWorkspace
@@ -26,7 +27,7 @@ _VOLUMES: Final = (
 )
 _DEVICES: Final = tuple(followed.kind for followed in device_resources(allocates=False))
 _RUNS: Final = (PersistentWorkspace.kind, RUN)
-_DEFERRED: Final = (*_VOLUMES, *_DEVICES, *_RUNS, JOBS.kind)
+_DEFERRED: Final = (*_VOLUMES, *_DEVICES, *_RUNS, JOBS.kind, DaemonSet.kind)
 
 
 @dataclass(frozen=True, slots=True)

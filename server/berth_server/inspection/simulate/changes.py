@@ -33,7 +33,10 @@ class Editor:
         """`pools` are the pools that the simulation's steps use, and `changes` are all that will be applied."""
         self.added: list[Added] = []
         self.evicted: list[Item] = []
-        """The items that were removed from drained candidates, and are to be placed again."""
+        """The items that are to leave the drained candidates. They are still there."""
+        self.drained: set[str] = set()
+        self.removed_later: list[str] = []
+        """The UIDs of the candidates to delete once they are drained."""
         self.daemons: list[tuple[Item, list[str]]] = []
         """Each DaemonSet item of a copied candidate, with the UIDs of the copies that still need it."""
         self._leaving = {change.what for change in changes if isinstance(change, Cordon | Drain | Without)}
@@ -57,7 +60,7 @@ class Editor:
             case Drain(what=key), _:
                 self._drain(self._named(key))
             case _, CandidateKey() as key:
-                self._fork.delete(self._named(key).uid)
+                self._remove(self._named(key))
             case _, Item(uid=uid):
                 self._fork.delete(uid)
             case _, Group() as group:
@@ -68,7 +71,7 @@ class Editor:
         like = self._resized(self._named(key) if key.name else self._typical(change), change)
         if like.capacity is None:
             raise invalid_field(f"{change.field}.like", f"the capacity of {like.name} can't be read: name another one")
-        daemons = [item for item in self._items_on(like) if item.is_daemon]
+        daemons = [item for item in self._items_on(like) if item.is_daemon and not item.terminating]
         self.added.append(Added(like.name, change.count, len(daemons)))
         names = (f"{like.name}-new-{number}" for number in count(1))
         unused = (name for name in names if fork.candidate_named(like.pool, name) is None)
@@ -94,17 +97,20 @@ class Editor:
             self._created += change.count * size_of(repr(thing.value).encode())
         check_created(self._created, f"{change.field}.count")
 
+    def _remove(self, candidate: Candidate) -> None:
+        if candidate.name in self.drained:  # its items must still move
+            self.removed_later.append(candidate.uid)
+        else:
+            self._fork.delete(candidate.uid)
+
     def _drain(self, candidate: Candidate) -> None:
         self._fork.set_candidate(self._kinds[candidate.pool.kind].simulation.cordoned(candidate))
-        for item in self._items_on(candidate):
-            if not item.is_daemon:
-                self._fork.delete(item.uid)
-                self.evicted.append(item)
+        self.drained.add(candidate.name)
+        self.evicted += [item for item in self._items_on(candidate) if not item.is_daemon]
 
     def _items_on(self, candidate: Candidate) -> list[Item]:
-        """Return the items on a candidate, except those that are being deleted."""
         items = (self._fork.items.get(uid) for uid in self._fork.occupancy.ledger.items_on(candidate.uid))
-        return [item for item in items if item is not None and not item.terminating]
+        return [item for item in items if item is not None]
 
     async def _delete_tree(self, top: Group) -> None:
         fork, left = self._fork, [top]

@@ -28,6 +28,18 @@ class Creator:
         self._budget = budget
         self._ordinals = Counter[str]()
 
+    def checkpoint(self) -> Callable[[], None]:
+        """Return a function that forgets all that is created and placed from now on."""
+        budget, reset_quotas = self._budget, self.admission.checkpoint()
+        ordinals, counts = self._ordinals.copy(), (budget.placed, budget.created)
+
+        def reset() -> None:
+            reset_quotas()
+            self._ordinals = ordinals.copy()
+            budget.placed, budget.created = counts
+
+        return reset
+
     async def item(self, what: HypotheticalItem, field: str, *, is_copy: bool = False) -> Item:
         """Create the next copy of a manifest. Copies differ only if `what.numbered` is set."""
         if what.numbered is None:

@@ -53,16 +53,16 @@ class Placer:
         self._budget = budget
         self._preemptor = preemptor
 
-    async def run(self, step: Step, subject: Item, name: StepName | None = None) -> StepResult:
-        """Place what the step asks for, up to the first copy that does not fit. `name` replaces the subject's."""
+    async def run(self, step: Step, subject: Item) -> StepResult:
+        """Place what the step asks for, up to the first copy that does not fit."""
         fork, kind = self._fork, self._reader.kind(subject)
         if isinstance(step.what, HypotheticalItem):
             item = await self._creator.item(step.what, step.manifest_field, is_copy=step.copies)
         else:
             item = (None if step.copies else fork.items.get(subject.uid)) or kind.simulation.recreated(subject)
         of_admission = () if item.admitted is None else item.admitted.caveats
-        result = StepResult(step, name or StepName.of(subject), [item.pool], items=step.requested, caveats=of_admission)
-        obstacle = self._evaluation(item).obstacle()
+        result = StepResult(step, StepName.of(subject), [item.pool], items=step.requested, caveats=of_admission)
+        obstacle = self.evaluation(item).obstacle()
         if obstacle is not None and obstacle.code is VerdictCode.PLACED:
             return replace(result, placed=1, items_placed=1, last=self._already_placed(item))
         # A refusal is left to the loop over copies, because a DaemonSet that selects no Node creates nothing.
@@ -74,39 +74,22 @@ class Placer:
         """Prepare for placing copies of an item, and add its caveats to the result."""
         await self._budget.pause()
         await self._reader.warm_up(item)
-        caveats = self._evaluation(item).caveats()
+        caveats = self.evaluation(item).caveats()
         of_admission = () if item.admitted is None else item.admitted.caveats
         return replace(result, diagnosis=replace(EMPTY_DIAGNOSIS, caveats=caveats), caveats=of_admission)
 
-    async def try_one(self, item: Item, row: int | None = None) -> str | Verdict:
-        """Place a new item, on `row` if that is given. Return the candidate's name, or why it does not fit.
-
-        Raises LimitReachedError and CustomPluginError.
-        """
-        await self._budget.check()
-        evaluation = self._evaluation(item)
-        if obstacle := evaluation.obstacle():
-            return obstacle
-        if row is None:
-            if (verdict := evaluation.by_filters()).is_negative:
-                return verdict
-            row = evaluation.row
-        elif evaluation.codes[row]:
-            return unschedulable(evaluation.kind, _diagnose_rows(evaluation, [row]))
-        name = evaluation.cycle.view.columns.names[row]
-        self._place(_on(evaluation.cycle, row))
-        return name
-
     def certainty(self, item: Item) -> Verdict:
         """Return the verdict on an item that has got a place: FITS, or NOT_JUDGED."""
-        return self._evaluation(item).if_unjudged() or FITS
+        return self.evaluation(item).if_unjudged() or FITS
 
-    def explained(self, result: StepResult, item: Item, rows: Sequence[int] = ()) -> StepResult:
+    def explained(self, result: StepResult, item: Item, rows: Sequence[int], *, has_preempted: bool) -> StepResult:
         """Add why an item fits on none of the `rows`, or else nowhere."""
-        evaluation = self._evaluation(item)
+        evaluation = self.evaluation(item)
         if obstacle := evaluation.obstacle():
             return replace(result, last=obstacle)
-        return self._rejected_on(result, evaluation, rows) if rows else self._rejected(result, item)
+        if rows:
+            return self._rejected_on(result, evaluation, rows)
+        return self._rejected(result, item, has_preempted=has_preempted)
 
     async def place_daemon(self, daemon: Item, candidates: Sequence[str]) -> None:
         """Put a copy of a DaemonSet's item on each added candidate, with the volumes and devices that it can get."""
@@ -125,7 +108,8 @@ class Placer:
             else:
                 fork.place_copy(presence, uid)
 
-    def _evaluation(self, item: Item) -> Evaluation:
+    def evaluation(self, item: Item) -> Evaluation:
+        """Start the evaluation of an item on the fork."""
         engine = self._engines[item.kind]
         cycle = engine.cycle(item, self._fork.view(item))
         return Evaluation(self._reader, cycle, engine=engine, admission=self._creator.admission)
@@ -140,7 +124,7 @@ class Placer:
         placements = Counter[str]()
         try:
             if result.step.per_candidate:
-                rows = self.daemon_rows(result.step, item)
+                rows = self._daemon_rows(result.step, item)
                 result = replace(result, step=replace(result.step, count=len(rows)), items=len(rows))
                 result = await self._on_each(result, item, rows, placements)
             else:
@@ -158,18 +142,17 @@ class Placer:
         step, verdict = result.step, FITS
         for number in count() if step.fill else range(step.requested):
             if number:
-                item = await self.next_copy(step, item)
+                item = await self._next_copy(step, item)
             await self._budget.check()
-            evaluation = self._evaluation(item)
+            evaluation = self.evaluation(item)
             if obstacle := evaluation.obstacle():
                 return replace(result, last=obstacle)
-            # A drained member is placed by itself, so its group is not asked.
             verdict = evaluation.by_filters()
             if verdict.is_negative:
                 await self._budget.pause()
                 placed = None if self._preemptor is None else await self._preemptor.for_item(result, item)
                 if placed is None:
-                    return self._rejected(result, item)
+                    return self._rejected(result, item, has_preempted=self._preemptor is not None)
                 verdict = self.certainty(item)
             else:
                 placed = _on(evaluation.cycle, evaluation.row)
@@ -177,18 +160,18 @@ class Placer:
             self._place(placed, removed)
         return replace(result, last=verdict)
 
-    def _rejected(self, result: StepResult, item: Item) -> StepResult:
+    def _rejected(self, result: StepResult, item: Item, *, has_preempted: bool) -> StepResult:
         """Say why an item fits nowhere."""
-        evaluation = self._evaluation(item)
+        evaluation = self.evaluation(item)
         kind, cycle = evaluation.kind, evaluation.cycle
         diagnosis = evaluation.diagnosis()
         # A simulation that preempts has no caveat about preemption. Those of admission are in the result already.
-        caveats = diagnosis.caveats if self._preemptor is None else evaluation.caveats()
+        caveats = evaluation.caveats() if has_preempted else diagnosis.caveats
         diagnosis = replace(diagnosis, caveats=tuple(caveat for caveat in caveats if caveat not in result.caveats))
         would_fit_if = hints(self._fork, kind, cycle)
         return replace(result, last=unschedulable(kind, diagnosis), diagnosis=diagnosis, would_fit_if=would_fit_if)
 
-    def daemon_rows(self, step: Step, item: Item) -> Sequence[int]:
+    def _daemon_rows(self, step: Step, item: Item) -> Sequence[int]:
         """Return the rows that a DaemonSet selects, which it does before admission applies a RuntimeClass."""
         if isinstance(step.what, HypotheticalItem):
             item = self._reader.translate(step.what, step.manifest_field)
@@ -201,7 +184,7 @@ class Placer:
         failed = []
         for row in rows:
             await self._budget.check()
-            evaluation = self._evaluation(item)
+            evaluation = self.evaluation(item)
             if obstacle := evaluation.obstacle():
                 return replace(result, last=obstacle)
             if evaluation.codes[row]:
@@ -209,16 +192,16 @@ class Placer:
                 continue
             placements[evaluation.cycle.view.columns.names[row]] = 1
             self._place(_on(evaluation.cycle, row))
-            item = await self.next_copy(result.step, item)
+            item = await self._next_copy(result.step, item)
         if not failed:
             return replace(result, last=self.certainty(item))
-        return self._rejected_on(result, self._evaluation(item), failed)
+        return self._rejected_on(result, self.evaluation(item), failed)
 
     def _rejected_on(self, result: StepResult, evaluation: Evaluation, rows: Sequence[int]) -> StepResult:
         diagnosis = replace(_diagnose_rows(evaluation, rows), caveats=evaluation.caveats())
         return replace(result, last=unschedulable(evaluation.kind, diagnosis), diagnosis=diagnosis)
 
-    async def next_copy(self, step: Step, item: Item) -> Item:
+    async def _next_copy(self, step: Step, item: Item) -> Item:
         """Return the copy that follows `item`."""
         if isinstance(step.what, HypotheticalItem) and step.what.numbered is not None:
             return await self._creator.item(step.what, step.manifest_field)

@@ -1,17 +1,18 @@
 """Preempts on the fork of a simulation, for the copies that do not fit.
 
-Only items that run in the real cluster are victims, so a later step never undoes an earlier one. Victims are not placed
-again.
+The copies that a step places are never victims, so a later step never undoes an earlier one. Only a forecast places
+victims again.
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from copy import copy
 from dataclasses import replace
 
 from berth_server.api.preemption import PreviewOutcome, PreviewResult
 from berth_server.api.results import SnapshotInfo
 from berth_server.api.simulation import StepResult
+from berth_server.config.preemption import PreemptionConfig
 from berth_server.framework.engine import Engine
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
@@ -41,6 +42,8 @@ class Preemptor:
         budget: SimulationLimits,
     ) -> None:
         """`planner` is the server's, and provides the options. `reader` must read the fork."""
+        self.is_enabled = bool(planner.config.enabled)
+        """Whether this server really evicts."""
         flight = planner.in_flight()
         self._spent = Counter(flight.spent)
         self._reader = reader = copy(reader)
@@ -53,10 +56,31 @@ class Preemptor:
         """By step, across all copies."""
         self._priorities: dict[str, int] = {}
 
+    def checkpoint(self) -> Callable[[], None]:
+        """Return a function that forgets the evictions. Call it before the first."""
+        spent = self._spent.copy()
+
+        def reset() -> None:
+            self._spent, self._summaries = spent.copy(), {}
+
+        return reset
+
     async def for_item(self, step: StepResult, item: Item) -> Placed | None:
         """Evict for an item that does not fit. Return its placement, or None if nothing was evicted."""
-        named = replace(item, uid=item.uid or "simulation:preemptor")
-        plan = await self._planner.for_item(named, pause=self._budget.check)
+        return await self.carry_out(step, item, await self.plan(item))
+
+    async def plan(
+        self, item: Item, spared: Container[str] = (), *, by_defaults: bool = False
+    ) -> Preemption | NoPreemption:
+        """Choose victims whose UIDs are not `spared`. Another scheduler goes `by_defaults`, not by Berth's settings."""
+        flight = self._planner.in_flight()
+        sparing = replace(flight, protects=lambda victim: victim.uid in spared or flight.protects(victim))
+        config = PreemptionConfig() if by_defaults else self._planner.config
+        planner = replace(self._planner, config=config, in_flight=lambda: sparing)
+        return await planner.for_item(replace(item, uid=item.uid or "simulation:preemptor"), pause=self._budget.check)
+
+    async def carry_out(self, step: StepResult, item: Item, plan: Preemption | NoPreemption) -> Placed | None:
+        """Evict the victims of a plan, and return the item's placement. Without a plan, only note the reason."""
         if not self._is_possible(step, item.priority, plan):
             return None
         assert isinstance(plan, Preemption)

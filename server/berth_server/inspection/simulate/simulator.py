@@ -5,7 +5,7 @@ a metric, record a decision, or touch the queue.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, replace
 from typing import Final
@@ -63,7 +63,9 @@ class Simulation:
 class Simulator:
     """Runs simulations on the event loop, yielding to other tasks at intervals. Not thread-safe."""
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, reader: Reader, planner: Callable[[], PreemptionPlanner] | None = None) -> None:
+        """`planner` returns the server's planner, for requests that preempt, update or drain."""
+        self._planner = planner or (lambda: PreemptionPlanner(reader))
         self._reader = reader
         self._trees = Trees(reader)
         # Manifests of groups can be simulated even if the cluster does not serve the group API.
@@ -71,15 +73,13 @@ class Simulator:
         self._kinds = Kinds(list(reader.kinds), [*watched, *follows(pod_group="v1", composite_pod_group="v1")])
         self._slots = asyncio.Semaphore(AT_ONCE)
 
-    async def simulate(self, request: SimulateRequest, planner: PreemptionPlanner) -> SimulateResult:
-        """Run all steps on a copy of the state. `planner` is used only if the request preempts."""
-        async with self.prepared(request, planner) as simulation:
+    async def simulate(self, request: SimulateRequest) -> SimulateResult:
+        """Run all steps on a copy of the state."""
+        async with self.prepared(request) as simulation:
             return await simulation.run(simulation.steps)
 
     @asynccontextmanager
-    async def prepared(
-        self, request: SimulateRequest, planner: PreemptionPlanner | None = None, only: Sequence[str] | None = None
-    ) -> AsyncIterator[Simulation]:
+    async def prepared(self, request: SimulateRequest, only: Sequence[str] | None = None) -> AsyncIterator[Simulation]:
         """Fork the state and apply the request's changes. See `Fork.copy_from` for `only`."""
         read = request.read
         await self._reader.require_view(read)
@@ -95,7 +95,7 @@ class Simulator:
                 reader = self._reader.on(fork)
                 reader.kinds = self._kinds
                 budget = SimulationLimits(reader.clock, pause, self._until(read))
-                runner = Runner(reader, fork, snapshot, read, budget, planner if request.preempt else None)
+                runner = Runner(reader, fork, snapshot, request, budget, self._planner())
                 namespaces = set(_namespaces([*subjects, *targets]))
                 async for _ in pause.each(fork.copy_from(self._reader.state, namespaces, only)):
                     pass

@@ -127,6 +127,8 @@ class BudgetSpec(msgspec.Struct, frozen=True, rename="camel"):
     """The fields that Berth reads from the `spec` of a PodDisruptionBudget."""
 
     selector: Any = None
+    min_available: int | str | None = None
+    max_unavailable: int | str | None = None
     unhealthy_pod_eviction_policy: str | None = None
 
 
@@ -137,6 +139,7 @@ class BudgetStatus(msgspec.Struct, frozen=True, rename="camel"):
     current_healthy: int | None = None
     desired_healthy: int | None = None
     disruptions_allowed: int | None = None
+    expected_pods: int | None = None
     disrupted_pods: dict[str, Any] | None = None
 
 
@@ -164,11 +167,17 @@ def budget_of(resource: PodDisruptionBudget) -> Related:
     # These two rules are the Eviction API's.
     is_outdated = 0 < (status.observed_generation or 0) < (metadata.generation or 0)
     is_healthy = 0 < (status.desired_healthy or 0) <= (status.current_healthy or 0)
+    needed = None if is_outdated else status.desired_healthy
+    has_spare_pods = needed is not None and (status.current_healthy or 0) > needed
     value = Budget(
         metadata.namespace,
         NOTHING if selector is None or faults.first() else selector,
         0 if is_outdated else status.disruptions_allowed or 0,
         frozenset(status.disrupted_pods or ()),
         covers_unready=spec.unhealthy_pod_eviction_policy != "AlwaysAllow" and not is_healthy,
+        min_available=spec.min_available if needed is None else needed,
+        max_unavailable=spec.max_unavailable,
+        evicts_unready=spec.unhealthy_pod_eviction_policy == "AlwaysAllow",
+        is_failing=status.expected_pods == 0 or (has_spare_pods and status.disruptions_allowed == 0),
     )
     return Related(NODES, BUDGET, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)

@@ -4,14 +4,16 @@ The cluster state stores the translated values by name, and plugins look them up
 """
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final
 
 from berth_server.kinds.pod.devices.stored import device_related_of
 from berth_server.kinds.pod.model.controllers import Job, missing_of_job, missing_replicas
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import Namespace
-from berth_server.kinds.pod.model.pod_selectors import ReplicaSet, Replicating, Selecting
+from berth_server.kinds.pod.model.pod_selectors import DaemonSet, Replicating, Selecting
 from berth_server.kinds.pod.model.revisions import revision_of
+from berth_server.kinds.pod.model.stored import stored_controller
 from berth_server.kinds.pod.volumes.facts import storage_value
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import ForeignGroup, declaration_of_group
@@ -23,7 +25,7 @@ NAMESPACE: Final = Namespace.kind
 TERMINATING: Final = "/terminating"
 """Marks the labels of a Namespace that is being deleted. It is no valid key, so no selector can name it."""
 _NO_POOL: Final = PoolKey(NODES.kind, "", "jobs")
-"""A change to a Job wakes no Pod."""
+"""A change to a Job or a DaemonSet wakes no Pod."""
 
 
 def related_of(resource: Resource) -> Related | None:
@@ -44,6 +46,8 @@ def related_of(resource: Resource) -> Related | None:
         case Job():
             missing = missing_of_job(resource)
             return None if missing is None else Related(_NO_POOL, *identity, None, missing)
+        case DaemonSet():
+            return _with_template(Related(_NO_POOL, *identity, None), resource)
         case Namespace():
             value = (metadata.labels or {}) | ({TERMINATING: ""} if metadata.deletion_timestamp else {})
         case Selecting():
@@ -55,13 +59,15 @@ def related_of(resource: Resource) -> Related | None:
     if value is None:
         return device_related_of(resource)
     missing = missing_replicas(resource) if isinstance(resource, Replicating) else None
-    return Related(NODES, *identity, value, missing, revision=_revision(resource))
+    return _with_template(Related(NODES, *identity, value, missing), resource)
 
 
-def _revision(resource: Resource) -> str:
-    """Most ReplicaSets are history and have no Pods, so their digest is not worth its time."""
-    spec = resource.spec if isinstance(resource, ReplicaSet) else None
-    return revision_of(spec.template, is_stored=True) if spec is not None and spec.replicas != 0 else ""
+def _with_template(related: Related, resource: Resource) -> Related:
+    """Most ReplicaSets are history and have no Pods, so their template is not worth its time and memory."""
+    if not isinstance(resource, Replicating) or resource.spec is None or resource.spec.replicas == 0:
+        return related
+    digest = revision_of(resource.spec.template, is_stored=True)
+    return replace(related, revision=digest, controller=stored_controller(resource, resource.spec))
 
 
 def namespace_labels(view: View, namespace: str) -> Mapping[str, str]:

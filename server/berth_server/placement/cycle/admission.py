@@ -1,7 +1,8 @@
 """Predicts whether the API server would refuse items that exist only as manifests, also because of a quota."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from copy import deepcopy
 from dataclasses import replace
 from fractions import Fraction
 from math import ceil
@@ -55,20 +56,33 @@ class Admission:
         for charge in _charges(items, others):
             self._used[_limit(charge)] = self._usage(charge) + charge.amount
 
-    def release(self, old: Item, successors: Sequence[Item]) -> None:
+    def release(self, old: Item, successors: Sequence[Item], *, is_exact: bool = False) -> None:
         """Take an item of the cluster out of the quotas that cover its successors. Call it before it is removed.
 
-        The state has only the requests of an item. Its limits and devices are estimated from those of a successor.
+        The state has only the requests of an item. Its limits and devices are estimated from those of a successor,
+        which `is_exact` if that has the same template.
         """
         covering = {_limit(charge): (new, charge) for new in successors for charge in _charges([new], ())}
         for limit, (new, charge) in covering.items():
-            amount: int | Fraction
-            amount = requested = dict(old.requests).get(charge.resource, 0)
-            if charge.entry or charge.limit.startswith("limits."):
-                of_new = dict(new.requests).get(charge.resource, 0)
-                amount = charge.amount * Fraction(requested, of_new) if requested and of_new else charge.amount
+            amount = _share(old, new, charge)
+            if _is_estimated(charge) and not is_exact:
+                requested = dict(old.requests).get(charge.resource, 0)
                 self._estimated[limit] = self._estimated.get(limit, 0) + amount - requested
             self._used[limit] = max(self._usage(charge) - amount, 0)
+
+    def of_copy(self, old: Item, successor: Item) -> Admitted:
+        """Return the admission of a copy of an item of the cluster. It takes what `release` frees."""
+        charges = (replace(charge, amount=_share(old, successor, charge)) for charge in _charges([successor], ()))
+        return Admitted(b"", charges=tuple(charge for charge in charges if charge.amount))
+
+    def checkpoint(self) -> Callable[[], None]:
+        """Return a function that resets the usage to what it is now."""
+        saved = dict(self._used), dict(self._requests), dict(self._estimated)
+
+        def reset() -> None:
+            self._used, self._requests, self._estimated = deepcopy(saved)
+
+        return reset
 
     def _exceeded(self, charge: Charge, asked: int | Fraction) -> Verdict:
         amounts = asked, max(charge.hard - self._usage(charge), 0), charge.hard
@@ -109,6 +123,18 @@ def _charges(items: Iterable[Item], others: Sequence[Admitted]) -> Iterator[Char
         for charge in () if item.admitted is None else item.admitted.charges:
             if charge.entry not in shared:
                 yield replace(charge, amount=charge.amount * (1 + len(more))) if more else charge
+
+
+def _is_estimated(charge: Charge) -> bool:
+    return bool(charge.entry) or charge.limit.startswith("limits.")
+
+
+def _share(old: Item, new: Item, charge: Charge) -> int | Fraction:
+    """Return what an item of the cluster counts against the limit of one charge of its successor."""
+    requested, of_new = (dict(item.requests).get(charge.resource, 0) for item in (old, new))
+    if not _is_estimated(charge):
+        return requested
+    return charge.amount * Fraction(requested, of_new) if requested and of_new else charge.amount
 
 
 def _limit(charge: Charge) -> _Limit:

@@ -12,7 +12,7 @@ from itertools import chain, count, islice
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from berth_server.api.errors import invalid_field, not_watched
-from berth_server.api.requests import JOB_NAME_LABEL, InlineGroup, InlineObject, check_created
+from berth_server.api.requests import InlineGroup, InlineObject, check_created
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree, InvalidTree, root_of, seat_of
 from berth_server.groups.model.declared import declared_group, membership_of
@@ -23,6 +23,7 @@ from berth_server.objects.declarations import FOREIGN_KINDS, Declaration, Foreig
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.steps import ShortSteps
+from berth_server.objects.template import JOB_NAME_LABEL
 from berth_server.placement.context.reader import Reader
 from berth_server.state.cluster import ClusterState
 from berth_server.state.groups import Groups

@@ -13,8 +13,8 @@ from berth_server.api.requests import MAX_MEMBERS, InlineGroup, InlineObject
 from berth_server.objects.declarations import FOREIGN_GROUPS, FOREIGN_KINDS
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.steps import ShortSteps
+from berth_server.objects.template import JSON, TEMPLATES, at
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json, as_object
-from berth_server.rpc.codec.template import JSON, TEMPLATES, at
 from berth_server.rpc.codec.violations import Violations
 
 MAX_OBJECTS: Final = 1000

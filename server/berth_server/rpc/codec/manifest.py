@@ -16,9 +16,9 @@ from google.protobuf.struct_pb2 import Struct, Value
 from berth.manifests.metadata import no_texts, with_texts
 from berth_server.api.errors import invalid_field
 from berth_server.api.requests import MAX_VALUES, HypotheticalItem
-from berth_server.rpc.codec import template
+from berth_server.objects import template
+from berth_server.objects.template import TEMPLATES, pod_of
 from berth_server.rpc.codec.fields import MAX_NAME, MAX_NAMESPACE
-from berth_server.rpc.codec.template import TEMPLATES, pod_of
 from berth_server.rpc.codec.violations import Violations
 
 RUN: Final = "Run"
@@ -57,7 +57,7 @@ def as_item(whole: dict[str, Any], field: str, check: Violations) -> Hypothetica
     kind = _checked_kind(whole, field, check)
     if kind == RUN:
         return as_object(whole, RUN)
-    pod = pod_of(whole, field, check) if kind in TEMPLATES else whole
+    pod = pod_of(whole, field, check.add) if kind in TEMPLATES else whole
     item = as_object(template.with_unmade_claims(pod, whole), POD)
     if kind not in ("CronJob", "PodTemplate"):  # the next Job of a CronJob replaces no other
         item = replace(item, source=f"{kind}/{whole['metadata']['name']}")

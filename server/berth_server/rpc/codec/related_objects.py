@@ -12,8 +12,8 @@ from google.protobuf.struct_pb2 import Struct
 from berth_server.api.errors import invalid_field
 from berth_server.api.requests import HypotheticalItem
 from berth_server.objects.steps import ShortSteps
+from berth_server.objects.template import JSON, at
 from berth_server.rpc.codec.manifest import as_json, as_object
-from berth_server.rpc.codec.template import JSON, at
 from berth_server.rpc.codec.violations import Violations
 
 MAX_DEVICES: Final = 5000

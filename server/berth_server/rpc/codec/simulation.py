@@ -1,12 +1,8 @@
 """Decodes the request of Simulate. Raises PlacementError INVALID_FIELD with all violations."""
 
-import re
 from collections.abc import Mapping
-from dataclasses import replace
 from itertools import islice
 from typing import Final
-
-import msgspec
 
 from berth.v1 import simulation_pb2 as pb
 from berth_server.api.requests import ExistingItem, GroupRef, HypotheticalItem, InlineGroup, ItemRef
@@ -17,21 +13,19 @@ from berth_server.api.simulation import (
     Change,
     Cordon,
     Drain,
-    IntOrPercent,
     Resize,
     SimulateRequest,
     Step,
-    Strategy,
-    UpdatePolicy,
     Without,
 )
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.steps import ShortSteps
+from berth_server.objects.template import JSON, TEMPLATES, at
+from berth_server.objects.updates import update_of
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.inline_group import checked_tree, inline_group, of_template
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, as_item, as_json
 from berth_server.rpc.codec.related_objects import related_objects
-from berth_server.rpc.codec.template import JSON, TEMPLATES, at
 from berth_server.rpc.codec.violations import Violations
 
 MAX_STEPS: Final = 1000
@@ -42,13 +36,6 @@ MAX_RESOURCES: Final = 16
 """The most distinct resource names in all changes. Each name costs memory for every candidate in the changed pool."""
 _SCALED: Final = ("Deployment", "StatefulSet", "ReplicaSet", "ReplicationController")
 _GROUPS: Final = {"pod_group": POD_GROUP, "composite_pod_group": COMPOSITE_POD_GROUP}
-_NONE, _ONE, _QUARTER = IntOrPercent(0), IntOrPercent(1), IntOrPercent(25, is_percent=True)
-_ROLLING: Final = {
-    "Deployment": ("strategy", Strategy.RECREATE, UpdatePolicy(Strategy.ROLLING, _QUARTER, _QUARTER)),
-    "StatefulSet": ("updateStrategy", Strategy.ON_DELETE, UpdatePolicy(Strategy.ROLLING, _NONE, _ONE, by_ordinal=True)),
-    "DaemonSet": ("updateStrategy", Strategy.ON_DELETE, UpdatePolicy(Strategy.ROLLING, _NONE, _ONE)),
-}
-"""Kind -> the field of its strategy, the other type that it allows, and its default."""
 
 
 async def simulate_question(
@@ -121,7 +108,7 @@ async def _step(step: pb.SimulationStep, field: str, check: Violations, pause: S
     elif step.item.HasField("manifest"):
         whole = as_json(step.item.manifest, f"{field}.item.manifest", check)
         what, replicas = _created(whole, f"{field}.item.manifest", check)
-        update = update_of(whole, f"{field}.item.manifest", check) if updates else None
+        update = update_of(whole, f"{field}.item.manifest", check.add) if updates else None
         # Applying a manifest without `replicas` leaves the number as it is.
         autoscaled |= whole.get("kind") in _SCALED and at(whole, "spec").get("replicas") is None
     else:
@@ -188,42 +175,3 @@ def _candidate(key: pb.CandidateKey, field: str, check: Violations, *, named: bo
 
 def _capacity(capacity: Mapping[str, str], field: str, check: Violations) -> dict[str, str]:
     return {fields.required(name, f"{field}.capacity", check): capacity[name] for name in sorted(capacity)}
-
-
-def update_of(owner: JSON, field: str, check: Violations) -> UpdatePolicy:
-    """Return the strategy of a manifest. A kind without a strategy recreates its Pods, or else keeps them."""
-    kind, spec = str(owner.get("kind")), at(owner, "spec")
-    keeps_pods = kind in ("ReplicaSet", "ReplicationController")
-    if kind not in _ROLLING:
-        return UpdatePolicy(Strategy.ON_DELETE if keeps_pods else Strategy.RECREATE)
-    key, other, update = _ROLLING[kind]
-    path, given = f"{field}.spec.{key}", at(spec, key).get("type") or Strategy.ROLLING.value
-    if kind == "Deployment":
-        update = replace(update, template=msgspec.json.encode(spec.get("template")))
-    if given == other.value:
-        return replace(update, strategy=other, max_surge=_NONE, max_unavailable=_NONE)
-    if given != Strategy.ROLLING.value:
-        check.add(f"{path}.type", f"must be {Strategy.ROLLING.value} or {other.value}")
-    rolling, path = at(spec, key, "rollingUpdate"), f"{path}.rollingUpdate"
-    surge = _NONE if update.by_ordinal else _limit(rolling, "maxSurge", update.max_surge, path, check)
-    unavailable = _limit(rolling, "maxUnavailable", update.max_unavailable, path, check)
-    if not surge.amount and not unavailable.amount:
-        check.add(f"{path}.maxUnavailable", "must be above 0 if maxSurge is 0")
-    if kind == "DaemonSet" and surge.amount and unavailable.amount:
-        check.add(f"{path}.maxUnavailable", "must be set to 0 if maxSurge is above 0")
-    partition = _limit(rolling, "partition", _NONE, path, check) if update.by_ordinal else _NONE
-    return replace(update, max_surge=surge, max_unavailable=unavailable, partition=partition.amount)
-
-
-def _limit(rolling: JSON, key: str, default: IntOrPercent, path: str, check: Violations) -> IntOrPercent:
-    value = rolling.get(key)
-    if type(value) is int and value >= 0:
-        return IntOrPercent(value)
-    allows_percent = key != "partition"
-    if allows_percent and isinstance(value, str) and re.fullmatch(r"[0-9]{1,9}%", value):
-        return IntOrPercent(int(value[:-1]), is_percent=True)
-    if value is not None:
-        check.add(
-            f"{path}.{key}", f"must be an integer of at least 0{', or a percentage such as 25%' * allows_percent}"
-        )
-    return default

@@ -1,4 +1,4 @@
-"""An update replaces the Pods of a workload by its strategy. `tests/cluster/test_rollouts.py` has real controllers."""
+"""An update replaces the Pods of a workload by its strategy."""
 
 import json
 
@@ -111,10 +111,10 @@ async def test_a_rollout_goes_on_once_another_has_freed_capacity():
     assert answer.fits
 
 
-async def test_a_new_workload_takes_the_capacity_for_the_surge():
+async def test_a_new_workload_may_take_the_capacity_for_the_surge():
     answer = await ask(release(cpu="2"), release(cpu="2", name="new"), cluster=running(cpu="2"), update=True)
     assert [result.fits for result in answer.results] == [True, True]
-    assert not answer.fits
+    assert (answer.verdict.reason, answer.results[0].rollout.completes) == ("Depends", False)
 
 
 @pytest.mark.parametrize(
@@ -209,6 +209,23 @@ def test_a_revision_ignores_only_defaults(container, spec, want_same):
     other = template("1")
     other["spec"] = {"containers": [other["spec"]["containers"][0] | container], **spec}
     assert (revision_of(other) == revision_of(template("1"))) == want_same
+
+
+@pytest.mark.parametrize(
+    ("written", "stored"),
+    [
+        ({"sizeLimit": "1024Mi"}, {"sizeLimit": "1Gi"}),
+        ({"divisor": 1}, {"divisor": "1"}),
+        ({}, {"divisor": "0"}),
+        ({"requests": {"cpu": 0.0001}}, {"requests": {"cpu": "1m"}}),
+        ({"periodSeconds": 0, "hostPort": 0}, {"periodSeconds": 10}),
+        ({"reference": "model:1"}, {"reference": "model:1", "pullPolicy": "IfNotPresent"}),
+        ({"volumeClaimTemplate": {}}, {"volumeClaimTemplate": {"metadata": {"creationTimestamp": None}}}),
+    ],
+    ids=str,
+)
+def test_a_revision_ignores_how_the_api_server_spells_a_value(written, stored):
+    assert revision_of({"spec": {"field": written}}) == revision_of({"spec": {"field": stored}}, is_stored=True)
 
 
 def test_a_revision_keeps_the_labels_of_a_selector():

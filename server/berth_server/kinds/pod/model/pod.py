@@ -9,6 +9,7 @@ from typing import Final
 from msgspec import structs
 
 from berth_server.kinds.pod.model.node import NODES
+from berth_server.kinds.pod.model.node_selectors import integer
 from berth_server.kinds.pod.model.objects import (
     POD,
     RESIZE_PENDING,
@@ -68,6 +69,8 @@ class Routing:
     failed_by_node: bool = False
     """Whether the kubelet has failed the Pod itself, as opposed to a container that failed or a deadline."""
     stall: Stall | None = None
+    deletion_cost: int = 0
+    """A ReplicaSet deletes the Pods with the lowest cost first."""
 
 
 def routing_of(item: Item) -> Routing:
@@ -171,6 +174,8 @@ def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, scheduler
         routing = replace(routing, failed_by_node=True)
     if (stall := _stall(status)) is not None:
         routing = replace(routing, stall=stall)
+    if metadata.annotations and (cost := metadata.annotations.get("controller.kubernetes.io/pod-deletion-cost")):
+        routing = replace(routing, deletion_cost=integer(cost) or 0)
     made, extended = status.resource_claim_statuses, status.extended_resource_claim_status
     if not made and extended is None:
         return routing

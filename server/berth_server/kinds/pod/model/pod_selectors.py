@@ -65,12 +65,15 @@ class ServiceResource(Selecting, frozen=True):
     has_label_map: ClassVar[bool] = True
 
 
-class ReplicatingSpec(SelectingSpec, frozen=True, rename="camel"):
+class ReplicatingSpec(SelectingSpec, frozen=True, rename="camel", omit_defaults=True):
     """The fields of a controller's `spec` that say which Pods it wants."""
 
     replicas: int | None = None
     pod_management_policy: str | None = None
     template: Any = None
+    update_strategy: Any = None
+    ordinals: Any = None
+    volume_claim_templates: Any = None
 
 
 class ControllerCondition(msgspec.Struct, frozen=True):
@@ -81,12 +84,15 @@ class ControllerCondition(msgspec.Struct, frozen=True):
     message: str | None = None
 
 
-class ReplicatingStatus(msgspec.Struct, frozen=True, rename="camel"):
+class ReplicatingStatus(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     """The fields of a controller's `status` that say how many Pods it has."""
 
     replicas: int | None = None
     ready_replicas: int | None = None
     conditions: list[ControllerCondition] | None = None
+    current_revision: str | None = None
+    update_revision: str | None = None
+    updated_number_scheduled: int | None = None
 
 
 class Replicating(Selecting, frozen=True):
@@ -114,6 +120,12 @@ class StatefulSet(Replicating, frozen=True):
     """A StatefulSet. It applies to the Pods that name it as their controller."""
 
     kind: ClassVar[str] = "StatefulSet"
+
+
+class DaemonSet(Replicating, frozen=True):
+    """A DaemonSet. It does not affect placement."""
+
+    kind: ClassVar[str] = "DaemonSet"
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +162,12 @@ WORKLOADS: Final = (
     _followed(ReplicationController),
     _followed(ReplicaSet, "apps"),
     _followed(StatefulSet, "apps"),
+    Followed(
+        Api(DaemonSet.kind, "apps", plural="daemonsets"),
+        DaemonSet,
+        Role.RELATED,
+        limitation="the forecast of an upgrade cannot tell whether a DaemonSet has changed",
+    ),
 )
 _CONTROLLERS: Final = frozenset(
     {("v1", ReplicationController.kind), ("apps/v1", ReplicaSet.kind), ("apps/v1", StatefulSet.kind)}

@@ -4,6 +4,7 @@ A default that is not known here makes equal templates differ. That is the safe 
 """
 
 from hashlib import sha256
+from math import ceil
 from typing import Any, Final
 
 import msgspec
@@ -11,8 +12,8 @@ import msgspec
 from berth_server.objects.quantity import parse_quantity
 
 _DEFAULTS: Final[dict[str, Any]] = {
-    **dict.fromkeys(("securityContext", "resources", "limits", "requests"), {}),  # noqa: RUF024 - read only
-    **dict.fromkeys(("hostNetwork", "hostPID", "hostIPC", "readOnly", "stdin", "tty"), False),
+    **dict.fromkeys(("securityContext", "resources", "limits", "requests", "metadata"), {}),  # noqa: RUF024 - read only
+    **dict.fromkeys(("hostNetwork", "hostPID", "hostIPC", "readOnly", "stdin", "stdinOnce", "tty"), False),
     "dnsPolicy": "ClusterFirst",
     "schedulerName": "default-scheduler",
     "terminationGracePeriodSeconds": 30,
@@ -31,7 +32,12 @@ _DEFAULTS: Final[dict[str, Any]] = {
     "expirationSeconds": 3600,
     "apiVersion": "v1",
     "divisor": "0",
+    "iscsiInterface": "default",
+    "pool": "rbd",
+    "user": "admin",
+    "keyring": "/etc/ceph/keyring",
 }
+_UNSET_IF_ZERO: Final = ("hostPort", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold")
 _FREE_FORM: Final = ("nodeSelector", "matchLabels", "labels", "annotations", "volumeAttributes", "options")
 """Mappings whose keys the user chooses. They have no defaults, and an empty value counts."""
 _HASH: Final = "pod-template-hash"
@@ -39,13 +45,16 @@ _RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
 
 
 def revision_of(template: Any, *, is_stored: bool = False) -> str:
-    """Return a digest that two templates of a Deployment share only if they are the same, or "" for a malformed one."""
+    """Return a digest that two templates of a controller share only if they are the same, or "" for a malformed one."""
     match template:
         case {"spec": dict() as given}:
             metadata = template.get("metadata")
         case _:
             return ""
-    spec = {"restartPolicy": "Always", "serviceAccountName": given.get("serviceAccount")} | given
+    spec = given | {
+        "restartPolicy": given.get("restartPolicy") or "Always",
+        "serviceAccountName": given.get("serviceAccountName") or given.get("serviceAccount"),
+    }
     spec.pop("serviceAccount", None)
     # Applying a manifest keeps what the controller and `kubectl rollout restart` have added. It may also restart.
     ignored = (_HASH, _RESTARTED) if is_stored else (_HASH,)
@@ -55,7 +64,7 @@ def revision_of(template: Any, *, is_stored: bool = False) -> str:
 
 def _marks(metadata: Any, field: str, ignored: tuple[str, ...]) -> Any:
     marks = metadata.get(field) if isinstance(metadata, dict) else None
-    return {key: value for key, value in marks.items() if key not in ignored} if isinstance(marks, dict) else {}
+    return {key: value or "" for key, value in marks.items() if key not in ignored} if isinstance(marks, dict) else {}
 
 
 def _plain(value: Any) -> Any:
@@ -66,9 +75,11 @@ def _plain(value: Any) -> Any:
         return value
     plain: dict[str, Any] = {}
     for key, given in value.items():
-        if key in ("limits", "requests") and isinstance(given, dict):
-            field: Any = {name: str(parse_quantity(str(amount))) for name, amount in given.items()}
-        elif key in _FREE_FORM and isinstance(given, dict):
+        if key in ("limits", "requests", "overhead") and isinstance(given, dict):
+            field: Any = {name: _amount(amount) for name, amount in given.items()} or None
+        elif key in ("sizeLimit", "divisor") and given is not None:
+            field = _amount(given)
+        elif key in _UNSET_IF_ZERO or (key in _FREE_FORM and isinstance(given, dict)):
             field = given or None
         else:
             field = _plain(given)
@@ -76,7 +87,15 @@ def _plain(value: Any) -> Any:
             plain[key] = field
     if isinstance(plain.get("image"), str):
         plain.setdefault("imagePullPolicy", _pull_policy(plain["image"]))
+    if isinstance(plain.get("reference"), str):  # an image volume
+        plain.setdefault("pullPolicy", _pull_policy(plain["reference"]))
     return plain
+
+
+def _amount(quantity: object) -> str:
+    """The API server rounds up to thousandths."""
+    amount = parse_quantity(str(quantity or 0))
+    return repr(quantity) if amount is None else str(ceil(amount * 1000))
 
 
 def _pull_policy(image: str) -> str:

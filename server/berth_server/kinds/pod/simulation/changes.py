@@ -1,6 +1,6 @@
 """The Nodes and related objects that a simulation adds or changes. Pure."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from itertools import chain
 from math import ceil
@@ -16,12 +16,13 @@ from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.node import NodeFacts, facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import amounts, is_counted
-from berth_server.kinds.pod.model.revisions import revision_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import (
     CONTROL_PLANE_KEYS,
     LASTING,
+    NO_SCHEDULE,
     UNSCHEDULABLE,
+    Toleration,
 )
 from berth_server.kinds.pod.plugins.nodes import selected, tolerated
 from berth_server.kinds.pod.related import NAMESPACE
@@ -143,27 +144,14 @@ def applied_over(new: Related, before: Related) -> Related:
     return before if new.kind in _BOUND_ONCE else new
 
 
-def up_to_date(items: Sequence[Item], template: bytes, related: Mapping[RelatedKey, Related]) -> set[str]:
-    """Return the UIDs of the Pods that are known to come from this template of a controller.
-
-    A Pod has the template of its ReplicaSet.
-    """
-    revision, current = revision_of(msgspec.json.decode(template or b"null")), set()
-    for item in (item for item in items if revision and item.kind == POD):
-        controller = needs_of(item).controller
-        stored = controller and related.get((POD, controller.kind, item.namespace, controller.name))
-        if stored and stored.revision == revision:
-            current.add(item.uid)
-    return current
-
-
-def daemon_candidates(item: Item, view: View) -> list[int]:
-    """Return the rows of the candidates on which a DaemonSet would create the item.
+def daemon_candidates(item: Item, view: View, *, is_running: bool = False) -> list[int]:
+    """Return the rows of the candidates on which a DaemonSet would create the item, or keep one that `is_running`.
 
     The DaemonSet controller considers only the node selector, node affinity and taints.
     """
     if item.kind != POD:
         return list(range(len(view.columns)))
     needs = needs_of(item)
-    rows: list[int] = np.flatnonzero(selected(view, needs) & tolerated(view, needs.tolerations)).tolist()
+    tolerations = (Toleration("", "Exists", "", NO_SCHEDULE),) * is_running + needs.tolerations
+    rows: list[int] = np.flatnonzero(selected(view, needs) & tolerated(view, tolerations)).tolist()
     return rows

@@ -127,6 +127,7 @@ class DriverFacts:
 
     must_be_installed: bool
     reports_capacity: bool
+    attaches: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +162,8 @@ def storage_value(resource: Resource) -> object | None:
         case StorageClass():
             return _class(resource)
         case CSIDriver(spec=driver) if driver:
-            return DriverFacts(bool(driver.prevent_pod_scheduling_if_missing), bool(driver.storage_capacity))
+            attaches = driver.attach_required is not False
+            return DriverFacts(bool(driver.prevent_pod_scheduling_if_missing), bool(driver.storage_capacity), attaches)
         case CSIStorageCapacity():
             return _report(resource)
         case VolumeAttachment(spec=spec) if spec and spec.attacher and spec.source:

@@ -58,6 +58,7 @@ class CSIDriverSpec(msgspec.Struct, frozen=True, rename="camel"):
 
     prevent_pod_scheduling_if_missing: bool | None = None
     storage_capacity: bool | None = None
+    attach_required: bool | None = None
 
 
 class CSIDriver(Resource, frozen=True, rename="camel"):

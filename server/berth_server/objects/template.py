@@ -4,15 +4,17 @@ Controllers add labels, tolerations and claims that affect placement, so this mo
 the spec: a value of the wrong type is left unchanged, and the Pod adapter reports it later.
 """
 
+from collections.abc import Callable
 from hashlib import sha256
 from typing import Any, Final
 
 import msgspec
 
-from berth_server.api.requests import JOB_NAME_LABEL
-from berth_server.rpc.codec.violations import Violations
-
 JSON = dict[str, Any]
+Complain = Callable[[str, str], object]
+"""Takes the path of an invalid field, and the problem."""
+JOB_NAME_LABEL: Final = "batch.kubernetes.io/job-name"
+REVISION_LABEL: Final = "controller-revision-hash"
 TEMPLATES: Final = {
     "Deployment": ("apps/v1", ("spec", "template")),
     "ReplicaSet": ("apps/v1", ("spec", "template")),
@@ -37,6 +39,10 @@ _ON_EVERY_NODE: Final = (
 _ON_HOST_NETWORK: Final = ("node.kubernetes.io/network-unavailable", "NoSchedule")
 
 
+def no_complaint(_path: str, _problem: str) -> None:
+    """The `Complain` for an object that an API server has accepted."""
+
+
 def at(value: Any, *path: str) -> JSON:
     """Return the object at a path, or an empty one if there is none."""
     for step in path:
@@ -44,21 +50,21 @@ def at(value: Any, *path: str) -> JSON:
     return value if isinstance(value, dict) else {}
 
 
-def pod_of(owner: JSON, field: str, check: Violations) -> JSON:
+def pod_of(owner: JSON, field: str, complain: Complain) -> JSON:
     """Return what all Pods of `owner` have in common, as a Pod with the owner's name and namespace."""
     kind, path = owner["kind"], field
     node: Any = owner
     for step in TEMPLATES[kind][1]:
         node, path = node.get(step), f"{path}.{step}"
         if not isinstance(node, dict):
-            check.add(path, "must be an object")
+            complain(path, "must be an object")
             return owner
     metadata, spec = node.get("metadata") or {}, node.get("spec")
     if not isinstance(metadata, dict):
-        check.add(f"{path}.metadata", "must be an object")
+        complain(f"{path}.metadata", "must be an object")
         metadata = {}
     if not isinstance(spec, dict):
-        check.add(f"{path}.spec", "must be an object")
+        complain(f"{path}.spec", "must be an object")
         spec = {}
     if kind == "DaemonSet":
         spec = _on_every_node(spec)
@@ -131,9 +137,9 @@ def _controller_labels(owner: JSON, unique: str) -> dict[str, str]:
         case "Deployment":
             return {"pod-template-hash": unique}
         case "StatefulSet":
-            return {"controller-revision-hash": f"{name}-{unique}"}
+            return {REVISION_LABEL: f"{name}-{unique}"}
         case "DaemonSet":
-            return {"controller-revision-hash": unique, "pod-template-generation": "1"}
+            return {REVISION_LABEL: unique, "pod-template-generation": "1"}
         case "Job" | "CronJob" if not _job_spec(owner).get("manualSelector"):
             job = name if owner["kind"] == "Job" else f"{name}-{unique}"
             uids = dict.fromkeys(("batch.kubernetes.io/controller-uid", "controller-uid"), unique)

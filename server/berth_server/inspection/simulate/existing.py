@@ -1,0 +1,113 @@
+"""Finds the Pods that the workloads of a simulation have already."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from berth_server.api.requests import HypotheticalItem, InlineGroup, check_created
+from berth_server.api.simulation import Step, StepResult
+from berth_server.api.verdict import VerdictCode
+from berth_server.inspection.simulate.budget import SimulationLimits
+from berth_server.inspection.simulate.creator import Creator
+from berth_server.objects.item import Item, Stage
+from berth_server.placement.context.reader import Reader
+from berth_server.state.fork import Fork
+
+_ALL_AT_ONCE: Final = "its rollout; Berth replaces all its Pods at once"
+OLD_LIMITS: Final = "what a ResourceQuota counts for the limits and devices of the old Pods; Berth estimates it"
+_Owner = tuple[str, str]
+"""A namespace, and `Kind/name`."""
+
+
+@dataclass(slots=True)
+class _Workload:
+    """What the steps of one object have in common."""
+
+    manifests: list[tuple[HypotheticalItem, str]] = field(default_factory=list)
+    """Each with its path in the request."""
+    templates: list[Item] = field(default_factory=list)
+    """An item for each manifest."""
+    existing: list[Item] = field(default_factory=list)
+
+    @property
+    def running(self) -> list[Item]:
+        return [item for item in self.existing if item.holds_capacity and not item.terminating]
+
+
+class ExistingPods:
+    """Serves one simulation. Raises PlacementError INVALID_FIELD."""
+
+    def __init__(self, reader: Reader, fork: Fork, creator: Creator, budget: SimulationLimits) -> None:
+        self._reader = reader
+        self._fork = fork
+        self._creator = creator
+        self._budget = budget
+        self._workloads: dict[str, _Workload] = {}
+        """By the field of the first step."""
+        self._by_owner: dict[_Owner, _Workload] = {}
+
+    async def name_workloads(self, steps: Sequence[Step]) -> None:
+        """Take note of the objects that the steps come from. Call it first."""
+        async for step in self._budget.pause.each(steps):
+            for what, path in self._manifests(step):
+                key = what.namespace, step.owner or what.source
+                # Two manifests without a name are two workloads, but the steps of a custom object are one.
+                workload = self._by_owner.get(key) if step.owner else None
+                workload = workload or self._workloads.setdefault(step.field, _Workload())
+                workload.manifests.append((what, path))
+                self._by_owner.setdefault(key, workload)
+
+    def owns(self, item: Item) -> bool:
+        """Whether the item belongs to one of the workloads."""
+        return self._workload_of(item) is not None
+
+    async def find_existing(self, *, updates: bool) -> None:
+        """Collect the items of each workload, before any step is placed."""
+        pause = self._budget.pause
+        async for item in pause.each(list(self._fork.items.values()) if self._by_owner else ()):
+            if item.stage is not Stage.TERMINAL and (workload := self._workload_of(item)):
+                workload.existing.append(item)
+        for workload in self._workloads.values():
+            async for what, path in pause.each(workload.manifests if updates or workload.existing else ()):
+                workload.templates.append(self._creator.copy(what, path))
+                check_created(self._budget.created, path)
+
+    def with_existing(self, result: StepResult) -> StepResult:
+        """Add to the result of a step that is no update how many running Pods it was placed beside."""
+        workload = self._workloads.get(result.step.field)
+        if workload is None or result.last.code is VerdictCode.PLACED:
+            return result
+        # A tree counts the members that its groups have.
+        groups = {template.group for template in workload.templates} - {None}
+        return replace(result, existing=sum(item.group not in groups for item in workload.running))
+
+    def has_rollout(self, step: Step) -> bool:
+        """Whether Berth has a model of the step's controller: that of a built-in kind whose Pods have no group."""
+        is_built_in = isinstance(step.what, HypotheticalItem) and step.update is not None and not step.owner
+        return is_built_in and not self._workloads[step.field].templates[0].group
+
+    async def remove(self, step: Step) -> None:
+        """Remove the items of a step that has no rollout."""
+        workload = self._workloads.get(step.field) or _Workload()
+        async for item in self._budget.pause.each(workload.existing):
+            self._creator.admission.release(item, workload.templates)
+            self._fork.delete(item.uid)
+
+    def as_replacement(self, result: StepResult) -> StepResult:
+        """Add to the result of such a step how many running Pods it has replaced."""
+        workload = self._workloads.get(result.step.field)
+        if workload is None or not workload.running:
+            return result
+        caveats = [*result.caveats, _ALL_AT_ONCE, *[OLD_LIMITS] * self._creator.admission.is_in_doubt]
+        return replace(result, existing=len(workload.running), caveats=caveats)
+
+    def _manifests(self, step: Step) -> list[tuple[HypotheticalItem, str]]:
+        if isinstance(step.what, InlineGroup):
+            return [(given.what, given.field) for given in step.what.objects if given.what.kind in self._reader.kinds]
+        return [(step.what, step.manifest_field)] if isinstance(step.what, HypotheticalItem) else []
+
+    def _workload_of(self, item: Item) -> _Workload | None:
+        workloads = (
+            self._by_owner.get((item.namespace, owner)) for owner in (*item.owners, f"{item.kind}/{item.name}")
+        )
+        return next(filter(None, workloads), None)

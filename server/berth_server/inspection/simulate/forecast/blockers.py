@@ -1,0 +1,108 @@
+"""Says what a workload waits for when a rehearsal has come to rest, and what would end the wait.
+
+The texts about rollouts name no Node, because their caller may have no right to list Nodes.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from berth_server.api.simulation import Completion, StepForecast, StepResult
+from berth_server.api.verdict import Verdict, VerdictCode
+from berth_server.inspection.simulate.forecast.rehearsal import Participant, Rehearsal
+from berth_server.kinds.pod.controllers.base import OwnedPod
+from berth_server.kinds.pod.controllers.eviction import BudgetModel
+from berth_server.kinds.pod.controllers.stateful_set import StatefulSetModel
+from berth_server.placement.cycle.admission import EXCEEDED_QUOTA
+
+COMPLETES: Final = StepForecast(Completion.COMPLETES)
+_BUDGET: Final = "DisruptionBudget"
+
+
+def _stuck(reason: str, message: str, fix: str) -> StepForecast:
+    return StepForecast(Completion.STUCK, Verdict(VerdictCode.UNSCHEDULABLE, reason, message), fix)
+
+
+def of_controller(rehearsal: Rehearsal, owner: Participant) -> StepForecast:
+    """Explain why a controller does not have the available Pods that it wants."""
+    model = owner.model
+    if owner.refusal is not None:
+        fix = "raise the quota" if owner.refusal.reason == EXCEEDED_QUOTA else "correct the Pod template"
+        return StepForecast(Completion.STUCK, owner.refusal, fix)
+    if isinstance(model, StatefulSetModel) and model.is_looping:
+        message = "the StatefulSet keeps creating a Pod from its earlier template, and deleting it again"
+        return _stuck("OutdatedPod", message, "set updateStrategy.rollingUpdate.partition to 0")
+    pod = model.awaited()
+    if model.policy.is_paused and (pod is None or owner.result.step.update is not None):
+        return _stuck("Paused", "the Deployment is paused", "set spec.paused to false")
+    if pod is None:
+        message = "the Deployment cannot follow a change of its replicas while its last rollout is unfinished"
+        return _stuck("UnfinishedRollout", message, "apply this release with the present replicas first")
+    if pod.node not in rehearsal.dead and pod.item.uid and model.must_be_deleted(pod):
+        state = "not ready" if pod.node else "Pending"
+        message = f"{_title(pod)} is {state} with an earlier template, and its controller does not replace it"
+        return _stuck("OutdatedPod", message, f"delete {_title(pod)} once the new template is applied")
+    return of_pod(rehearsal, pod)
+
+
+def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
+    """Explain why a Pod is not available."""
+    title, owner = _title(pod), rehearsal.owners[pod]
+    if pod.node in rehearsal.dead:
+        message = f"{title} cannot {'stop' if pod.is_terminating else 'run'}, because its Node does not respond"
+        return _stuck("NodeUnreachable", message, "bring that Node back, or delete it once it is shut down")
+    if use := rehearsal.unattached.get(pod):
+        message = f"{title} cannot attach the ReadWriteOnce volume of claim {use.name}, which is in use on another Node"
+        return _stuck("VolumeInUse", message, "use a ReadWriteMany volume, or a StatefulSet with a claim for each Pod")
+    if pod.node:
+        return _stuck("PodNotReady", f"{title} is not ready", "repair it; kubectl describe and logs show the cause")
+    if pod.item.uid and (pod.item.gates or pod.item.group):
+        message = f"{title} waits for its {'scheduling gates' if pod.item.gates else 'group'}"
+        return _stuck("PodNotReady", message, f"see berth why pod/{pod.item.name}")
+    verdict = with_rejection(rehearsal, owner.result, [pod]).last
+    return StepForecast(Completion.STUCK, verdict, "add a Node that the Pod fits on, or relax its requests or rules")
+
+
+def with_rejection(rehearsal: Rehearsal, result: StepResult, pending: Sequence[OwnedPod]) -> StepResult:
+    """Add to a result why Pods of one workload fit nowhere."""
+    owner, item = rehearsal.owners[pending[0]], replace(pending[0].item, admitted=None)  # the quotas have it already
+    rows = [row for row in map(owner.row_of, pending) if row is not None and row >= 0]
+    return rehearsal.survey.placer.explained(result, item, rows, has_preempted=rehearsal.scheduler.preempts(item))
+
+
+def of_eviction(rehearsal: Rehearsal, pod: OwnedPod, budgets: Sequence[BudgetModel]) -> StepForecast:
+    """Explain why the Eviction API refuses a Pod."""
+    if len(budgets) > 1:
+        names = " and ".join(budget.name for budget in budgets[:2])
+        message = f"{_title(pod)} cannot be evicted, because it has several PodDisruptionBudgets: {names}"
+        return _stuck(_BUDGET, message, "let only one of them select it")
+    (budget,) = budgets
+    message = f"PodDisruptionBudget {budget.name} refuses the eviction of {_title(pod)}"
+    if budget.budget.is_failing:
+        return _stuck(_BUDGET, f"{message}: it cannot count its Pods", "give the budget a number as its minAvailable")
+    message += f": {budget.needed} must stay ready, and {budget.healthy} {'is' if budget.healthy == 1 else 'are'}"
+    if not pod.is_ready:
+        return _stuck(_BUDGET, message, "set the budget's unhealthyPodEvictionPolicy to AlwaysAllow")
+    if rehearsal.owners[pod].refusal is not None:
+        cause = of_controller(rehearsal, rehearsal.owners[pod])
+        return _stuck(_BUDGET, f"{message}; a Pod is missing, and {cause.verdict.message}", cause.fix)
+    unavailable = next((other for other in budget.pods if not other.is_available), None)
+    if unavailable is None or budget.needed >= budget.expected:
+        return _stuck(_BUDGET, message, "relax the budget, so that one more Pod may be unavailable")
+    cause = of_pod(rehearsal, unavailable)
+    pending = "" if unavailable.node else f"{_title(unavailable)} is Pending: "
+    return _stuck(_BUDGET, f"{message}; {pending}{cause.verdict.message}", cause.fix)
+
+
+def of_return(pod: OwnedPod) -> StepForecast:
+    """Explain a Pod that has gone to a drained Node."""
+    message = f"{_title(pod)} goes to the drained Node {pod.node}, because a cordon does not keep it away"
+    if pod.item.admitted is not None and pod.item.admitted.pinned_to:
+        return _stuck("PodReturns", message, "remove nodeName from its template")
+    return _stuck(
+        "PodReturns", message, "narrow its tolerations, so that none matches node.kubernetes.io/unschedulable"
+    )
+
+
+def _title(pod: OwnedPod) -> str:
+    return f"{pod.item.kind} {pod.item.name}" if pod.item.uid else f"a new {pod.item.kind}"

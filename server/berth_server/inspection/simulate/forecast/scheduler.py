@@ -1,0 +1,114 @@
+"""Stands in for the schedulers of a rehearsal. Like kube-scheduler, it breaks ties by chance."""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+import numpy as np
+
+from berth_server.api.simulation import StepResult
+from berth_server.framework.choice import chosen
+from berth_server.groups.model.outcome import Placed
+from berth_server.inspection.simulate.forecast.survey import Survey
+from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.kinds.pod.model.node_selectors import compile_node_selector
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
+from berth_server.objects.faults import Faults
+from berth_server.objects.item import Item
+from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.placement.preemption.search.result import Preemption
+
+_LEAST_SCORED: Final = 100
+"""In a larger cluster, kube-scheduler may stop its search at this many feasible Nodes."""
+
+
+class RehearsedScheduler:
+    """Its methods raise LimitReachedError and CustomPluginError. A `row` is the only Node for a DaemonSet's Pod."""
+
+    def __init__(self, survey: Survey, chance: Chance) -> None:
+        self._survey = survey
+        self._chance = chance
+
+    def place(self, item: Item, row: int | None) -> Placed | None:
+        """Return where the item goes, or None if it does not fit."""
+        evaluation = self._survey.placer.evaluation(item)
+        cycle = evaluation.cycle
+        if row is None:
+            row = self._best(evaluation)
+        elif row >= 0 and cycle.filter_one(row):
+            return None
+        return None if row < 0 else Placed(item, cycle.view.columns.uids[row], cycle.reserve(row))
+
+    def _best(self, evaluation: Evaluation) -> int:
+        if not self._chance.varies_ties:
+            return evaluation.row
+        rows = np.flatnonzero(evaluation.codes == 0)
+        if len(rows) <= 1:
+            return next(map(int, rows), -1)
+        if len(rows) > _LEAST_SCORED and not self._is_ours(evaluation.item):
+            rows = np.sort(np.roll(rows, self._chance.one_of(range(len(rows))))[:_LEAST_SCORED])
+        totals = evaluation.cycle.score(rows).total
+        return chosen(evaluation.cycle, self._chance.one_of(rows[totals == totals.max()].tolist()))
+
+    def preempts(self, item: Item) -> bool:
+        """Whether the item's scheduler would look for victims."""
+        survey = self._survey
+        if survey.always_preempts:
+            return True
+        if item.kind != POD or not survey.fork.view(item).has_lower_priority(item.priority):
+            return False
+        if self._is_ours(item):
+            return survey.preemptor.is_enabled
+        return item.scheduler == DEFAULT_SCHEDULER or self._chance.assumes("whether its scheduler preempts")
+
+    async def preempt(self, result: StepResult, item: Item, row: int | None) -> tuple[Placed, list[Item]] | None:
+        """Remove victims from the fork. Return the place of the item, and the items that are gone for it."""
+        survey = self._survey
+        if row is not None:
+            item = _tied_to(item, survey.fork.view(item).columns.names[row : row + 1])
+        by_defaults = not (survey.always_preempts or self._is_ours(item))
+        plan = await survey.preemptor.plan(item, by_defaults=by_defaults)
+        if not isinstance(plan, Preemption):
+            if survey.always_preempts:
+                await survey.preemptor.carry_out(result, item, plan)  # to report why
+            return None
+        if not plan.victims:
+            return None  # it waits for Pods that terminate already
+        spared: set[str] = set()
+        while self._chance.one_of((False, True, True)):
+            spared.add(self._chance.one_of(plan.items).uid)
+            other = await survey.preemptor.plan(item, spared, by_defaults=by_defaults)
+            if not isinstance(other, Preemption) or other.cost != plan.cost:
+                break
+            plan = other
+        placed = await survey.preemptor.carry_out(result, item, plan)
+        return None if placed is None else (placed, [*plan.items, *plan.awaited])
+
+    def could_use(self, item: Item, node: str) -> bool:
+        """Whether a Node has the resources for the item, at least after a preemption. It is cheaper than a cycle."""
+        fork = self._survey.fork
+        candidate = fork.candidate_named(item.pool, node)
+        if candidate is None or candidate.capacity is None:
+            return False
+        needed = Counter(dict(item.requests))
+        for uid in fork.occupancy.ledger.items_on(candidate.uid):
+            presence = fork.occupancy.where(uid)[candidate.uid]
+            for resource, amount in presence.requests if presence.priority >= item.priority else ():
+                needed[resource] += amount
+        return all(needed[name] <= candidate.capacity.get(name, needed[name]) for name, _ in item.requests)
+
+    def _is_ours(self, item: Item) -> bool:
+        return self._survey.reader.kind(item).eligibility.is_ours(item)
+
+
+def depends_on_others(item: Item) -> bool:
+    """Whether an item may come to fit although no capacity is freed."""
+    return item.kind != POD or bool(needs_of(item).spreads or needs_of(item).affinities.required)
+
+
+def _tied_to(pod: Item, nodes: Sequence[str]) -> Item:
+    terms = [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]} for node in nodes]
+    affinity = compile_node_selector({"nodeSelectorTerms": terms}, "", Faults())
+    return replace(pod, spec=replace(needs_of(pod), nodes=affinity))

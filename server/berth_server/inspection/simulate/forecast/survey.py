@@ -1,0 +1,67 @@
+"""What all rehearsals of one simulation share: the cluster as it is before the first, and the means to change it."""
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+
+from berth_server.inspection.simulate.budget import SimulationLimits
+from berth_server.inspection.simulate.creator import Creator
+from berth_server.inspection.simulate.placer import Placer
+from berth_server.inspection.simulate.preemptor import Preemptor
+from berth_server.kinds.pod.controllers.census import Census, OwnerKey, take_census
+from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.kinds.pod.controllers.kubelet import is_dead
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, ClaimUse, needs_of
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item, Stage
+from berth_server.placement.context.reader import Reader
+from berth_server.state.fork import Fork
+
+
+@dataclass
+class Survey:
+    """Call `take` before the first rehearsal. `reader` must read the fork."""
+
+    reader: Reader
+    fork: Fork
+    creator: Creator
+    placer: Placer
+    preemptor: Preemptor
+    budget: SimulationLimits
+    always_preempts: bool
+    named: Collection[str] = ()
+    """The UIDs of the items that steps place."""
+    workloads: dict[OwnerKey, Census] = field(default_factory=dict)
+    by_namespace: dict[str, list[Census]] = field(default_factory=dict)
+    restless: dict[OwnerKey, None] = field(default_factory=dict)
+    """The workloads that may take or free capacity by themselves."""
+    unwell: dict[str, Candidate] = field(default_factory=dict)
+    """The Nodes that may be dead, by name."""
+    mounted: dict[ClaimUse, set[str]] = field(default_factory=dict)
+    """The UIDs of the started Pods that use each claim."""
+    schedulers: set[str] = field(default_factory=lambda: {DEFAULT_SCHEDULER})
+    """The names of the schedulers that are known to run."""
+    admitted: dict[tuple[bytes, str, int], Item] = field(default_factory=dict)
+    """A cache of new Pods, by their manifest, its field and their index."""
+
+    async def take(self) -> None:
+        """Read the fork."""
+        each, worst = self.budget.pause.each, Chance(distrust=1.0)
+        async for _ in each(take_census(self.fork, self.workloads)):
+            pass
+        self.unwell = {node.name: node async for node in each(self.fork.candidates.values()) if is_dead(node, worst)}
+        async for census in each(self.workloads.values()):
+            self.by_namespace.setdefault(census.key.namespace, []).append(census)
+            if any(controller.missing_replicas for controller in census.controllers):
+                self.restless[census.key] = None
+            async for item in each(census.items):
+                if item.kind == POD and item.stage is not Stage.TERMINAL:
+                    self._note(item, census.key)
+
+    def _note(self, pod: Item, key: OwnerKey) -> None:
+        if not pod.assigned or pod.terminating or (pod.assigned_name in self.unwell and not pod.is_daemon):
+            self.restless[key] = None
+        if pod.assigned and pod.phase != "Pending":
+            self.schedulers.add(pod.scheduler)
+            for use in needs_of(pod).claims:
+                self.mounted.setdefault(use, set()).add(pod.uid)

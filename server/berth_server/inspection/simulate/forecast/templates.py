@@ -1,0 +1,160 @@
+"""Makes the Pods of one workload: from the manifest of a step, from a stored template, or as a copy of a Pod."""
+
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from berth_server.api.errors import PlacementError
+from berth_server.api.requests import HypotheticalItem
+from berth_server.inspection.simulate.forecast.survey import Survey
+from berth_server.kinds.pod.controllers.base import NewPod, OwnedPod
+from berth_server.kinds.pod.controllers.census import Census
+from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.objects import template
+from berth_server.objects.item import Item
+
+NEW: Final = "(new)"
+"""The revision of a template that the cluster does not have."""
+_OF_CLUSTER: Final = "the stored template"
+_UNKNOWN: Final = "the template of an earlier revision, which Berth cannot read"
+_RESIZED: Final = "the template of a Pod that has changed since it was created; Berth places a copy of that Pod"
+
+
+class PodFactory:
+    """Serves one workload in one rehearsal. Its methods raise PlacementError for the manifest of a step."""
+
+    def __init__(self, survey: Survey, census: Census, chance: Chance) -> None:
+        self.caveats: dict[str, None] = {}
+        self._survey = survey
+        self._census = census
+        self._chance = chance
+        self._sources: dict[str, tuple[HypotheticalItem, str] | None] = {}
+        """The manifest of each revision, with its field."""
+        self._applied = ""
+        self._with_claims: dict[tuple[bytes, str, int], Item] = {}
+        """Like `Survey.admitted`. The end of a rehearsal removes the claims of these Pods."""
+        self._copies: dict[str, Item] = {}
+
+    def apply(self, revision: str, what: HypotheticalItem, field: str) -> None:
+        """Take a step's manifest as the template of a revision. A stored one is kept, because it has the real hash."""
+        self._sources[revision] = self._source(revision) or (what, field)
+        self._applied = revision
+
+    def typical(self, revision: str) -> Item | None:
+        """Return a Pod of the revision without its claims, or None if its template is not known."""
+        source = self._source(revision)
+        return None if source is None else self.admitted(*source)
+
+    def admitted(self, what: HypotheticalItem, field: str) -> Item:
+        """Return a Pod of the manifest without its claims."""
+        key, cache = (what.manifest, field, -1), self._survey.admitted
+        return cache.get(key) or cache.setdefault(key, self._survey.creator.copy(what, field))
+
+    async def make(self, new: NewPod, index: int) -> Item:
+        """Return a pending Pod without a UID. `index` tells it from the others, if they differ in names or claims."""
+        original, source = self._original(new), self._source(new.revision)
+        if original is not None and (source is None or self._is_better_copied(original, self.admitted(*source))):
+            return self._copy(original)
+        if source is None:
+            self.caveats[_UNKNOWN] = None
+            source = next(filter(None, map(self._source, (*self._census.stored, self._applied))), None)
+        if source is None:
+            return self._copy(self._census.live[-1])
+        what, field = source
+        if what.numbered is None:
+            return self.admitted(what, field)
+        key, cache = (what.manifest, field, index), self._with_claims if what.has_claims else self._survey.admitted
+        return cache.get(key) or cache.setdefault(key, await self._survey.creator.replica(what, field, index))
+
+    def release(self, pod: OwnedPod) -> None:
+        """Take a Pod out of its quotas."""
+        own = pod.item if pod.item.admitted is not None else self.typical(pod.revision)
+        if like := own or self.typical(self._applied):
+            is_exact = own is not None and own.requests == pod.item.requests
+            self._survey.creator.admission.release(pod.item, [like], is_exact=is_exact)
+
+    def has_injected_containers(self) -> bool:
+        """Whether Pods of the cluster have more containers than their template."""
+        pairs = ((items[-1], self.typical(revision)) for revision, items in self._census.by_revision.items())
+        return any(made and len(needs_of(pod).images) > len(needs_of(made).images) for pod, made in pairs)
+
+    def _original(self, new: NewPod) -> Item | None:
+        """Return a Pod of the cluster that the new one would be like."""
+        census = self._census
+        items = census.by_revision.get(new.revision, [])
+        if census.key.kind == "StatefulSet":
+            named = items if census.stored else census.live if items else []
+            if same := next((item for item in named if item.name.endswith(f"-{new.slot}")), None):
+                return same
+        # Such a Pod is tied to its Node, or to the claims of its ordinal.
+        is_tied = items and new.slot >= 0 and (items[-1].is_daemon or needs_of(items[-1]).claims)
+        return items[-1] if items and not is_tied else None
+
+    def _is_better_copied(self, pod: Item, made: Item) -> bool:
+        """Whether a Pod differs from its template in a way that its replacement will too."""
+        had, gets = needs_of(pod), needs_of(made)
+        if pod.group or pod.declaration or pod.annotations or len(had.images) > len(gets.images):
+            return True
+        has_same_size = pod.requests == made.requests or _has_changed(pod)
+        has_same_rules = (had.selector, had.nodes, had.priority) == (gets.selector, gets.nodes, gets.priority)
+        if (has_same_size and has_same_rules and set(had.tolerations) <= set(gets.tolerations)) or _is_pinned(made):
+            return False
+        return not self._chance.assumes("whether a webhook changes new Pods, as the running ones suggest")
+
+    def _copy(self, pod: Item) -> Item:
+        if pod.uid not in self._copies:
+            if pod.kind == POD and pod.owners and _has_changed(pod):
+                self.caveats[_RESIZED] = None
+            copy = self._survey.reader.kind(pod).simulation.recreated(pod)
+            like = self.typical(self._census.revision_of(pod)) or self.typical(self._applied)
+            admitted = None if like is None else self._survey.creator.admission.of_copy(pod, like)
+            self._copies[pod.uid] = replace(copy, admitted=admitted, unready=False, resizing_from=None, gone_by=None)
+        return self._copies[pod.uid]
+
+    def _source(self, revision: str) -> tuple[HypotheticalItem, str] | None:
+        if revision not in self._sources:
+            self._sources[revision] = None
+            if (stored := self._census.stored.get(revision)) and stored.spec.template:
+                what = _manifest_of(stored.manifest(self._census.key.namespace), revision)
+                try:
+                    self.admitted(what, _OF_CLUSTER)
+                except PlacementError:  # not the caller's fault
+                    return None
+                self._sources[revision] = what, _OF_CLUSTER
+        return self._sources[revision]
+
+
+def resembles(pod: Item, made: Item) -> bool:
+    """Whether a Pod may come from the same template as a new one. A webhook may have added containers to it."""
+    had, gets = needs_of(pod), needs_of(made)
+    has_same_size = pod.requests == made.requests or _has_changed(pod) or len(had.images) > len(gets.images)
+    return has_same_size and set(gets.images) <= set(had.images) and set(gets.selector) <= set(had.selector)
+
+
+def _has_changed(pod: Item) -> bool:
+    """A resize starts a new generation, and so does a deletion."""
+    return (pod.generation or 1) > 1 + pod.terminating
+
+
+def _is_pinned(made: Item) -> bool:
+    return made.admitted is not None and bool(made.admitted.pinned_to)
+
+
+def _manifest_of(owner: template.JSON, revision: str) -> HypotheticalItem:
+    # The claim of an ephemeral volume ends with its Pod, so it must not be found under its name.
+    pod = template.with_unmade_claims(template.pod_of(owner, "", template.no_complaint), {})
+    if template.REVISION_LABEL in (labels := template.at(pod, "metadata", "labels")):
+        labels[template.REVISION_LABEL] = revision
+
+    def encoded(body: template.JSON) -> HypotheticalItem:
+        return HypotheticalItem(body["kind"], msgspec.json.encode(body), owner["metadata"]["namespace"])
+
+    def numbered(index: int) -> list[HypotheticalItem]:
+        return list(map(encoded, template.numbered(pod, owner, index)))
+
+    if not template.is_numbered(pod, owner):
+        return encoded(pod)
+    return replace(encoded(pod), numbered=numbered, has_claims=bool(template.claim_templates(pod, owner)))

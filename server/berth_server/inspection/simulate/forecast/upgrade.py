@@ -1,0 +1,222 @@
+"""Rehearses the upgrade of a release: its hooks one after another, and between them all rollouts together."""
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from berth_server.api.requests import HypotheticalItem
+from berth_server.api.simulation import RolloutResult, Step, StepForecast, StepName, StepResult
+from berth_server.api.verdict import Verdict
+from berth_server.inspection.simulate.creator import check_replicas
+from berth_server.inspection.simulate.existing import OLD_LIMITS
+from berth_server.inspection.simulate.forecast import blockers
+from berth_server.inspection.simulate.forecast.rehearsal import Participant, Rehearsal
+from berth_server.inspection.simulate.forecast.templates import NEW, resembles
+from berth_server.kinds.pod.controllers.census import MAX_REPLICAS, OwnerKey
+from berth_server.kinds.pod.controllers.daemon_set import DaemonSetModel
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.simulation.changes import daemon_candidates
+from berth_server.objects.item import Item
+from berth_server.objects.updates import ReleasePhase, Strategy, UpdatePolicy
+
+_ON_DELETE: Final = "the new template for the Pods that run; its controller does not replace them"
+_INJECTED: Final = "the containers that a webhook adds; the running Pods have more than their template"
+_IMMUTABLE: Final = ("Job", POD)
+
+
+@dataclass
+class _Rollout:
+    """One step, and what is known about it so far."""
+
+    step: Step
+    what: HypotheticalItem
+    policy: UpdatePolicy
+    owner: Participant
+    template: Item
+    wanted: int
+    existing: int
+    replaces: bool = False
+    forecast: StepForecast | None = None
+    progress: RolloutResult | None = None
+    result: StepResult | None = None
+    """Set once its Pods have ended."""
+
+
+class UpgradeRehearsal:
+    """Takes the steps whose controllers Berth has a model of."""
+
+    def __init__(self, rehearsal: Rehearsal) -> None:
+        self._rehearsal = rehearsal
+        self._survey = rehearsal.survey
+        self._rollouts: list[_Rollout] = []
+
+    async def prepare(self, steps: Sequence[Step]) -> None:
+        """Find the workloads of the steps. Raises PlacementError INVALID_FIELD."""
+        taken = set()
+        async for step in self._survey.budget.pause.each(steps):
+            assert isinstance(step.what, HypotheticalItem)
+            assert step.update is not None
+            key = OwnerKey.of(step.what.namespace, (step.what.source,))
+            # Two manifests without a name are two workloads.
+            owner = await self._rehearsal.join(key._replace(name=step.field) if key in taken else key)
+            taken.add(key)
+            template = owner.factory.admitted(step.what, step.manifest_field)
+            owner.result, owner.is_asked_about = StepResult(step, StepName.of(template), [template.pool]), True
+            wanted = max(step.requested, owner.model.wanted) if step.autoscaled else step.requested
+            if step.update.phase is ReleasePhase.NEVER:
+                wanted = 0
+            elif key.kind == "StatefulSet":
+                check_replicas(step.what, min(wanted, MAX_REPLICAS), f"{step.manifest_field}.spec.replicas")
+            existing = sum(bool(pod.node) for pod in owner.model.active)
+            self._rollouts.append(_Rollout(step, step.what, step.update, owner, template, wanted, existing))
+
+    async def play(self, place_others: Callable[[], Awaitable[None]], *, in_full: bool) -> None:
+        """Apply the release. `in_full` also finds out whether the result of a stuck rollout would fit."""
+        rehearsal, each = self._rehearsal, self._survey.budget.pause.each
+        await self._one_by_one(ReleasePhase.BEFORE)
+        # A DaemonSet has no other Node to go to, so it gets the free capacity first, unless the timing varies.
+        rollouts = sorted(self._of_phase(ReleasePhase.ROLLOUT), key=lambda rollout: not rollout.step.per_candidate)
+        async for rollout in each(rollouts):
+            self._apply(rollout)
+        await rehearsal.settle()
+        await place_others()
+        await self._end_jobs(rollouts)
+        async for rollout in each(rollouts):
+            self._judge(rollout)
+        for rollout in rollouts:
+            if in_full and rollout.forecast is not blockers.COMPLETES:
+                model = rollout.owner.model
+                model.lift_limits()
+                rehearsal.wake(rollout.owner)
+                await rehearsal.remove(pod for pod in model.pods if not model.keeps(pod))
+        await rehearsal.settle()
+        await self._one_by_one(ReleasePhase.AFTER)
+
+    async def results(self, failure: Verdict | None) -> list[StepResult]:
+        """Return the result of each step. `failure` is why `play` was broken off."""
+        return [rollout.result or await self._result(rollout, failure) for rollout in self._rollouts]
+
+    def _of_phase(self, phase: ReleasePhase) -> list[_Rollout]:
+        return [rollout for rollout in self._rollouts if rollout.policy.phase is phase]
+
+    async def _one_by_one(self, phase: ReleasePhase) -> None:
+        for rollout in self._of_phase(phase):
+            self._apply(rollout)
+            await self._rehearsal.settle()
+            await self._end(rollout)
+
+    async def _end_jobs(self, rollouts: Sequence[_Rollout]) -> None:
+        """A rollout may only be waiting for the capacity of a Job."""
+        jobs = [rollout for rollout in rollouts if rollout.owner.census.key.kind == "Job"]
+        others = (rollout.owner for rollout in rollouts if rollout.owner.census.key.kind != "Job")
+        if not jobs or all(owner.model.is_complete for owner in others):
+            return
+        if self._rehearsal.chance.assumes("whether the Jobs of the release end"):
+            for job in jobs:
+                await self._end(job)
+            await self._rehearsal.settle()
+
+    async def _end(self, rollout: _Rollout) -> None:
+        self._judge(rollout)
+        rollout.result = await self._result(rollout, None)
+        rollout.owner.model.wanted = 0
+        await self._rehearsal.remove(rollout.owner.model.pods)
+
+    def _apply(self, rollout: _Rollout) -> None:
+        owner, policy, step = rollout.owner, rollout.policy, rollout.step
+        model, census, target = owner.model, owner.census, NEW
+        if census.key.kind not in _IMMUTABLE:
+            target = census.revision_with(policy.template) or self._likely_revision(rollout)
+        elif policy.phase is ReleasePhase.ROLLOUT and all(resembles(item, rollout.template) for item in census.items):
+            # Its template cannot change, so it stays as it is. One that differs can only be replaced as a whole.
+            policy = replace(policy, strategy=Strategy.ON_DELETE)
+            if any(item.succeeded for item in census.items):
+                rollout.wanted = min(rollout.wanted, len(model.active))
+        owner.factory.apply(target, rollout.what, step.manifest_field)
+        model.apply(policy, min(rollout.wanted, MAX_REPLICAS), target)
+        if isinstance(model, DaemonSetModel):
+            # The controller selects the Nodes before admission adds anything.
+            pod = self._survey.reader.translate(rollout.what, step.manifest_field)
+            view = self._survey.fork.view(pod)
+            model.select(daemon_candidates(pod, view), daemon_candidates(pod, view, is_running=True))
+            rollout.wanted = model.wanted
+            check_replicas(rollout.what, model.wanted, step.manifest_field)
+        rollout.replaces = any(pod.node and pod.revision != target and not model.keeps(pod) for pod in model.active)
+        self._rehearsal.wake(owner)
+
+    def _likely_revision(self, rollout: _Rollout) -> str:
+        """Of some revisions Berth knows only the Pods, as in the rollback of a StatefulSet."""
+        census = rollout.owner.census
+        for revision, items in census.by_revision.items():
+            if rollout.owner.factory.typical(revision) is None and resembles(items[-1], rollout.template):
+                question = f"whether Pod {items[-1].name} has this template already, which Berth cannot see"
+                if self._rehearsal.chance.assumes(question):
+                    return revision
+        return NEW
+
+    def _judge(self, rollout: _Rollout) -> None:
+        if rollout.forecast is None:
+            model = rollout.owner.model
+            forecast = (
+                blockers.COMPLETES if model.is_complete else blockers.of_controller(self._rehearsal, rollout.owner)
+            )
+            rollout.forecast, rollout.progress = forecast, _progress(rollout, forecast.verdict)
+
+    async def _result(self, rollout: _Rollout, failure: Verdict | None) -> StepResult:
+        owner = rollout.owner
+        result = replace(owner.result, step=replace(rollout.step, count=rollout.wanted), items=rollout.wanted)
+        if rollout.policy.phase is ReleasePhase.NEVER:
+            return result
+        if owner.created or rollout.forecast is not blockers.COMPLETES:
+            result = await self._with_caveats(result, rollout)
+        kept = list(filter(owner.model.keeps, owner.model.pods))
+        nodes = [pod.node for pod in kept if pod.node][: rollout.wanted]
+        if failure is not None and (rollout.forecast is None or len(nodes) < rollout.wanted):
+            result, rollout.progress = replace(result, last=failure), rollout.progress or _progress(rollout, failure)
+        elif pending := [pod for pod in kept if not pod.node]:
+            result = blockers.with_rejection(self._rehearsal, result, pending)
+        elif len(nodes) < rollout.wanted and rollout.forecast is not None:
+            result = replace(result, last=owner.refusal or rollout.forecast.verdict)
+        return replace(
+            result,
+            placed=len(nodes),
+            items_placed=len(nodes),
+            placements=Counter(nodes),
+            caveats=[*result.caveats, *self._caveats(rollout)],
+            existing=rollout.existing,
+            rollout=rollout.progress if rollout.existing else None,
+            forecast=rollout.forecast,
+        )
+
+    async def _with_caveats(self, result: StepResult, rollout: _Rollout) -> StepResult:
+        """Take those of the least certain new Pod. The Pods of a StatefulSet differ in their claims."""
+        placer, item = self._survey.placer, rollout.template
+        new = {id(pod.item): pod.item for pod in rollout.owner.model.pods if not pod.item.uid}
+        async for item in self._survey.budget.pause.each(new.values()):
+            if not rollout.what.has_claims or placer.evaluation(item).caveats():
+                break
+        return replace(await placer.begun(result, item), last=placer.certainty(item))
+
+    def _caveats(self, rollout: _Rollout) -> Iterator[str]:
+        owner, template, survey = rollout.owner, rollout.template, self._survey
+        yield from owner.factory.caveats
+        keeps_old_pods = any(pod.revision != owner.model.target for pod in owner.model.active)
+        if rollout.policy.strategy is Strategy.ON_DELETE and keeps_old_pods:
+            yield _ON_DELETE
+        if not owner.created or template.kind != POD:
+            return
+        if survey.creator.admission.is_in_doubt:
+            yield OLD_LIMITS
+        if owner.model.target == NEW and owner.factory.has_injected_containers():
+            yield _INJECTED
+        if template.gates:
+            yield "its scheduling gates, which another controller must remove"
+        if template.scheduler not in {*survey.schedulers, *survey.reader.kind(template).schedulers}:
+            yield f"whether the scheduler {template.scheduler} runs; no running Pod names it"
+
+
+def _progress(rollout: _Rollout, verdict: Verdict) -> RolloutResult:
+    model = rollout.owner.model
+    surge, unavailable = (min(limit, model.wanted) for limit in model.limits)
+    return RolloutResult(not verdict.is_negative, rollout.replaces, model.updated, surge, unavailable, verdict)

@@ -1,0 +1,4 @@
+"""Models of the workload controllers of Kubernetes 1.38: which Pods they create and delete, and what they wait for.
+
+`census.Census.model` builds one from the state. A model places nothing and changes no state.
+"""

@@ -1,0 +1,170 @@
+"""What the models of all controllers share."""
+
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from typing_extensions import override
+
+from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.objects.item import Item
+from berth_server.objects.updates import Strategy, UpdatePolicy
+
+
+@dataclass(eq=False, slots=True)
+class OwnedPod:
+    """A Pod as its controller sees it. Call `ControllerModel.observe` after each change."""
+
+    item: Item
+    revision: str
+    """Identifies its template among those of the workload."""
+    slot: int = -1
+    """The ordinal in a StatefulSet, or the row of the Node in a DaemonSet."""
+    node: str = ""
+    has_started: bool = False
+    is_ready: bool = False
+    is_terminating: bool = False
+    is_gone: bool = False
+
+    @property
+    def is_available(self) -> bool:
+        """Whether it counts toward the limits of a rollout, and toward a budget."""
+        return self.is_ready and not self.is_terminating
+
+
+class NewPod(NamedTuple):
+    """A Pod to create."""
+
+    revision: str
+    slot: int = -1
+
+
+class NextStep(NamedTuple):
+    """What a controller does now."""
+
+    create: Iterable[NewPod] = ()
+    delete: Iterable[OwnedPod] = ()
+    goes_on: bool = False
+    """Whether it may do more even if no Pod changes."""
+
+
+class ControllerModel(ABC):
+    """A controller that wants `wanted` Pods of the revision `target`."""
+
+    def __init__(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
+        self.policy = policy
+        self.wanted = wanted
+        self.target = target
+        self.pods: dict[OwnedPod, None] = {}
+
+    @abstractmethod
+    def sync(self, chance: Chance) -> NextStep:
+        """Return the Pods that the controller creates and deletes next."""
+
+    def observe(self, pod: OwnedPod) -> None:
+        """Take note of a Pod that is new, has changed or is gone."""
+        if pod.is_gone:
+            del self.pods[pod]
+        else:
+            self.pods[pod] = None
+
+    def apply(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
+        """Change the controller's spec."""
+        self.policy, self.wanted, self.target = policy, wanted, target
+
+    def lift_limits(self) -> None:
+        """Let it create all wanted Pods at once, to find out whether they would fit."""
+        self.policy = replace(self.policy, is_parallel=True, is_paused=False, partition=self.policy.partition or 0)
+
+    @property
+    def limits(self) -> tuple[int, int]:
+        """Its maxSurge and maxUnavailable as numbers of Pods. Both are 0 unless the update is a rolling one."""
+        return 0, 0
+
+    @property
+    def active(self) -> list[OwnedPod]:
+        """The Pods that are not being deleted."""
+        return [pod for pod in self.pods if not pod.is_terminating]
+
+    def keeps(self, pod: OwnedPod) -> bool:
+        """Whether the Pod is as the spec wants it."""
+        return not pod.is_terminating and (pod.revision == self.target or self.policy.strategy is Strategy.ON_DELETE)
+
+    @property
+    def updated(self) -> int:
+        """The number of wanted Pods that are available."""
+        return sum(pod.is_available and self.keeps(pod) for pod in self.pods)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether `kubectl rollout status` would end."""
+        return self.updated == self.wanted == len(self.active)
+
+    def awaited(self) -> OwnedPod | None:
+        """Return the Pod for which the controller waits, once `sync` has nothing to do."""
+        unavailable = (pod for pod in self.pods if not pod.is_available)
+        return min(unavailable, key=lambda pod: (not self.keeps(pod), bool(pod.node), pod.has_started), default=None)
+
+    def must_be_deleted(self, pod: OwnedPod) -> bool:
+        """Whether an awaited Pod has an old template, and gets the new one only if somebody deletes it."""
+        is_outdated = pod.revision not in (self.target, pod.item.uid)  # the latter if its template cannot change
+        return is_outdated and self.policy.strategy is Strategy.ON_DELETE
+
+    def _surplus(self, pods: list[OwnedPod], size: int, chance: Chance) -> list[OwnedPod]:
+        """Return those of the Pods that a ReplicaSet of this size deletes."""
+        if len(pods) <= size:
+            return []
+        on_node = Counter(pod.node for pod in self.active)
+        # The newest go first, but the controller rounds the ages so coarsely that they mostly tie.
+        ranked = chance.ranked(reversed(pods))
+        ranked.sort(key=lambda pod: (bool(pod.node), pod.has_started, pod.is_ready, _cost(pod), -on_node[pod.node]))
+        return ranked[: len(pods) - size]
+
+
+def _cost(pod: OwnedPod) -> int:
+    return routing_of(pod.item).deletion_cost if pod.item.kind == POD else 0
+
+
+class SlottedModel(ControllerModel):
+    """A controller that wants one Pod in each slot.
+
+    It replaces thousands of Pods one at a time, so a sync looks only at the slots in which something goes on.
+    """
+
+    def __init__(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
+        super().__init__(policy, wanted, target)
+        self._by_slot: dict[int, list[OwnedPod]] = {}
+        self._unsettled: set[int] = set()
+        """The slots that are not wanted but have a Pod, and the wanted ones without exactly one available Pod."""
+        self._outdated: set[int] = set()
+        """The other slots whose Pod is to be replaced."""
+
+    @abstractmethod
+    def _is_wanted(self, slot: int) -> bool: ...
+
+    @override
+    def observe(self, pod: OwnedPod) -> None:
+        if pod.is_gone:
+            self._by_slot[pod.slot].remove(pod)
+        elif pod not in self.pods:
+            self._by_slot.setdefault(pod.slot, []).append(pod)
+        super().observe(pod)
+        self._classify([pod.slot])
+
+    @override
+    def keeps(self, pod: OwnedPod) -> bool:
+        return super().keeps(pod) and self._is_wanted(pod.slot)
+
+    def _classify(self, slots: Iterable[int]) -> None:
+        for slot in slots:
+            self._unsettled.discard(slot)
+            self._outdated.discard(slot)
+            pods = self._by_slot.setdefault(slot, [])
+            if len(pods) != int(self._is_wanted(slot)) or not all(pod.is_available for pod in pods):
+                self._unsettled.add(slot)
+            elif not all(map(self.keeps, pods)):
+                self._outdated.add(slot)

@@ -1,0 +1,202 @@
+"""Finds the workloads of a cluster, and builds the models of their controllers as they stand now."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Final, NamedTuple
+
+import msgspec
+import numpy as np
+
+from berth_server.kinds.pod.controllers.base import ControllerModel, OwnedPod
+from berth_server.kinds.pod.controllers.daemon_set import DaemonSetModel
+from berth_server.kinds.pod.controllers.deployment import DeploymentModel, SetSize
+from berth_server.kinds.pod.controllers.plain import PlainModel
+from berth_server.kinds.pod.controllers.stateful_set import StatefulSetModel
+from berth_server.kinds.pod.model import revisions
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.model.stored import StoredController
+from berth_server.kinds.pod.plugins.nodes import selected
+from berth_server.objects.item import Item, Stage
+from berth_server.objects.related import Related
+from berth_server.objects.template import REVISION_LABEL, at, no_complaint
+from berth_server.objects.updates import REPLICA_SETS, IntOrPercent, Strategy, UpdatePolicy, update_of
+from berth_server.state.cluster import ClusterState
+
+MAX_REPLICAS: Final = 50_001
+"""A model wants no more Pods than this, which is more than a simulation places."""
+_STORED: Final = "(stored)"
+"""The revision of a stored template whose hash is not known."""
+_SLOTTED: Final = ("StatefulSet", "DaemonSet")
+
+
+class OwnerKey(NamedTuple):
+    """The object that decides which Pods exist: a Deployment, any other direct owner, or a Pod without one."""
+
+    namespace: str
+    kind: str
+    name: str
+
+    @classmethod
+    def of(cls, namespace: str, owners: tuple[str, ...]) -> "OwnerKey":
+        """`owners` are like `Item.owners`."""
+        owner = next((owner for owner in owners if owner.startswith("Deployment/")), owners[-1])
+        kind, _, name = owner.partition("/")
+        return cls(namespace, kind, name)
+
+    @classmethod
+    def of_item(cls, item: Item) -> "OwnerKey":
+        """Return the key of the item's workload."""
+        return cls.of(item.namespace, item.owners) if item.owners else cls(item.namespace, item.kind, item.name)
+
+
+@dataclass(eq=False)
+class Census:
+    """The Pods and the stored controllers of one workload. Fill the lists before any other use."""
+
+    key: OwnerKey
+    items: list[Item] = field(default_factory=list)
+    """Also those that have ended."""
+    controllers: list[Related] = field(default_factory=list)
+
+    @cached_property
+    def live(self) -> list[Item]:
+        """The items that have not ended, the oldest first."""
+        live = (item for item in self.items if item.stage is not Stage.TERMINAL)
+        return sorted(live, key=lambda item: (item.arrival, item.name))
+
+    @cached_property
+    def stored(self) -> dict[str, StoredController]:
+        """By the revision of their template, in the order of `controllers`."""
+        decoded = (msgspec.json.decode(related.controller, type=StoredController) for related in self.controllers)
+        return {self._revision_of_stored(controller): controller for controller in decoded}
+
+    @cached_property
+    def by_revision(self) -> dict[str, list[Item]]:
+        """The items that have not ended."""
+        found: dict[str, list[Item]] = {}
+        for item in self.live:
+            found.setdefault(self.revision_of(item), []).append(item)
+        return found
+
+    def revision_of(self, item: Item) -> str:
+        """Identify the template of an item. Each Pod of a Job or of an operator may have its own."""
+        if self.key.kind in _SLOTTED:
+            return item.labels.get(REVISION_LABEL) or next(iter(self.stored), _STORED)
+        return item.owners[-1] if self.key.kind in ("Deployment", *REPLICA_SETS) else item.uid
+
+    def revision_with(self, template: bytes) -> str:
+        """Return the revision that is known to have this template of a manifest, or ""."""
+        digest = revisions.revision_of(msgspec.json.decode(template)) if self.controllers else ""
+        pairs = zip(self.stored, self.controllers, strict=True)
+        return next((revision for revision, related in pairs if digest and related.revision == digest), "")
+
+    def model(self, state: ClusterState) -> ControllerModel:
+        """Return a new model of the controller. That of a DaemonSet selects the Nodes that its Pods are for."""
+        pods = [self._pod(item, state) for item in self.live]
+        active = [pod for pod in pods if not pod.is_terminating]
+        model = self._deployment(active) if self.key.kind == "Deployment" else self._direct_owner(active)
+        for pod in pods:
+            model.observe(pod)
+        if isinstance(model, DaemonSetModel):
+            rows = {pod.slot for pod in active} - {-1}
+            model.select(rows, rows)
+        return model
+
+    def _direct_owner(self, active: list[OwnedPod]) -> ControllerModel:
+        kind, target = self.key.kind, next(iter(self.stored), "")
+        if not target and active and kind in (*_SLOTTED, *REPLICA_SETS):
+            target = active[-1].revision
+        stored = self.stored.get(target)
+        if stored is None:
+            first = min((pod.slot for pod in active), default=0)
+            policy, wanted = UpdatePolicy(Strategy.ON_DELETE, first_ordinal=first, is_parallel=True), len(active)
+            if kind == "StatefulSet" and active:
+                wanted = max(pod.slot for pod in active) - first + 1
+        else:
+            policy, wanted = update_of(stored.manifest(""), "", no_complaint), stored.replicas
+        wanted = min(wanted, MAX_REPLICAS)
+        if kind != "StatefulSet":
+            return DaemonSetModel(policy, wanted, target) if kind == "DaemonSet" else PlainModel(wanted, target)
+        current = stored.status.current_revision if stored else None
+        # An API server that has the feature fills in maxUnavailable.
+        rolling = at(stored and stored.spec.update_strategy, "rollingUpdate")
+        is_serial = bool(rolling) and "maxUnavailable" not in rolling
+        return StatefulSetModel(policy, wanted, target, current or target, is_serial=is_serial)
+
+    def _deployment(self, active: list[OwnedPod]) -> DeploymentModel:
+        """Berth does not watch Deployments. Their ReplicaSets show the limits within which they have stopped."""
+        stored = dict(sorted(self.stored.items(), key=lambda pair: (pair[1].created, pair[1].serial)))
+        sizes = dict(Counter(pod.revision for pod in active if pod.revision not in stored))
+        sizes |= {revision: min(known.replicas, MAX_REPLICAS) for revision, known in stored.items()}
+        target = max(reversed(sizes), key=lambda name: stored[name].serial if name in stored else 0, default="")
+        newest, total = stored.get(target), sum(sizes.values())
+        wanted = min((newest.desired if newest else None) or total, MAX_REPLICAS)
+        allowed = (newest.allowed if newest else None) or total
+        old = total - sizes.get(target, 0)
+        unavailable = wanted - old - sum(pod.is_available for pod in active if pod.revision == target)
+        surge = IntOrPercent(max(allowed - wanted, 0))
+        # Nothing shows that a rollout is under way, unless the Deployment has annotated its ReplicaSet.
+        is_paused = newest is None or newest.desired is None
+        policy = UpdatePolicy(Strategy.ROLLING, surge, IntOrPercent(max(unavailable, 0)), is_paused=is_paused)
+        sets = {revision: SetSize(size, wanted, allowed) for revision, size in sizes.items()}
+        return DeploymentModel(policy, wanted, target, sets)
+
+    def _revision_of_stored(self, stored: StoredController) -> str:
+        if self.key.kind not in _SLOTTED:
+            return stored.owners[-1]
+        if stored.status.update_revision:
+            return stored.status.update_revision
+        for item in self.live:
+            if item.labels.get("pod-template-generation") == str(stored.serial):
+                return item.labels.get(REVISION_LABEL, _STORED)
+        # After a rollback, the Pods have the right hash and an earlier generation.
+        hashes = Counter(item.labels.get(REVISION_LABEL, _STORED) for item in self.live)
+        has_pods = hashes and (stored.status.updated_number_scheduled or not stored.serial)
+        return hashes.most_common(1)[0][0] if has_pods else _STORED
+
+    def _pod(self, item: Item, state: ClusterState) -> OwnedPod:
+        reserved = state.candidates.get(state.reserved.get(item.uid, ""))
+        node = item.assigned_name or (reserved.name if reserved else "")
+        has_started = item.assigned and item.phase != "Pending"
+        is_ready = has_started and not item.unready
+        slot = self._slot(item, node, state)
+        return OwnedPod(item, self.revision_of(item), slot, node, has_started, is_ready, item.terminating)
+
+    def _slot(self, item: Item, node: str, state: ClusterState) -> int:
+        if self.key.kind == "StatefulSet":
+            ordinal = item.name.rpartition("-")[2]
+            return int(ordinal) if ordinal.isdecimal() else self.live.index(item)
+        if self.key.kind != "DaemonSet":
+            return -1
+        view = state.view(item)
+        if node:
+            return view.columns.row_of_name.get(node, -1)
+        return next(map(int, np.flatnonzero(selected(view, needs_of(item)))), -1)
+
+
+class _Owners(msgspec.Struct):
+    owners: tuple[str, ...]
+
+
+def take_census(state: ClusterState, found: dict[OwnerKey, Census]) -> Iterator[None]:
+    """Fill `found` with every workload of the state, one object in each step."""
+
+    def census_of(key: OwnerKey) -> Census:
+        return found.get(key) or found.setdefault(key, Census(key))
+
+    # A ReplicaSet from a file may lack the label that names its Deployment, so its Pods are asked first.
+    of_direct_owner: dict[tuple[str, str], Census] = {}
+    for item in list(state.items.values()):
+        census = census_of(OwnerKey.of_item(item))
+        census.items.append(item)
+        if item.owners and item.kind == POD:
+            of_direct_owner[item.namespace, item.owners[-1]] = census
+        yield
+    for related in list(state.related.values()):
+        if related.controller and (owners := msgspec.json.decode(related.controller, type=_Owners).owners):
+            known = of_direct_owner.get((related.namespace, owners[-1]))
+            (known or census_of(OwnerKey.of(related.namespace, owners))).controllers.append(related)
+        yield

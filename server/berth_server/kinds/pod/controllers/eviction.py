@@ -1,0 +1,46 @@
+"""The model of the Eviction API, and of the controller that keeps the status of PodDisruptionBudgets."""
+
+from collections.abc import Sequence
+
+from berth_server.kinds.pod.controllers.base import ControllerModel, OwnedPod
+from berth_server.objects.budget import Budget
+from berth_server.objects.updates import IntOrPercent
+
+
+class BudgetModel:
+    """One budget, with the models of the workloads whose Pods it selects. Build it before any of them changes."""
+
+    def __init__(self, name: str, budget: Budget, workloads: Sequence[ControllerModel]) -> None:
+        self.name = name
+        self.budget = budget
+        self._workloads = workloads
+        self.expected = sum(workload.wanted for workload in workloads)
+        if least := IntOrPercent.parse(budget.min_available):
+            self.needed = least.of(self.expected, round_up=True)
+        elif most := IntOrPercent.parse(budget.max_unavailable):
+            self.needed = max(self.expected - most.of(self.expected, round_up=True), 0)
+        else:  # an older dump has only the status
+            self.needed = self.healthy - budget.allowed
+
+    @property
+    def pods(self) -> list[OwnedPod]:
+        """The Pods that it selects now."""
+        selects = self.budget.selector.matches
+        return [pod for workload in self._workloads for pod in workload.active if selects(pod.item.labels)]
+
+    @property
+    def healthy(self) -> int:
+        """The number of its Pods that are available."""
+        return sum(pod.is_available for pod in self.pods)
+
+    def allows(self, pod: OwnedPod) -> bool:
+        """Whether a Pod that has started may be evicted."""
+        healthy = self.healthy
+        if not pod.is_ready and (self.budget.evicts_unready or 0 < self.needed <= healthy):
+            return True
+        return healthy > self.needed and not self.budget.is_failing
+
+
+def may_evict(pod: OwnedPod, budgets: Sequence[BudgetModel]) -> bool:
+    """Whether the Eviction API deletes a Pod that these budgets select. It refuses any Pod that has several."""
+    return not pod.has_started or not budgets or (len(budgets) == 1 and budgets[0].allows(pod))

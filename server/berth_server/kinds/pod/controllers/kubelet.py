@@ -1,0 +1,60 @@
+"""What decides whether a bound Pod starts, and whether a deleted one goes away."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.kinds.pod.model.node import NODES, facts_of
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.pod import INIT_RUNNING, routing_of
+from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
+from berth_server.kinds.pod.model.taints import NO_SCHEDULE
+from berth_server.kinds.pod.volumes.facts import claim_of, class_of, driver_named, volume_of
+from berth_server.kinds.pod.volumes.objects import CSIDriver
+from berth_server.kinds.pod.volumes.templates import existing_claims
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+from berth_server.state.view import View
+
+_SHARED_MODES: Final = frozenset(("ReadWriteMany", "ReadOnlyMany"))
+
+
+def is_dead(candidate: Candidate, chance: Chance) -> bool:
+    """Whether no Pod starts or stops on a Node. The Pods of one that is out of service are deleted by force."""
+    if candidate.pool != NODES:
+        return False
+    facts = facts_of(candidate)
+    signs = {taint.condition for taint in facts.taints} | {text.partition(":")[0] for text in facts.conditions}
+    if "OutOfService" in signs:
+        return False
+    if signs & {"Unreachable", "Ready=Unknown"}:
+        return True
+    return bool(signs & {"NotReady", "Ready=False"}) and not chance.assumes("whether the NotReady Nodes recover")
+
+
+def leaves_dead_node(item: Item) -> bool:
+    """Whether Kubernetes deletes the Pod some minutes after its Node has died."""
+    tolerations = needs_of(item).tolerations
+    return not item.is_daemon and all(toleration.key or toleration.effect == NO_SCHEDULE for toleration in tolerations)
+
+
+def is_failing(item: Item) -> bool:
+    """Whether a Pod of the cluster is not ready for a reason of its own, such as its image or its probes."""
+    if item.phase != "Pending" or item.kind != POD:
+        return item.unready
+    stall = routing_of(item).stall
+    return stall is not None and stall.reason not in ("ContainerCreating", INIT_RUNNING)
+
+
+def exclusive_claims(item: Item, view: View) -> Iterator[ClaimUse]:
+    """Yield the claims whose volumes are attached to one Node at a time. No scheduler takes that into account."""
+    for use in existing_claims(item) if item.kind == POD else ():
+        claim = claim_of(view, use)
+        if volume := volume_of(view, claim):
+            driver, modes = volume.driver, volume.offer.access_modes
+        elif claim and (made_by := class_of(view, claim)) and view.related(CSIDriver.kind, "", made_by.provisioner):
+            driver, modes = made_by.provisioner, claim.request.access_modes
+        else:
+            continue
+        if driver and modes and modes.isdisjoint(_SHARED_MODES) and driver_named(view, driver).attaches:
+            yield use

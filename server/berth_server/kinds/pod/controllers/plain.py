@@ -1,0 +1,32 @@
+"""The model of a controller without a rolling update: a ReplicaSet, a Job, or an operator that Berth does not know."""
+
+from typing_extensions import override
+
+from berth_server.kinds.pod.controllers.base import ControllerModel, NewPod, NextStep, OwnedPod
+from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.objects.updates import Strategy, UpdatePolicy
+
+
+class PlainModel(ControllerModel):
+    """Keeps a number of Pods. Without a `target`, it replaces each Pod that has gone with one of the same revision."""
+
+    def __init__(self, wanted: int, target: str) -> None:
+        super().__init__(UpdatePolicy(Strategy.ON_DELETE), wanted, target)
+        self._lost: dict[str, None] = {}
+
+    @override
+    def observe(self, pod: OwnedPod) -> None:
+        super().observe(pod)
+        if pod.is_gone:
+            self._lost[pod.revision] = None
+        else:
+            self._lost.pop(pod.revision, None)
+
+    @override
+    def sync(self, chance: Chance) -> NextStep:
+        active = self.active
+        if self.policy.strategy is Strategy.RECREATE and any(pod.revision != self.target for pod in self.pods):
+            return NextStep(delete=[pod for pod in active if not self.keeps(pod)])
+        missing = max(self.wanted - len(active), 0)
+        revisions = [self.target] * missing if self.target else list(reversed(self._lost))[:missing]
+        return NextStep(map(NewPod, revisions), self._surplus(active, self.wanted, chance))

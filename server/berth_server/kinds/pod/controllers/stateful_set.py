@@ -1,0 +1,113 @@
+"""The model of a StatefulSet. A slot is an ordinal, and has at most one Pod."""
+
+from typing_extensions import override
+
+from berth_server.kinds.pod.controllers.base import NewPod, NextStep, OwnedPod, SlottedModel
+from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.objects.updates import Strategy, UpdatePolicy
+
+
+class StatefulSetModel(SlottedModel):
+    """`current` is the revision of the last complete rollout.
+
+    `is_serial` is for a cluster without the feature MaxUnavailableStatefulSet, which is on by default since 1.37.
+    """
+
+    def __init__(self, policy: UpdatePolicy, wanted: int, target: str, current: str, *, is_serial: bool) -> None:
+        super().__init__(policy, wanted, target)
+        self._current = current
+        self._is_serial = is_serial
+        self._classify(self._ordinals)
+
+    @override
+    def apply(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
+        super().apply(policy, wanted, target)
+        self._classify({*self._by_slot, *self._ordinals})
+
+    @property
+    @override
+    def limits(self) -> tuple[int, int]:
+        if self.policy.strategy is not Strategy.ROLLING:
+            return 0, 0
+        unavailable = self.policy.max_unavailable.of(len(self._replaced), round_up=False)
+        return 0, 1 if self._is_serial else max(unavailable, 1)
+
+    @override
+    def keeps(self, pod: OwnedPod) -> bool:
+        is_below_partition = self._is_wanted(pod.slot) and pod.slot not in self._replaced
+        return super().keeps(pod) or (is_below_partition and not pod.is_terminating)
+
+    @property
+    @override
+    def is_complete(self) -> bool:
+        return not self._unsettled and not self._outdated
+
+    @override
+    def awaited(self) -> OwnedPod | None:
+        if self.policy.is_parallel:
+            return super().awaited()
+        return min((pod for pod in self.pods if not pod.is_available), key=lambda pod: pod.slot, default=None)
+
+    @override
+    def must_be_deleted(self, pod: OwnedPod) -> bool:
+        return pod.revision != self._new_pod(pod.slot).revision or not self._is_wanted(pod.slot)
+
+    @override
+    def sync(self, chance: Chance) -> NextStep:
+        if self.policy.strategy is Strategy.RECREATE and any(pod.revision != self.target for pod in self.pods):
+            return NextStep(delete=[pod for pod in self.active if pod.revision != self.target])
+        if not self.policy.is_parallel:
+            return self._in_order() if self._unsettled else self._update()
+        slots = sorted(self._unsettled)
+        surplus = [pod for slot in slots if not self._is_wanted(slot) for pod in self._by_slot[slot]]
+        if active := [pod for pod in surplus if not pod.is_terminating]:
+            return NextStep(delete=active)
+        missing = [self._new_pod(slot) for slot in slots if not self._by_slot[slot]]
+        missing = [new for new in missing if not self._is_deleted_at_once(new)]
+        return NextStep(missing) if missing else self._update()
+
+    @property
+    def is_looping(self) -> bool:
+        """Whether it creates a Pod from the old template and deletes it as outdated, without end."""
+        return any(self._is_deleted_at_once(self._new_pod(slot)) for slot in self._unsettled if not self._by_slot[slot])
+
+    def _is_deleted_at_once(self, new: NewPod) -> bool:
+        return self.policy.is_parallel and new.revision != self.target and new.slot in self._replaced
+
+    def _in_order(self) -> NextStep:
+        """Create the lowest missing Pod, or delete the highest surplus one. Any unavailable Pod before it blocks."""
+        first = next(filter(self._is_wanted, sorted(self._unsettled)), None)
+        if first is not None:
+            return NextStep(() if self._by_slot[first] else [self._new_pod(first)])
+        last = self._by_slot[max(self._unsettled)][0]
+        may_go = not last.is_terminating and (last.is_available or last is self.awaited())
+        return NextStep(delete=[last] if may_go else ())
+
+    def _update(self) -> NextStep:
+        """Delete the highest outdated Pods. Those that are not available do not count against the limit."""
+        unavailable = sorted(slot for slot in self._unsettled if slot in self._replaced)
+        if self._is_serial:
+            slots = sorted({*unavailable, *self._outdated})[-1:]
+        else:
+            slots = unavailable + sorted(self._outdated, reverse=True)[: max(self.limits[1] - len(unavailable), 0)]
+        pods = (pod for slot in slots for pod in self._by_slot[slot])
+        return NextStep(delete=[pod for pod in pods if not pod.is_terminating and not self.keeps(pod)])
+
+    def _new_pod(self, slot: int) -> NewPod:
+        kept = self.policy.partition
+        if kept is None:  # the controller then takes the number of Pods that it has not updated
+            is_updating = self._current not in ("", self.target)
+            kept = sum(pod.revision == self._current for pod in self.active) if is_updating else 0
+        return NewPod(self._current if self._current and slot in self._ordinals[:kept] else self.target, slot)
+
+    @override
+    def _is_wanted(self, slot: int) -> bool:
+        return slot in self._ordinals
+
+    @property
+    def _ordinals(self) -> range:
+        return range(self.policy.first_ordinal, self.policy.first_ordinal + self.wanted)
+
+    @property
+    def _replaced(self) -> range:
+        return self._ordinals[self.policy.partition :]

@@ -1,0 +1,78 @@
+"""What the state keeps of a controller, so that its next Pods can be foreseen.
+
+Of the template it keeps only what affects placement. Commands, variables and annotations are large, and may be secret.
+"""
+
+from collections.abc import Container
+from typing import Any, Final
+
+import msgspec
+
+from berth_server.kinds.pod.model import objects
+from berth_server.kinds.pod.model.owners import owners_above
+from berth_server.kinds.pod.model.pod_selectors import Replicating, ReplicatingSpec, ReplicatingStatus
+from berth_server.objects.template import JSON, at
+
+_OF_POD: Final = frozenset((*objects.PodSpec.__struct_encode_fields__, "priorityClassName", "runtimeClassName", "os"))
+_OF_ENTRIES: Final = {
+    "containers": frozenset(objects.Container.__struct_encode_fields__),
+    "initContainers": frozenset(objects.Container.__struct_encode_fields__),
+    "volumes": frozenset(objects.Volume.__struct_encode_fields__),
+}
+_COUNTERS: Final = {
+    "deployment.kubernetes.io/desired-replicas": "desired",
+    "deployment.kubernetes.io/max-replicas": "allowed",
+    "deployment.kubernetes.io/revision": "serial",
+    "deprecated.daemonset.template.generation": "serial",
+}
+
+
+class StoredController(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A ReplicaSet, ReplicationController, StatefulSet or DaemonSet. `Related.controller` has it as JSON."""
+
+    owners: tuple[str, ...]
+    """As `Item.owners` of its Pods."""
+    spec: ReplicatingSpec
+    status: ReplicatingStatus
+    created: str = ""
+    serial: int = 0
+    """Counts the templates that its workload has had."""
+    desired: int | None = None
+    allowed: int | None = None
+    """See `SetSize`."""
+
+    @property
+    def replicas(self) -> int:
+        """The number of Pods that it wants."""
+        return 1 if self.spec.replicas is None else max(self.spec.replicas, 0)
+
+    def manifest(self, namespace: str) -> JSON:
+        """Return it in the form of a manifest."""
+        kind, _, name = self.owners[-1].partition("/")
+        return {
+            "kind": kind,
+            "metadata": {"name": name, "namespace": namespace},
+            "spec": msgspec.to_builtins(self.spec),
+        }
+
+
+def stored_controller(controller: Replicating, spec: ReplicatingSpec) -> bytes:
+    """Return the JSON of a `StoredController`."""
+    metadata, pod = controller.metadata, _only(at(spec.template, "spec"), _OF_POD)
+    for key, fields in _OF_ENTRIES.items():
+        if isinstance(pod.get(key), list):
+            pod[key] = [_only(entry, fields) for entry in pod[key]]
+    template = {"metadata": {"labels": at(spec.template, "metadata", "labels")}, "spec": pod}
+    texts = {field: text for key, field in _COUNTERS.items() if (text := (metadata.annotations or {}).get(key))}
+    stored = StoredController(
+        owners_above(controller.kind, metadata),
+        msgspec.structs.replace(spec, template=template if pod else None),
+        msgspec.structs.replace(controller.status or ReplicatingStatus(), conditions=None),
+        metadata.creation_timestamp or "",
+        **{field: int(text[:10]) for field, text in texts.items() if text.isdecimal()},
+    )
+    return msgspec.json.encode(stored)
+
+
+def _only(value: Any, fields: Container[str]) -> JSON:
+    return {key: field for key, field in at(value).items() if key in fields}

@@ -1,0 +1,139 @@
+"""Reads from the manifest of a workload when and how it replaces its Pods."""
+
+import re
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from typing import Final
+
+import msgspec
+
+from berth_server.objects.template import JSON, Complain, at
+
+
+class Strategy(Enum):
+    """How a controller replaces its Pods. The values are those of its manifest."""
+
+    ROLLING = "RollingUpdate"
+    RECREATE = "Recreate"
+    ON_DELETE = "OnDelete"
+
+
+class ReleasePhase(Enum):
+    """When the Pods of a manifest run in an upgrade. Those before and after the rollouts run one Job at a time."""
+
+    BEFORE = auto()
+    ROLLOUT = auto()
+    AFTER = auto()
+    NEVER = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class IntOrPercent:
+    """A number of Pods, or a percentage of them."""
+
+    amount: int
+    is_percent: bool = False
+
+    @classmethod
+    def parse(cls, value: object) -> "IntOrPercent | None":
+        """Return None unless the value is like 2 or "25%"."""
+        if type(value) is int and value >= 0:
+            return cls(value)
+        if isinstance(value, str) and re.fullmatch(r"[0-9]{1,9}%", value):
+            return cls(int(value[:-1]), is_percent=True)
+        return None
+
+    def of(self, pods: int, *, round_up: bool) -> int:
+        """Return the number of Pods."""
+        return (self.amount * pods + 99 * round_up) // 100 if self.is_percent else self.amount
+
+
+_NONE, _ONE, _QUARTER = IntOrPercent(0), IntOrPercent(1), IntOrPercent(25, is_percent=True)
+
+
+@dataclass(frozen=True, slots=True)
+class UpdatePolicy:
+    """How the Pods of a manifest replace those that run."""
+
+    strategy: Strategy
+    max_surge: IntOrPercent = _NONE
+    max_unavailable: IntOrPercent = _NONE
+    partition: int | None = 0
+    """The number of ordinals that are not replaced. None if the API server would store no `rollingUpdate`."""
+    first_ordinal: int = 0
+    is_parallel: bool = False
+    is_paused: bool = False
+    phase: ReleasePhase = ReleasePhase.ROLLOUT
+    template: bytes = b"null"
+    """The Pod template as JSON. If it is the one that runs, nothing is replaced."""
+
+
+_ROLLING: Final = {
+    "Deployment": ("strategy", (Strategy.ROLLING, Strategy.RECREATE), _QUARTER, _QUARTER),
+    "StatefulSet": ("updateStrategy", tuple(Strategy), _NONE, _ONE),
+    "DaemonSet": ("updateStrategy", (Strategy.ROLLING, Strategy.ON_DELETE), _NONE, _ONE),
+}
+"""Kind -> the field of its strategy, the types that it allows, and its default maxSurge and maxUnavailable."""
+REPLICA_SETS: Final = ("ReplicaSet", "ReplicationController")
+
+
+def update_of(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
+    """Return the policy of a manifest. A kind without a strategy recreates its Pods, or else keeps them."""
+    kind, spec = str(owner.get("kind")), at(owner, "spec")
+    if kind in _ROLLING:
+        policy = _strategy(kind, spec, f"{field}.spec", complain)
+    else:
+        policy = UpdatePolicy(Strategy.ON_DELETE if kind in REPLICA_SETS else Strategy.RECREATE)
+    start = at(spec, "ordinals").get("start")
+    return replace(
+        policy,
+        first_ordinal=start if type(start) is int else 0,
+        is_parallel=spec.get("podManagementPolicy") == "Parallel",
+        is_paused=spec.get("paused") is True,
+        phase=_phase(kind, owner),
+        template=msgspec.json.encode(spec.get("template")),
+    )
+
+
+def _phase(kind: str, owner: JSON) -> ReleasePhase:
+    annotation = str(at(owner, "metadata", "annotations").get("helm.sh/hook") or "")
+    hooks = {hook.strip().lower() for hook in annotation.split(",")} - {""}
+    # Kueue resumes the Jobs that it admits.
+    is_queued = kind == "Job" and "kueue.x-k8s.io/queue-name" in at(owner, "metadata", "labels")
+    is_suspended = at(owner, "spec").get("suspend") is True and not is_queued
+    if is_suspended or (hooks and hooks.isdisjoint(("pre-upgrade", "post-upgrade"))):
+        return ReleasePhase.NEVER
+    if hooks and kind in ("Job", "Pod"):  # Helm waits for the end of no other kind
+        return ReleasePhase.BEFORE if "pre-upgrade" in hooks else ReleasePhase.AFTER
+    return ReleasePhase.AFTER if kind == "CronJob" else ReleasePhase.ROLLOUT
+
+
+def _strategy(kind: str, spec: JSON, path: str, complain: Complain) -> UpdatePolicy:
+    key, allowed, surge, unavailable = _ROLLING[kind]
+    given, names = at(spec, key), [strategy.value for strategy in allowed]
+    name = given.get("type") or Strategy.ROLLING.value
+    if name not in names:
+        complain(f"{path}.{key}.type", f"must be {' or '.join(names)}")
+    elif name != Strategy.ROLLING.value:
+        return UpdatePolicy(Strategy(name))
+    rolling, path = at(given, "rollingUpdate"), f"{path}.{key}.rollingUpdate"
+    partition = None
+    if kind != "StatefulSet":
+        surge = _limit(rolling, "maxSurge", surge, path, complain)
+    elif given.get("rollingUpdate") is not None or not given.get("type"):
+        partition = _limit(rolling, "partition", _NONE, path, complain).amount
+    unavailable = _limit(rolling, "maxUnavailable", unavailable, path, complain)
+    if not surge.amount and not unavailable.amount:
+        complain(f"{path}.maxUnavailable", "must be above 0 if maxSurge is 0")
+    if kind == "DaemonSet" and surge.amount and unavailable.amount:
+        complain(f"{path}.maxUnavailable", "must be set to 0 if maxSurge is above 0")
+    return UpdatePolicy(Strategy.ROLLING, surge, unavailable, partition)
+
+
+def _limit(rolling: JSON, key: str, default: IntOrPercent, path: str, complain: Complain) -> IntOrPercent:
+    limit, allows_percent = IntOrPercent.parse(rolling.get(key)), key != "partition"
+    if limit is not None and (allows_percent or not limit.is_percent):
+        return limit
+    if rolling.get(key) is not None:
+        complain(f"{path}.{key}", f"must be an integer of at least 0{', or a percentage such as 25%' * allows_percent}")
+    return default

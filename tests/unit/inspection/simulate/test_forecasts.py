@@ -1,0 +1,239 @@
+"""A forecast says whether a change completes, what blocks it, and the fix. `tests/cluster` has the real controllers."""
+
+import json
+
+import pytest
+
+from berth import whatif
+from berth.application.values import put
+from berth.v1 import simulation_pb2 as pb
+from berth_server.kinds.pod.controllers.census import OwnerKey, take_census
+from berth_server.state.fork import Fork
+from testkit.lived_in.cluster import LivedIn
+from testkit.pods import claim_json, node_json, pod_json, stage
+from tests.unit.cli.asking import Cluster
+from tests.unit.inspection.simulate.test_creation import ask, policy
+from tests.unit.inspection.simulate.test_updates import LABELS, NO_DOWNTIME, quota, release, running, template
+
+UNREADY = {"phase": "Running", "conditions": [{"type": "Ready", "status": "False"}]}
+DEAD = node_json("n3", cpu="4", taints=[{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}])
+DATA = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+RECREATE = {"type": "Recreate"}
+COMPLETES = ("COMPLETES", "", "")
+
+
+def changed(things, path, value):
+    return [put(thing, tuple(path.split(".")), value) for thing in things]
+
+
+def disk(mode="ReadWriteOnce"):
+    """Return one Pod on n1 with a volume."""
+    volume = policy("PersistentVolume", spec={"accessModes": [mode], "csi": {"driver": "p", "volumeHandle": "h"}})
+    return [volume, claim_json("data", "p"), *changed(running(cpu="1", nodes=["n1"]), "spec.volumes", DATA)]
+
+
+def with_disk(**spec):
+    return changed([release(cpu="1", replicas=1, **spec)], "spec.template.spec.volumes", DATA)
+
+
+def stateful(nodes):
+    return running("StatefulSet", "1", nodes=nodes)
+
+
+def job(hook=""):
+    return {
+        "kind": "Job",
+        "metadata": {"name": "job", "namespace": "ns", "annotations": {"helm.sh/hook": hook}},
+        "spec": {"parallelism": 2, "template": template("1")},
+    }
+
+
+def budget(name="b", **spec):
+    metadata = {"name": name, "namespace": "ns"}
+    return {
+        "apiVersion": "policy/v1",
+        "kind": "PodDisruptionBudget",
+        "metadata": metadata,
+        "spec": {"selector": {"matchLabels": LABELS}, **spec},
+    }
+
+
+def stored_set(cpu, **spec):
+    return release("ReplicaSet", name="w-old", template=template(cpu, "main:1"), **spec)
+
+
+def check(answer, result, want):
+    forecast, (outcome, reason, fix) = result.forecast, want
+    assert (pb.ForecastOutcome.Name(forecast.outcome), forecast.verdict.reason) == (
+        f"FORECAST_OUTCOME_{outcome}",
+        reason,
+    )
+    assert fix in forecast.fix
+    assert (answer.fits, bool(result.caveats)) == (outcome != "STUCK", outcome == "DEPENDS")
+
+
+FULL = "InsufficientCPU"
+SPARE = [pod_json(f"spare-{node}", on=node, priority=-1) for node in ("n1", "n2")]
+CRON = job() | {"kind": "CronJob", "spec": {"jobTemplate": {"spec": job()["spec"]}}}
+UPGRADES = {
+    "no-surge": ([release()], running(), ("STUCK", FULL, "maxUnavailable to 1")),
+    "no-surge-of-daemons": (
+        [release("DaemonSet", updateStrategy=NO_DOWNTIME)],
+        running("DaemonSet"),
+        ("STUCK", FULL, "maxSurge to 0"),
+    ),
+    "disk": (with_disk(), disk(), ("STUCK", "VolumeInUse", "Recreate")),
+    "disk-and-a-tie": (with_disk(), [*disk(), pod_json(on="n2")], ("DEPENDS", "VolumeInUse", "Recreate")),
+    "disk-recreated": (with_disk(strategy=RECREATE), disk(), COMPLETES),
+    "shared-disk": (with_disk(), disk("ReadWriteMany"), COMPLETES),
+    "disk-without-attachment": (with_disk(), [*disk(), policy("CSIDriver", spec={"attachRequired": False})], COMPLETES),
+    "pending-ordinal": (
+        [release("StatefulSet")],
+        running("StatefulSet", "9", nodes=[""]),
+        ("STUCK", "OutdatedPod", "delete Pod w-0"),
+    ),
+    "unready-ordinal": (
+        [release("StatefulSet")],
+        changed(stateful(["n1"]), "status", UNREADY),
+        ("STUCK", "OutdatedPod", "delete"),
+    ),
+    "unready-in-parallel": (
+        [release("StatefulSet", podManagementPolicy="Parallel")],
+        changed(stateful(["n1"]), "status", UNREADY),
+        COMPLETES,
+    ),
+    "recreated-from-the-old-template": (
+        [release("StatefulSet", podManagementPolicy="Parallel", updateStrategy={"type": "RollingUpdate"})],
+        changed(stateful(["n2"]), "status", UNREADY) + stateful(["n2", "n1"])[1:],
+        ("STUCK", "OutdatedPod", "partition"),
+    ),
+    "stateful-recreated": ([release("StatefulSet", updateStrategy=RECREATE)], stateful(["n1", ""]), COMPLETES),
+    "recreated-on-a-dead-node": (
+        [release(strategy=RECREATE)],
+        [DEAD, *running(nodes=["n1", "n3"])],
+        ("STUCK", "NodeUnreachable", "Node"),
+    ),
+    "paused": ([release(cpu="1", paused=True)], running(), ("STUCK", "Paused", "spec.paused")),
+    "old-template-scales-first": ([release(cpu="2")], running(nodes=["n1"]), ("DEPENDS", FULL, "")),
+    "a-pending-pod-takes-the-place": (
+        [release(strategy=RECREATE)],
+        [*running(), pod_json(cpu="3", priority=1)],
+        ("STUCK", FULL, "add a Node"),
+    ),
+    "preempts": ([release(cpu="1")], [*running(), *SPARE], COMPLETES),
+    "may-not-preempt": (
+        changed([release(cpu="1")], "spec.template.spec.schedulerName", "berth"),
+        [*running(), *SPARE],
+        ("STUCK", FULL, "maxUnavailable"),
+    ),
+    **{
+        hook: ([release(cpu="1"), job(hook)], running(), COMPLETES)
+        for hook in ("pre-upgrade", "post-upgrade", "post-install")
+    },
+    "cron-job": ([release(cpu="1"), CRON], running(), COMPLETES),
+    "a-job-may-never-end": ([release(cpu="1"), job()], running(), ("DEPENDS", FULL, "")),
+}
+
+
+@pytest.mark.parametrize(("manifests", "cluster", "want"), UPGRADES.values(), ids=UPGRADES)
+async def test_upgrades(manifests, cluster, want):
+    answer = await ask(*manifests, cluster=cluster, update=True)
+    check(answer, answer.results[0], want)
+
+
+ONE, TWO = running(cpu="1", nodes=["n1"]), running(cpu="1", nodes=["n1", "n1"])
+TOLERANT = changed(ONE, "spec.tolerations", [{"operator": "Exists"}])
+SICK = changed(ONE, "status", UNREADY)
+DRAINS = {
+    "one-at-a-time": ([*TWO, budget(maxUnavailable=1)], COMPLETES),
+    "budget-allows-none": ([*ONE, budget(minAvailable=1)], ("STUCK", "DisruptionBudget", "relax the budget")),
+    "budget-waits-for-a-pending-pod": (
+        [*TWO, budget(minAvailable="50%"), pod_json(cpu="4", on="n2")],
+        ("STUCK", "DisruptionBudget", "add a Node"),
+    ),
+    "two-budgets": (
+        [*ONE, budget(minAvailable=0), budget("c", minAvailable=0)],
+        ("STUCK", "DisruptionBudget", "only one"),
+    ),
+    "unready": ([*SICK, budget(minAvailable=1)], ("STUCK", "DisruptionBudget", "AlwaysAllow")),
+    "unready-may-go": ([*SICK, budget(minAvailable=1, unhealthyPodEvictionPolicy="AlwaysAllow")], COMPLETES),
+    "returns": ([*TOLERANT, pod_json(cpu="4", on="n2")], ("STUCK", "PodReturns", "tolerations")),
+    "may-return": (TOLERANT, ("DEPENDS", "PodReturns", "tolerations")),
+    "resized": (
+        [*changed(ONE, "metadata.generation", 2), stored_set("5", replicas=1), node_json("n3")],
+        ("STUCK", FULL, "add a Node"),
+    ),
+    "over-its-quota": (
+        [*ONE, stored_set("1", replicas=1), quota("pods", "0", "1")],
+        ("STUCK", "ExceededQuota", "quota"),
+    ),
+    "disk-follows": (disk(), COMPLETES),
+}
+
+
+@pytest.mark.parametrize(("cluster", "want"), DRAINS.values(), ids=DRAINS)
+async def test_drains(cluster, want):
+    answer = await ask(cluster=cluster, changes=[whatif.drain(whatif.node("n1"))])
+    check(answer, answer.evicted[0], want)
+
+
+@pytest.mark.parametrize(
+    ("cluster", "want_code", "want_lines"),
+    [
+        pytest.param(
+            DRAINS["budget-allows-none"][0],
+            3,
+            ["  The drain gets stuck\n", "but the drain would get stuck\n"],
+            id="stuck",
+        ),
+        pytest.param(
+            TOLERANT, 4, ["  It depends on ties", "    Fix: narrow", "but the drain may get stuck\n"], id="depends"
+        ),
+    ],
+)
+def test_the_text_and_the_exit_code(tmp_path, cluster, want_code, want_lines):
+    asked = Cluster(tmp_path, node_json("n1"), node_json("n2"), *cluster)
+    result = asked.ask("simulate", "--drain", "node/n1", "--exit-code", "--strict")
+    assert (result.exit_code, [line for line in want_lines if line not in result.stdout]) == (want_code, [])
+
+
+def test_an_unchanged_release_passes_on_a_lived_in_cluster(tmp_path, seed):
+    """No Node takes another Pod, so any replacement would get stuck."""
+    world = LivedIn(6, pods_per_node=8, seed=seed)
+    nodes = changed(world.of_kind("Node"), "status.allocatable.pods", "1")
+    others = [thing for thing in world.objects if thing["kind"] != "Node"]
+    manifests = "\n".join(json.dumps(workload.owners(ready=0)[0]) for workload in world.workloads)
+    asked = Cluster(tmp_path, *nodes, *others)
+    result = asked.ask("simulate", "--update", "--exit-code", "--strict", "-f", "-", text=manifests)
+    assert (result.exit_code, result.stdout.count("replaces no running Pod")) == (0, len(world.workloads)), (
+        result.output
+    )
+
+
+async def test_the_state_keeps_no_variables_of_a_template():
+    secret = {"name": "c", "env": [{"name": "TOKEN", "value": "secret"}], "args": ["secret"]}
+    harness, found = await stage(*ONE, *changed([stored_set("1")], "spec.template.spec.containers", [secret])), {}
+    list(take_census(harness.service.state, found))
+    (stored,) = found[OwnerKey("ns", "Deployment", "w")].stored.values()
+    assert stored.spec.template["spec"] == {"containers": [{"name": "c"}]}
+
+
+async def test_a_fork_rolls_back():
+    harness, fork = await stage(node_json("n1"), node_json("n2"), *disk(), pod_json("waits")), Fork()
+    list(fork.copy_from(harness.service.state, {""}))
+
+    def content():
+        return [
+            dict(part) for part in (fork.items, fork.candidates, fork.related, fork.removed, fork.occupancy.snapshot())
+        ]
+
+    before, roll_back = content(), fork.checkpoint()
+    for _ in range(2):
+        fork.terminate("ns/w-0")
+        fork.place(fork.items["ns/waits"], "node/n2")
+        fork.remove_related(next(iter(fork.related)))
+        fork.delete("ns/w-0")
+        fork.delete("node/n1")
+        assert all(now != then for now, then in zip(content(), before, strict=True))
+        list(roll_back())
+        assert (content(), fork.reserved) == (before, {})
