@@ -117,8 +117,13 @@ UPGRADES = {
     "old-template-scales-first": ([release(cpu="2")], running(nodes=["n1"]), ("DEPENDS", FULL, "")),
     "a-pending-pod-takes-the-place": (
         [release(strategy=RECREATE)],
-        [*running(), pod_json(cpu="3", priority=1)],
+        [*running(), pod_json(cpu="3", priority=1, scheduler="default-scheduler")],
         ("STUCK", FULL, "add a Node"),
+    ),
+    "its-scheduler-may-not-run": (
+        [release(strategy=RECREATE)],
+        [*running(), pod_json(cpu="3", priority=1, scheduler="other")],
+        ("DEPENDS", FULL, "add a Node"),
     ),
     "preempts": ([release(cpu="1")], [*running(), *SPARE], COMPLETES),
     "may-not-preempt": (

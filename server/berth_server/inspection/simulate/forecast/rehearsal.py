@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from dataclasses import dataclass, field, replace
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from berth_server.api.requests import ExistingItem
 from berth_server.api.simulation import Step, StepName, StepResult
@@ -17,10 +17,8 @@ from berth_server.kinds.pod.controllers.base import ControllerModel, NewPod, Own
 from berth_server.kinds.pod.controllers.census import Census, OwnerKey
 from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, ClaimUse
 from berth_server.objects.item import Item, Stage
-
-if TYPE_CHECKING:
-    from berth_server.kinds.pod.model.spec import ClaimUse
 
 _CYCLES_OF_PREEMPTION: Final = 10
 """About what a search for victims costs."""
@@ -228,6 +226,11 @@ class Rehearsal:
         await self._retry()
 
     async def _place(self, owner: Participant, pod: OwnedPod) -> Placed | None:
+        is_bystander = bool(pod.item.uid) and not owner.is_asked_about
+        # Any other scheduler may not run. It shows that it does by reporting why the Pod waits.
+        is_served = pod.item.scheduler == DEFAULT_SCHEDULER or pod.item.message
+        if is_bystander and not is_served and self.chance.assumes("whether other Pending Pods get scheduled"):
+            return None
         self.cycles += 1
         if pod.item.uid:
             await self.survey.reader.warm_up(pod.item)
@@ -235,7 +238,7 @@ class Rehearsal:
             return placed
         self.was_tight |= owner.is_asked_about
         # Its scheduler has looked for victims already, so only a change can bring some up.
-        has_tried = pod.item.uid and not owner.is_asked_about and pod not in self._retried
+        has_tried = is_bystander and pod not in self._retried
         if has_tried or not self.scheduler.preempts(pod.item):
             return None
         self.cycles += _CYCLES_OF_PREEMPTION
