@@ -44,6 +44,8 @@ _ALWAYS_ON: Final = (
     *("GangScheduling", "TopologyPlacementGenerator", "PodGroupPodsCount"),
 )
 """The default plugins whose work is no plugin in Berth."""
+_COSCHEDULING: Final = "Coscheduling"
+"""The plugin of scheduler-plugins. Berth always honours its PodGroups, and needs none of its timeouts."""
 _RETIRED: Final = ("AzureDiskLimits", "CinderLimits", "EBSLimits", "GCEPDLimits")
 """Files that older versions wrote list them. NodeVolumeLimits has taken over their work."""
 _IN_TREE: Final = frozenset((*_SAME_NAME, *_VOLUME_CHECKS, _PREEMPTION, _RESIZES, *_ALWAYS_ON, *_RETIRED))
@@ -116,7 +118,7 @@ class ProfileTranslator:
             scheduler_names=(name,),
             preemption=self._runs(_PREEMPTION, "postFilter"),
             resize_preemption=self._runs(_RESIZES, "filter"),
-            unsupported=tuple(other for other in others if other not in installed),
+            unsupported=tuple(other for other in others if other not in installed and other != _COSCHEDULING),
         )
 
     def _set(self, point: str) -> _PluginSet:
@@ -199,6 +201,8 @@ class ProfileTranslator:
         for point, plugins in self._entry.plugins.items():
             for plugin in plugins.disabled:
                 path = f"{self._path}.plugins.{point}.disabled"
+                if plugin.name == "PrioritySort" and self._runs(_COSCHEDULING, "queueSort"):
+                    continue  # Coscheduling sorts by priority and the age of the group, as Berth does
                 if plugin.name in _ALWAYS_ON and not self._runs(plugin.name, point):
                     yield f"{path}: a profile cannot turn {plugin.name} off in Berth, so this has no effect"
                 elif plugin.name != "*" and plugin.name not in _IN_TREE and not self._runs_anywhere(plugin.name):

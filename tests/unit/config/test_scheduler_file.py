@@ -244,13 +244,28 @@ def test_a_setting_without_effect_is_a_warning(write, plugins, want):
 
 def test_an_unknown_plugin_and_an_extender_stop_the_server(write):
     extender = {"urlPrefix": "https://user:secret@gpus.example", "enableHTTPS": True}
-    path = write(scheduler_config({"plugins": {"multiPoint": on("Coscheduling")}}, extenders=[extender]))
+    path = write(scheduler_config({"plugins": {"multiPoint": on("CapacityScheduling")}}, extenders=[extender]))
     with pytest.raises(ConfigError) as caught:
         resolve({}, {"BERTH_SCHEDULER_CONFIG": path})
     assert [fault.partition(": remove")[0] for fault in caught.value.faults] == [
-        "s.yaml: Berth cannot run Coscheduling",
+        "s.yaml: Berth cannot run CapacityScheduling",
         "s.yaml: Berth cannot run Extender https://gpus.example",
     ]
+
+
+@pytest.mark.parametrize(
+    "plugins",
+    [
+        pytest.param({"multiPoint": on("Coscheduling") | {"disabled": [{"name": "PrioritySort"}]}}, id="chart"),
+        pytest.param(
+            {"permit": on("Coscheduling"), "queueSort": on("Coscheduling") | {"disabled": [{"name": "*"}]}}, id="points"
+        ),
+    ],
+)
+def test_coscheduling_is_built_in(write, plugins):
+    profile = {"plugins": plugins} | with_arguments("Coscheduling", permitWaitingTimeSeconds=10)
+    assert not load_config(None, write(scheduler_config(profile))).warnings
+    assert not config_of(profile).profiles[1].unsupported
 
 
 def test_an_installed_plugin_of_the_same_name_runs():
