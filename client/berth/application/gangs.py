@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from berth.application.gang_order import gang_caveats
 from berth.application.kinds import Exclusive, KindRule
 from berth.application.labels import Labeller, with_labels
 from berth.application.model import Entry, Origin
@@ -84,6 +85,7 @@ def expanded(whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, ex
     """Yield Jobs and PodGroups that need the same capacity as the Pod sets of an object. Raises InputError."""
     copies = whole.number(kind.copies, 1)
     sets = [pod_set for pod_set in sets if pod_set.replicas * pod_set.size * copies]
+    whole.origin.caveats += gang_caveats(whole.value, sets, copies)
     gangs: dict[str, _Gang] = {}
     loose: list[Entry] = []
     labeller = Labeller(whole, kind, sets, name, copies)

@@ -10,6 +10,8 @@ API_GROUPS: Final = (COSCHEDULING, OLD_COSCHEDULING, VOLCANO)
 """The API groups of other projects' PodGroups."""
 LABEL: Final = "berth.dev/pod-group-name"
 MIN_COUNT: Final = "berth.dev/min-count"
+ALL_PODS: Final = "all"
+"""A value of MIN_COUNT: as many Pods as their Job runs at once."""
 TOPOLOGY_KEY: Final = "berth.dev/topology-key"
 DISRUPTION_MODE: Final = "berth.dev/disruption-mode"
 
@@ -21,6 +23,17 @@ LINKS: Final = {
     LABEL: LABEL,
 }
 """The keys that name a Pod's group, in the order of precedence, each with its source."""
+_EXCLUSIVE: Final = ("alpha.jobset.sigs.k8s.io/exclusive-topology", "leaderworkerset.sigs.k8s.io/exclusive-topology")
+_BY_NODE_SELECTOR: Final = "alpha.jobset.sigs.k8s.io/node-selector"
+"""With this annotation, JobSet uses labels of Nodes for its exclusive placement, and creates all Pods at once."""
+LEADER_BOUND_FIRST: Final = (
+    "with exclusive-topology, the other Pods are created only after the leader is bound, so the gang never forms: "
+    f"remove that annotation, and set {TOPOLOGY_KEY} on the Pods"
+)
+LEADER_READY_FIRST: Final = (
+    "with startupPolicy: LeaderReady, workers are created only after the leader is ready, so the gang never forms: "
+    "use LeaderCreated"
+)
 
 
 class GangLink(NamedTuple):
@@ -40,3 +53,8 @@ def link_of(labels: Mapping[str, Any], annotations: Mapping[str, Any]) -> GangLi
         if name and isinstance(name, str):
             return GangLink(LINKS[key], name)
     return None
+
+
+def binds_leader_first(annotations: Mapping[str, Any]) -> bool:
+    """Whether the annotations of a JobSet, a LeaderWorkerSet or their Pod make followers wait for the leader."""
+    return any(key in annotations for key in _EXCLUSIVE) and _BY_NODE_SELECTOR not in annotations

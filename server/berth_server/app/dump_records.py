@@ -53,6 +53,7 @@ from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.declarations import Declaration
 from berth_server.objects.faults import Fault, InvalidSpec, UnsupportedField
 from berth_server.objects.followed import OlderApi
+from berth_server.objects.gang_owners import GangOwner, JobProgress
 from berth_server.objects.group import ClaimEntry, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Referring, Related
@@ -82,6 +83,8 @@ RECORDS: Final = Registry(
     Record("Pool", PoolKey),
     Record("Group", Group),
     Record("GangDeclaration", Declaration),
+    Record("JobProgress", JobProgress),
+    Record("GangOwner", GangOwner),
     Record("RelatedObject", Related),
     Record("MissingReplicas", MissingReplicas),
     Record("Reference", Referring),

@@ -12,14 +12,18 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from berth.manifests.gangs import (
+    ALL_PODS,
     COSCHEDULING,
     DISRUPTION_MODE,
     LABEL,
+    LEADER_BOUND_FIRST,
+    LEADER_READY_FIRST,
     LINKS,
     MIN_COUNT,
     OLD_COSCHEDULING,
     TOPOLOGY_KEY,
     VOLCANO,
+    binds_leader_first,
     link_of,
 )
 from berth_server.objects.followed import Api, Followed, Role
@@ -27,6 +31,8 @@ from berth_server.objects.resources import ObjectMeta, Resource
 from berth_server.objects.timestamps import micros
 
 USE_THE_LABEL: Final = f"set the label {LABEL} and the annotation {MIN_COUNT} on the Pods"
+TASK: Final = "volcano.sh/task-spec"
+_WORKER_INDEX: Final = "leaderworkerset.sigs.k8s.io/worker-index"
 _UNREAD: Final = {
     "yunikorn.apache.org/task-groups": "YuniKorn",
     "yunikorn.apache.org/task-group-name": "YuniKorn",
@@ -65,6 +71,16 @@ class Declaration:
     """`status.phase` of a PodGroup."""
     has_conditions: bool = False
     """Whether a scheduler has written conditions to the PodGroup. Berth never does."""
+    wants_all: bool = False
+    """Whether a Pod asks for all Pods of its Job, and not for a number."""
+    task: str = ""
+    """The task of a Pod in a PodGroup of Volcano."""
+    tasks: tuple[tuple[str, int], ...] = ()
+    """See `Group.tasks`."""
+    hint: str = ""
+    """For a leader whose followers may be created only after it is placed: why, and the fix."""
+    revision: int = 0
+    """For the template of a ReplicaSet: its number among those of its Deployment."""
 
 
 class ForeignGroupSpec(msgspec.Struct, frozen=True, rename="camel"):
@@ -150,14 +166,17 @@ def declaration_of_pod(metadata: ObjectMeta) -> Declaration | None:
     if link.source == OLD_COSCHEDULING:
         refusal = f"PodGroups of {OLD_COSCHEDULING} are not supported: use those of {COSCHEDULING}"
         return _annotated(Declaration(COSCHEDULING, link.name, refusal=refusal), annotations)
-    declaration = _annotated(Declaration(link.source, link.name), annotations)
+    task, hint = annotations.get(TASK) or labels.get(TASK, ""), _leader_hint(labels, annotations)
+    declaration = _annotated(Declaration(link.source, link.name, task=task, hint=hint), annotations)
     for key in _TERMS:
         if key in labels and key not in annotations:
             return replace(declaration, refusal=f"{key} must be an annotation, not a label")
     if MIN_COUNT not in annotations:
         return declaration
+    if annotations[MIN_COUNT] == ALL_PODS:
+        return replace(declaration, wants_all=True)
     if not _COUNT.fullmatch(annotations[MIN_COUNT]):
-        return replace(declaration, refusal=f"the annotation {MIN_COUNT} must be a whole number of at least 1")
+        return replace(declaration, refusal=f"the annotation {MIN_COUNT} must be a whole number of at least 1, or all")
     return replace(declaration, minimum=int(annotations[MIN_COUNT]))
 
 
@@ -170,12 +189,27 @@ def declaration_of_group(resource: ForeignGroup) -> Declaration:
         metadata.name,
         # Both projects omit a minMember of 0, which asks for no gang.
         minimum=max(spec.min_member, 1) if type(spec.min_member) is int else 1,
-        refusal=_unsupported(spec),
+        refusal=_malformed(spec) or _unsupported(spec),
         arrival=micros(metadata.creation_timestamp) or 0,
         phase=str(status.phase or ""),
         has_conditions=bool(status.conditions),
+        tasks=_tasks(spec),
     )
     return _annotated(declaration, metadata.annotations or {})
+
+
+def _leader_hint(labels: Mapping[str, str], annotations: Mapping[str, str]) -> str:
+    if binds_leader_first(annotations):
+        return LEADER_BOUND_FIRST
+    # The Pod does not show the startup policy.
+    return f"check its LeaderWorkerSet: {LEADER_READY_FIRST}" if labels.get(_WORKER_INDEX) == "0" else ""
+
+
+def _tasks(spec: ForeignGroupSpec) -> tuple[tuple[str, int], ...]:
+    """Volcano ignores the minimums of tasks if they exceed minMember in sum, as they do in every elastic Job."""
+    if _malformed(spec) or not spec.min_task_member or sum(spec.min_task_member.values()) > (spec.min_member or 0):
+        return ()
+    return tuple(sorted((task, count) for task, count in spec.min_task_member.items() if count))
 
 
 def _unlinked(keys: set[str]) -> Declaration | None:
@@ -191,19 +225,31 @@ def _unlinked(keys: set[str]) -> Declaration | None:
 
 def _annotated(declaration: Declaration, annotations: Mapping[str, str]) -> Declaration:
     key, mode = annotations.get(TOPOLOGY_KEY, ""), annotations.get(DISRUPTION_MODE, "")
+    # Running members may have a bad value too. In doubt they are evicted together.
+    declaration = replace(declaration, disruption_mode=mode if mode in ("", "single") else "all")
     if key and not _LABEL_KEY.fullmatch(key):
         return replace(declaration, refusal=f"the annotation {TOPOLOGY_KEY} must be the key of one Node label")
     if mode not in ("", "single", "all"):
         return replace(declaration, refusal=f"the annotation {DISRUPTION_MODE} must be single or all")
-    return replace(declaration, key=key, disruption_mode=mode)
+    return replace(declaration, key=key)
+
+
+def _is_count(value: Any) -> bool:
+    return type(value) is int and value >= 0
+
+
+def _malformed(spec: ForeignGroupSpec) -> str:
+    if spec.min_member is not None and not _is_count(spec.min_member):
+        return "spec.minMember must be a whole number of at least 0"
+    tasks = spec.min_task_member or {}
+    if not (isinstance(tasks, dict) and all(map(_is_count, tasks.values()))):
+        return "spec.minTaskMember must give each task a whole number of at least 0"
+    return ""
 
 
 def _unsupported(spec: ForeignGroupSpec) -> str:
-    if spec.min_member is not None and (type(spec.min_member) is not int or spec.min_member < 0):
-        return "spec.minMember must be a whole number of at least 0"
-    for field, value in (("minTaskMember", spec.min_task_member), ("subGroupPolicy", spec.sub_group_policy)):
-        if value:
-            return f"spec.{field} is not supported: remove it, and count all required Pods in spec.minMember"
+    if spec.sub_group_policy:
+        return "spec.subGroupPolicy is not supported: remove it, and count all required Pods in spec.minMember"
     if spec.device_topology:
         return "spec.deviceTopology is not supported: remove it, and use the constraints of a ResourceClaim"
     # A soft topology is only a preference. The default mode is hard.

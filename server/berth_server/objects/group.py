@@ -69,7 +69,13 @@ class Group:
     refusal: str = ""
     """Why Berth cannot honour what the members of a derived group declare, with the fix. Empty if it can."""
     past_runs: frozenset[str] = frozenset()
-    """The controllers, such as `Job/train-1`, whose succeeded members do not count toward a derived group's minimum."""
+    """The controllers, such as `Job/train-1`, of other runs of a derived group. Set in drafts and older dumps."""
+    jobs: frozenset[str] = frozenset()
+    """The names of the Jobs whose run a derived group is."""
+    tasks: tuple[tuple[str, int], ...] = ()
+    """How many members of each task must be among the minimum: Volcano's minTaskMember."""
+    hint: str = ""
+    """Why a derived group that lacks members may never get them, with the fix."""
 
     @property
     def title(self) -> str:

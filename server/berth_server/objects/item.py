@@ -89,6 +89,10 @@ class Item:
     """When the item started, in wall microseconds, or None if it has not. A Run has it only with `max_run_time`."""
     owners: tuple[str, ...] = ()
     """The `Kind/name` of the workloads that the item belongs to, top first: a Deployment, then its ReplicaSet."""
+    owner_uid: str = ""
+    """The UID of the direct controller. Only a member of a gang has it."""
+    had_its_turn: bool = False
+    """Whether another queue has ordered and admitted the item, so that no standing reservation counts against it."""
     annotations: Mapping[str, str] | None = field(default=None, metadata=OMITTED)
     """The annotations that custom plugins read."""
     gone_by: int | None = None
@@ -155,6 +159,11 @@ class Item:
     def scheduler(self) -> str:
         """The name of the scheduler that the item asks for."""
         return getattr(self.spec, "scheduler_name", "")
+
+    @property
+    def own_priority(self) -> int:
+        """The priority that the item states. In a what-if, `priority` may be that of its group."""
+        return getattr(self.spec, "priority", self.priority)
 
     @property
     def gates(self) -> Sequence[str]:

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from berth_server.objects.advice import MissingReplicas
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.declarations import Declaration
 from berth_server.objects.sensitive import OMITTED
 
 RelatedKey = tuple[str, str, str, str]
@@ -55,6 +56,8 @@ class Related:
     """A digest of the template of a controller. Only simulations read it."""
     controller: bytes = field(default=b"", kw_only=True, compare=False, repr=False, metadata=OMITTED)
     """What the model of a controller is built from, as JSON. No decision reads it."""
+    gang: Declaration | None = field(default=None, kw_only=True)
+    """The gang that the template of a ReplicaSet or a StatefulSet describes."""
 
     @property
     def key(self) -> RelatedKey:

@@ -3,6 +3,7 @@
 from collections.abc import Hashable
 from typing import NamedTuple
 
+from berth_server.objects.gang_owners import GangOwner, job_set_of
 from berth_server.objects.item import Item
 
 
@@ -33,6 +34,11 @@ def controller_name(item: Item) -> str:
 def revision_name(item: Item) -> str:
     """Return the `Kind/name` that an item shares with its replacement: of its direct owner, or else its own."""
     return item.owners[-1] if item.owners else controller_name(item)
+
+
+def owner_of(item: Item) -> GangOwner:
+    """Return the direct controller of a group's member."""
+    return GangOwner(item.owners, item.owner_uid, job_set_of(item.labels))
 
 
 def tenant_of(item: Item) -> Tenant:

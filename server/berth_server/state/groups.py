@@ -83,7 +83,11 @@ class Groups:
 
     def linked(self, group: Group) -> AbstractSet[str]:
         """Return the UIDs of a PodGroup's members without copying. The set is valid until the next await."""
-        return self._members.get((group.namespace, group.name), frozenset()) if group.kind == POD_GROUP else frozenset()
+        return self.naming(group.namespace, group.name) if group.kind == POD_GROUP else frozenset()
+
+    def naming(self, namespace: str, name: str) -> AbstractSet[str]:
+        """Like `linked`, for a PodGroup that need not exist."""
+        return self._members.get((namespace, name), frozenset())
 
     def priority_of(self, item: Item) -> int:
         """Return an item's effective priority: that of its PodGroup if the group is known, else its own."""

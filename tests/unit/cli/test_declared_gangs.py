@@ -5,6 +5,8 @@ import json
 import pytest
 
 from testkit.declared_gangs import COSCHEDULING, LABEL, MIN_COUNT, SOURCES, TOPOLOGY_KEY, VOLCANO
+from testkit.gang_owners import job_json as stored_job
+from testkit.gang_owners import pods_of
 from testkit.pods import node_json, pod_json
 from tests.unit.cli.asking import Cluster
 
@@ -39,7 +41,7 @@ def test_a_job_and_its_pod_group(tmp_path, source, verb, size, key, want_exit):
         pytest.param([job(COSCHEDULING, 4, key="rack")], COSCHEDULING.groups("g", 4), "rack a lacks 1", id="stored"),
         pytest.param([job(COSCHEDULING, 4)], [], "does not exist: create it", id="missing"),
         pytest.param(
-            [job(VOLCANO, 4), *VOLCANO.groups("g", 4, minTaskMember={"a": 4})], [], "minTaskMember", id="unsupported"
+            [job(VOLCANO, 4), *VOLCANO.groups("g", 4, minTaskMember={"a": 4})], [], "minTaskMember", id="no-such-task"
         ),
     ],
 )
@@ -81,3 +83,49 @@ def test_a_gang_of_the_cluster(tmp_path, source):
     cluster = Cluster(tmp_path, *NODES, *source.groups("g", 4), *pods)
     for subject in ("group/g", "pod/g0"):
         assert "rack a lacks 1" in cluster.ask("why", subject).stdout
+
+
+@pytest.mark.parametrize(("size", "want_exit"), [(5, 0), (6, 3)])
+def test_all_pods_of_a_manifest(tmp_path, size, want_exit):
+    manifest = job(LABEL, size)
+    manifest["spec"]["template"]["metadata"]["annotations"][MIN_COUNT] = "all"
+    assert ask(tmp_path, "why", [manifest]).exit_code == want_exit
+
+
+@pytest.mark.parametrize(("running", "want_exit"), [("train", 0), ("earlier", 3)])
+def test_the_pods_of_another_run_do_not_count(tmp_path, running, want_exit):
+    stored = [stored_job(running, 3, 3), *pods_of(running, 3, 3, on="a")]
+    manifest = job(LABEL, 3)
+    manifest["metadata"]["namespace"] = "ns"
+    result = ask(tmp_path, "plan --dry-run", [manifest], stored)
+    assert result.exit_code == want_exit, result.output
+
+
+def job_set(minimum, *annotations):
+    jobs = {"name": "a", "template": {"spec": {"parallelism": 2, "template": LABEL.join(TEMPLATE, "g", minimum)}}}
+    metadata = {"name": "s", "annotations": {f"alpha.jobset.sigs.k8s.io/{key}": "rack" for key in annotations}}
+    spec = {"replicatedJobs": [jobs]}
+    return {"apiVersion": "jobset.x-k8s.io/v1alpha2", "kind": "JobSet", "metadata": metadata, "spec": spec}
+
+
+def leader_ready(**templates):
+    group = {"size": 3, "workerTemplate": LABEL.join(TEMPLATE, "g", 2), **templates}
+    kind = {"apiVersion": "leaderworkerset.x-k8s.io/v1", "kind": "LeaderWorkerSet"}
+    return kind | {"metadata": {"name": "s"}, "spec": {"startupPolicy": "LeaderReady", "leaderWorkerTemplate": group}}
+
+
+@pytest.mark.parametrize(
+    ("manifest", "forms"),
+    [
+        pytest.param(job_set(2, "exclusive-topology"), False, id="exclusive"),
+        pytest.param(job_set(1, "exclusive-topology"), True, id="the-leader-suffices"),
+        pytest.param(job_set(2, "exclusive-topology", "node-selector"), True, id="by-node-selector"),
+        pytest.param(leader_ready(), False, id="leader-ready"),
+        pytest.param(leader_ready(leaderTemplate=TEMPLATE), True, id="a-gang-of-workers"),
+    ],
+)
+def test_followers_that_wait_for_their_leader(tmp_path, manifest, forms):
+    result = ask(tmp_path, "simulate --strict", [manifest])
+    assert (result.exit_code == 0, "never forms" in " ".join(result.stdout.split())) == (forms, not forms), (
+        result.output
+    )

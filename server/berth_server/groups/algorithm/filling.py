@@ -8,7 +8,7 @@ placement if the members differ. It continues past the minimum and places as man
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from berth_server.framework.choice import chosen
@@ -68,6 +68,8 @@ async def fill(
             filled.placed.append(Placed(item, candidate, assumed))
         else:
             filled.refused.append(Refused(item, explain(cycle, rows, codes, not filled.refused)))
+            if item.uid in leaf.required:
+                return replace(filled, prospect=Prospect.HOPELESS, left=filled.left - 1)
         filled.left -= 1
         filled.prospect = prospect(leaf.minimum, scheduled + len(filled.placed), filled.left)
     if filled.prospect is Prospect.OPEN:

@@ -41,6 +41,10 @@ class _Layout:
             yield from child.leaves()
 
 
+_Quota = tuple[str, bool]
+"""The name of a leaf, and whether its required members are meant or the others. Each has its own count to reach."""
+
+
 @dataclass(eq=False, slots=True)
 class _Class:
     """Interchangeable members of one leaf. `on` has the candidates of those that are placed."""
@@ -49,6 +53,10 @@ class _Class:
     region: Region
     members: Sequence[Item]
     on: list[str] = field(default_factory=list)
+
+    @property
+    def quota(self) -> _Quota:
+        return self.leaf.name, self.members[0].uid in self.leaf.required
 
 
 _Move = tuple[_Class, str]
@@ -94,7 +102,7 @@ class _Searcher:
                 context.trial.view(item).bears_anywhere for item in {member.pool: member for member in members}.values()
             )
         )
-        self._alike = {leaf.name: classify(leaf.pending, by_labels=labels_matter) for leaf in leaves(root)}
+        self._alike = {leaf.name: _classes(leaf, by_labels=labels_matter) for leaf in leaves(root)}
         # With two anti-affinity keys, one choice can block more candidates than another, so even equal members need
         # the search.
         one_class = isinstance(root, Leaf) and len(self._alike[root.name]) == 1
@@ -134,7 +142,8 @@ class _Searcher:
     async def place(self, layout: _Layout) -> list[Placed]:
         """Return the placements that complete a layout, in order, or none if there are none."""
         classes = [_Class(leaf, at, alike) for leaf, at in layout.leaves() for alike in self._alike[leaf.name]]
-        needed = {leaf.name: max(leaf.needed, 0) for leaf, _ in layout.leaves()}
+        needed = {(leaf.name, True): len(leaf.required) for leaf, _ in layout.leaves()}
+        needed |= {(leaf.name, False): max(leaf.needed - len(leaf.required), 0) for leaf, _ in layout.leaves()}
         trial, seen = self._context.trial, set[Hashable]()
         # The depth is the number of members, so the search keeps its own stack instead of recursing. `stack` has the
         # untried moves at each depth, and `path` the moves taken, each with the trial's mark from before it.
@@ -148,7 +157,7 @@ class _Searcher:
                 if path:
                     last, _, mark = path.pop()
                     last.on.pop()
-                    needed[last.leaf.name] += 1
+                    needed[last.quota] += 1
                     trial.undo(mark)
                 continue
             chosen, candidate = move
@@ -160,7 +169,7 @@ class _Searcher:
                 chosen.on.pop()
                 continue
             seen.add(state)
-            needed[chosen.leaf.name] -= 1
+            needed[chosen.quota] -= 1
             mark = trial.mark()
             path.append((chosen, self._take(item, candidate), mark))
             stack.append(await self._moves(classes, needed))
@@ -175,14 +184,14 @@ class _Searcher:
         self._context.trial.place(item, candidate, assumed)
         return Placed(item, candidate, assumed)
 
-    async def _moves(self, classes: Sequence[_Class], needed: dict[str, int]) -> Iterator[_Move]:
+    async def _moves(self, classes: Sequence[_Class], needed: dict[_Quota, int]) -> Iterator[_Move]:
         """Return the next moves, best first. Return none if counting shows that a leaf cannot reach its minimum."""
         options: list[tuple[tuple[int, int], _Class, list[str]]] = []
         # For each leaf: how many members could still fit at most, beyond those that it needs.
         slack = {name: -count for name, count in needed.items()}
         for alike in classes:
             left = len(alike.members) - len(alike.on)
-            if not left or not needed[alike.leaf.name]:
+            if not left or not needed[alike.quota]:
                 continue
             self._step()
             await self._context.pause()
@@ -191,7 +200,7 @@ class _Searcher:
             feasible = rows[cycle.filter(rows) == 0]
             # With affinity or spread, a later member can make a rejected row feasible, so the bound must include it.
             usable = feasible if self._is_monotone else rows[passing(cycle, is_monotone=False)[rows]]
-            slack[alike.leaf.name] += min(left, int(copies(cycle, left)[usable].sum()))
+            slack[alike.quota] += min(left, int(copies(cycle, left)[usable].sum()))
             if len(feasible):
                 uids, size = cycle.view.columns.uids, sum(amount for _, amount in cycle.item.requests)
                 best_first = [uids[row] for row in feasible[cycle.score(feasible).order()].tolist()]
@@ -201,8 +210,15 @@ class _Searcher:
         # The class with the fewest candidates fails soonest, which cuts off the most. Small members fill gaps later.
         options.sort(key=lambda option: option[0])
         # If order does not matter, it suffices to branch on one class whose leaf has no member to spare.
-        required = [option for option in options if self._is_monotone and not slack[option[1].leaf.name]]
+        required = [option for option in options if self._is_monotone and not slack[option[1].quota]]
+        # Where members can be left out, those of higher priority are tried first.
+        options.sort(key=lambda option: -option[1].members[0].own_priority)
         return ((alike, uid) for _, alike, uids in required[:1] or options for uid in uids)
+
+
+def _classes(leaf: Leaf, *, by_labels: bool) -> list[list[Item]]:
+    parts = leaf.pending[: len(leaf.required)], leaf.pending[len(leaf.required) :]
+    return [alike for part in parts for alike in classify(part, by_labels=by_labels)]
 
 
 def _places(context: PlacementContext, group: Tree, region: Region) -> list[Region]:

@@ -17,7 +17,8 @@ def _seated(group: Tree, placed: Mapping[int, str]) -> Tree:
         return replace(group, children=tuple(_seated(child, placed) for child in group.children))
     seats = (placed[id(item)] for item in group.pending if id(item) in placed)
     pending = tuple(item for item in group.pending if id(item) not in placed)
-    return replace(group, pending=pending, seats=(*group.seats, *seats))
+    required = group.required.intersection(item.uid for item in pending)
+    return replace(group, pending=pending, seats=(*group.seats, *seats), required=required)
 
 
 def merged(minimum: Outcome, surplus: Outcome) -> Outcome:

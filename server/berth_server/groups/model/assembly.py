@@ -12,8 +12,9 @@ from enum import Enum
 from operator import attrgetter
 from typing import Final
 
-from berth_server.groups.model.succeeded import count_succeeded, has_succeeded, is_of_this_run
 from berth_server.groups.model.tree import Composite, Leaf, Tree
+from berth_server.groups.model.wave import Wave, short_tasks, task_of, wave_of
+from berth_server.objects.declarations import TASK
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
@@ -67,9 +68,10 @@ class _Members:
 
     pending: list[Item] = field(default_factory=list)
     seats: list[str] = field(default_factory=list)
-    unfinished: set[str] = field(default_factory=set)
-    """The names of the members that count as scheduled or may be placed, now or after a delay."""
-    succeeded: set[str] = field(default_factory=set)
+    live: list[Item] = field(default_factory=list)
+    """The members that count as scheduled or may be placed, now or after a delay."""
+    ended: list[Item] = field(default_factory=list)
+    wave: Wave | None = None
 
 
 class Roster:
@@ -93,29 +95,25 @@ class Roster:
         for item in filter(None, map(self._state.items.get, uids)):
             members, seat = self.groups[item.group], seat_of(self._state, item)
             if item.stage is Stage.TERMINAL:
-                group = self._state.groups.named(POD_GROUP, item.namespace, item.group or "")
-                if has_succeeded(item) and is_of_this_run(group, item):
-                    members.succeeded.add(item.name)
+                members.ended.append(item)
             elif is_leaving(self._state, item):
                 self.aside.append(item)
             elif seat is not None:
-                members.unfinished.add(item.name)
+                members.live.append(item)
                 members.seats.append(seat)
             elif self._is_gated(item):
                 self.aside.append(item)
                 self.gated.append(item)
             else:
-                members.unfinished.add(item.name)
+                members.live.append(item)
                 (members.pending if self._takes_part(item) else self.aside).append(item)
 
-    def succeeded(self, leaf: Group) -> int:
-        """Count the members of a PodGroup that have succeeded."""
+    def wave(self, leaf: Group) -> Wave:
+        """Return the members of a PodGroup that count now. Call it after the last `add`."""
         members = self.groups[leaf.name]
-        return count_succeeded(leaf, members.succeeded, members.unfinished)
-
-    def size(self, leaf: Group) -> int:
-        """Count the members of a PodGroup that can contribute to its minimum."""
-        return len(self.groups[leaf.name].unfinished) + self.succeeded(leaf)
+        if members.wave is None:
+            members.wave = wave_of(self._state, leaf, members.live, members.ended)
+        return members.wave
 
 
 def refusal_of(group: Group) -> str:
@@ -153,7 +151,7 @@ def assemble_from(state: ClusterState, root: Group, roster: Roster) -> ReadyTree
     fault = fault_of(state, root)
     if fault:
         return InvalidTree(fault)
-    lacking = missing(state, root, roster.size)
+    lacking = missing(state, root, lambda leaf: roster.wave(leaf).size) or _missing_of_task(root, roster)
     if lacking and roster.gated:
         first = min(roster.gated, key=attrgetter("name"))
         return IncompleteTree(IncompleteReason.GATED, f"{first.title} has scheduling gates, so its whole group waits")
@@ -167,15 +165,36 @@ def _tree(state: ClusterState, group: Group, roster: Roster) -> Tree:
     if group.kind != POD_GROUP:
         children = tuple(_tree(state, child, roster) for child in state.groups.children(group))
         return Composite(group.name, group.minimum, children, group.key, group.uid)
-    members = roster.groups[group.name]
-    # Sort by age, then name. Priority is skipped because all members have the group's priority. Three stable sorts are
-    # faster than one sort by tuples.
+    members, wave = roster.groups[group.name], roster.wave(group)
+    left_out = {item.uid for item in wave.left_out}
+    pending = [item for item in members.pending if item.uid not in left_out]
+    roster.aside += [item for item in members.pending if item.uid in left_out]
+    # Sort by priority, then age, then name. Stable sorts are faster than one sort by tuples.
     for key in ("kind", "name", "arrival"):
-        members.pending.sort(key=attrgetter(key))
+        pending.sort(key=attrgetter(key))
+    pending.sort(key=attrgetter("own_priority"), reverse=True)
+    if required := _required(state, group, wave, pending):
+        pending.sort(key=lambda item: item.uid not in required)
     # Succeeded members only make up for missing ones. A later wave that is complete is still placed all or nothing.
-    succeeded = min(roster.succeeded(group), max(group.minimum - len(members.seats) - len(members.pending), 0))
+    succeeded = min(wave.excused, max(group.minimum - len(members.seats) - len(pending), 0))
     seats = tuple(sorted(members.seats))
-    return Leaf(group.name, group.minimum, tuple(members.pending), seats, group.key, group.uid, succeeded)
+    return Leaf(group.name, group.minimum, tuple(pending), seats, group.key, group.uid, succeeded, required)
+
+
+def _required(state: ClusterState, group: Group, wave: Wave, pending: list[Item]) -> frozenset[str]:
+    """Return `Leaf.required`. The members of a task or a Job come from one template, so the first ones will do."""
+    if not (group.tasks or wave.left_out):
+        return frozenset()
+    seated = [item for item in wave.live if seat_of(state, item) is not None]
+    if wave.left_out:
+        # The members of other runs fix the domain, but this run needs a minimum of its own.
+        return frozenset(item.uid for item in pending[: max(group.minimum - len(seated), 0)])
+    short, required = short_tasks(group, seated), set()
+    for item in pending:
+        if short[task_of(item)] > 0:
+            short[task_of(item)] -= 1
+            required.add(item.uid)
+    return frozenset(required)
 
 
 def seat_of(state: ClusterState, item: Item) -> str | None:
@@ -227,7 +246,19 @@ def missing(state: ClusterState, root: Group, size: Callable[[Group], int]) -> s
     """Describe what a valid tree is waiting for, or return "" if it is ready. `size` counts a PodGroup's members."""
     strength = _strength(state, root, size)
     what = "members" if root.kind == POD_GROUP else "child groups with enough members"
-    return "" if strength >= root.minimum else f"{root.title} has {strength} of {root.minimum} {what}"
+    hint = f"; {root.hint}" if root.hint else ""
+    return "" if strength >= root.minimum else f"{root.title} has {strength} of {root.minimum} {what}{hint}"
+
+
+def _missing_of_task(root: Group, roster: Roster) -> str:
+    """Only a declared group has tasks, and it is always a root."""
+    if not root.tasks:
+        return ""
+    wave = roster.wave(root)
+    for task, count in short_tasks(root, [*wave.live, *wave.succeeded]).items():
+        wanted = dict(root.tasks)[task]
+        return f"{root.title} has {wanted - count} of the {wanted} members with {TASK}={task[:63]} in minTaskMember"
+    return ""
 
 
 def _strength(state: ClusterState, group: Group, size: Callable[[Group], int]) -> int:

@@ -1,45 +1,34 @@
-"""Makes a Group of a gang that is declared outside the Workload API. Pure.
+"""Makes a Group of one run of a gang that is declared outside the Workload API. Pure.
 
 Such a group depends on its members: they give it its priority, and with Berth's label all else too. The rest of the
 scheduler treats it as any PodGroup without a parent.
 """
 
 import uuid
+from collections import defaultdict
 from collections.abc import Collection, Mapping
-from typing import Final, NamedTuple
+from dataclasses import replace
+from operator import itemgetter
+from typing import Final
 
 from berth.manifests.gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KEY
-from berth_server.groups.model.succeeded import job_of
+from berth_server.groups.model.runs import GangRun, Membership
 from berth_server.objects.declarations import FOREIGN_GROUPS, USE_THE_LABEL, Declaration
+from berth_server.objects.gang_owners import JOB
 from berth_server.objects.group import POD_GROUP, Group
-from berth_server.objects.item import Item, Stage
+from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN, NOT_SERVED, Related, RelatedKey
 from berth_server.objects.resources import BasePod
 
 _ANNOTATIONS: Final = {"minimum": MIN_COUNT, "key": TOPOLOGY_KEY, "disruption_mode": DISRUPTION_MODE}
 """The fields of a Declaration that members can set, with their annotations."""
+_JOB_NOT_SEEN: Final = f"{MIN_COUNT} is all, but Berth has not seen the Job of its Pods"
 _RelatedObjects = Mapping[RelatedKey, Related]
-
-
-class Membership(NamedTuple):
-    """All that a member contributes to its group. Most members of a gang have equal ones."""
-
-    declaration: Declaration
-    priority: int
-    arrival: int
-    is_live: bool
-    """False once it has ended or is being deleted."""
-    waits: bool
-    controller: str
 
 
 def membership_of(item: Item | None) -> Membership | None:
     """Return the Membership of a Pod that has joined a declared gang, otherwise None."""
-    if item is None or item.declaration is None or not item.group:
-        return None
-    is_live = item.stage is not Stage.TERMINAL and not item.terminating
-    waits = is_live and not item.assigned
-    return Membership(item.declaration, item.priority, item.arrival, is_live, waits, job_of(item))
+    return None if item is None or item.declaration is None or not item.group else Membership.of(item)
 
 
 def uid_of(namespace: str, name: str) -> str:
@@ -53,32 +42,46 @@ def stored_group(related: _RelatedObjects, source: str, namespace: str, name: st
     return None if followed is None else related.get((BasePod.kind, followed.kind, namespace, name))
 
 
-def is_unavailable(related: _RelatedObjects, source: str) -> bool:
+def _is_unavailable(related: _RelatedObjects, source: str) -> bool:
     """Whether the list of another project's PodGroups fails, so that the terms of their gangs are unknown for now."""
     followed = FOREIGN_GROUPS.get(source)
     marker = None if followed is None else related.get((BasePod.kind, FORBIDDEN, "", followed.kind))
     return marker is not None and bool(marker.value)
 
 
+def is_unreadable(related: _RelatedObjects, source: str) -> bool:
+    """Whether another project's PodGroups may exist although Berth has none, because it cannot or may not list them."""
+    followed = FOREIGN_GROUPS.get(source)
+    return followed is not None and (BasePod.kind, FORBIDDEN, "", followed.kind) in related
+
+
+def stored_minimum(related: _RelatedObjects, namespace: str, gang: str, members: Collection[Membership]) -> int:
+    """Return the minimum of the PodGroup that the members name, or 0."""
+    return max((_pod_group(related, source, namespace, gang).minimum for source in _sources(members)), default=0)
+
+
+def earlier_run_name(gang: str, run: GangRun) -> str:
+    """Return the name of the group of a run that is not the latest."""
+    return f"{gang[:240]}-run-{uid_of(*next(iter(run.starts.items())))[:8]}"
+
+
 def declared_group(
-    related: _RelatedObjects,
-    namespace: str,
-    name: str,
-    members: Collection[Membership],
-    given: Declaration | None = None,
+    related: _RelatedObjects, namespace: str, name: str, run: GangRun, given: Declaration | None = None
 ) -> Group:
-    """Return the group that these members declare. A PodGroup that is `given` replaces the stored one."""
-    past_runs = _past_runs(members)
-    # Members that have ended describe an earlier run, unless no others are left.
-    members = [member for member in members if member.is_live] or list(members)
+    """Return the group, with this name, that a run declares. A PodGroup that is `given` replaces the stored one."""
+    # Members that have ended describe an earlier wave, unless no others are left.
+    members = _up_to_date(related, namespace, [member for member in run.members if member.is_live] or run.members)
+    gang = members[0].declaration.name if members else name
     sources = _sources(members) or [given.source if given and not members else LABEL]
-    own = given if given and given.source == sources[0] else _pod_group(related, sources[0], namespace, name)
-    terms = _newest_terms(members)
-    minimum = max(own.minimum, terms.minimum)
+    own = given if given and given.source == sources[0] else _pod_group(related, sources[0], namespace, gang)
+    terms, whole_jobs = _newest_terms(members), _whole_jobs(related, run, members)
+    minimum = max(own.minimum, terms.minimum, whole_jobs.minimum)
     # A PodGroup that does not exist yet is no reason to split: some operators create it after the first Pod.
     is_awaited = not own.minimum and not own.refusal and sources[0] != LABEL
-    is_awaited = is_awaited or (own is not given and is_unavailable(related, sources[0]))
-    refusal = own.refusal or _refusal(members, sources) or (_lacking(sources[0]) if is_awaited or not minimum else "")
+    is_awaited = is_awaited or (own is not given and _is_unavailable(related, sources[0]))
+    refusal = own.refusal or _refusal(members, sources) or whole_jobs.refusal
+    refusal = refusal or (_lacking(sources[0]) if is_awaited or not minimum else "")
+    is_awaited = is_awaited or refusal == _JOB_NOT_SEEN
     waiting = [member for member in members if member.waits]
     if not waiting or (not is_awaited and all(member.declaration.accepts_split for member in waiting)):
         refusal = ""
@@ -98,38 +101,81 @@ def declared_group(
         arrival=own.arrival or min((member.arrival for member in members), default=0),
         source=sources[0],
         refusal=refusal,
-        past_runs=past_runs,
+        jobs=frozenset(job.owner.title.removeprefix(f"{JOB}/") for job in run.jobs),
+        tasks=own.tasks,
+        hint=_hint(run, members, minimum),
     )
 
 
-def _past_runs(members: Collection[Membership]) -> frozenset[str]:
-    """Return the controllers of earlier runs, if a new run is about to start.
+def _up_to_date(related: _RelatedObjects, namespace: str, members: list[Membership]) -> list[Membership]:
+    """Give the Pods of a Deployment or a StatefulSet the terms of its current template.
 
-    The Jobs of a CronJob share one label. If the succeeded Pods of the last Job counted, the first Pod of the next one
-    would start alone.
+    The age of a Pod does not show these, because an old ReplicaSet creates Pods too when its Deployment grows.
     """
-    live = [member for member in members if member.is_live]
-    if not live or not all(member.waits for member in live):
-        return frozenset()
-    return frozenset({member.controller for member in members} - {member.controller for member in live})
+    current: list[Membership] = []
+    rolling: defaultdict[str, list[Membership]] = defaultdict(list)
+    for member in members:
+        if member.owner.title.startswith("ReplicaSet/"):
+            rolling[member.owner.workload].append(member)
+        elif member.owner.title.startswith("StatefulSet/"):
+            rolling[member.owner.title].append(member)
+        else:
+            current.append(member)
+    for pods in rolling.values():
+        _, terms = max((_ranked_terms(related, namespace, pod) for pod in pods), key=itemgetter(0))
+        current += [pod._replace(declaration=terms) for pod in pods]
+    return current
+
+
+def _ranked_terms(related: _RelatedObjects, namespace: str, pod: Membership) -> tuple[tuple[object, ...], Declaration]:
+    """Return the terms of a Pod's template, or else its own, after a key that sorts the newest last."""
+    controller, terms = pod.owner.stored(related, namespace), pod.declaration
+    if controller is not None and controller.gang is not None and controller.gang.name == terms.name:
+        terms = replace(controller.gang, accepts_split=terms.accepts_split, hint=terms.hint)
+    # A controller that the watch has not shown yet is newer than all that it has.
+    return (controller is None, terms.revision, pod.arrival, terms.minimum, repr(terms)), terms
+
+
+def _whole_jobs(related: _RelatedObjects, run: GangRun, members: Collection[Membership]) -> Declaration:
+    """Return the minimum that members ask for with `all`, or why it is not known."""
+    owners = {member.owner for member in members if member.declaration.wants_all}
+    if not all(owner.is_job for owner in owners):
+        return Declaration(refusal=f"{MIN_COUNT} can be all only for the Pods of a Job: give a number")
+    sizes = {job.owner.title: job.size for job in run.jobs}
+    if all(owner.title in sizes for owner in owners):
+        return Declaration(minimum=sum(max(sizes[owner.title], 1) for owner in owners))
+    if (BasePod.kind, FORBIDDEN, "", JOB) in related:
+        return Declaration(refusal=f"{MIN_COUNT} is all, but Berth cannot list jobs.batch: check its ClusterRole")
+    return Declaration(refusal=_JOB_NOT_SEEN)
+
+
+def _hint(run: GangRun, members: Collection[Membership], minimum: int) -> str:
+    """Return `Group.hint`."""
+    hints = {member.declaration.hint for member in members}
+    if hints and "" not in hints:
+        return min(hints)
+    if len(run.jobs) == len(run.starts) == 1 and run.size < minimum:
+        job = run.jobs[0]
+        return f"{job.owner.title} runs only {job.size} at once: lower the minimum, unless another workload is to join"
+    return ""
 
 
 def _sources(members: Collection[Membership]) -> list[str]:
     """Return the ways in which the members declare the gang. Berth's label alone joins a group of any source."""
     declarations = (member.declaration for member in members)
-    return sorted({declared.source for declared in declarations if declared.source != LABEL or declared.minimum})
+    return sorted({said.source for said in declarations if said.source != LABEL or said.minimum or said.wants_all})
 
 
 def _pod_group(related: _RelatedObjects, source: str, namespace: str, name: str) -> Declaration:
     """Return what the gang's PodGroup says. That is nothing if it has none."""
-    if is_unavailable(related, source):
+    if _is_unavailable(related, source):
         return Declaration(refusal=f"Berth cannot list {FOREIGN_GROUPS[source].api.resource}: check the API server")
     if stored := stored_group(related, source, namespace, name):
         declaration: Declaration = stored.value
         return declaration
     if followed := FOREIGN_GROUPS.get(source):
         resource = followed.api.resource
-        if (BasePod.kind, FORBIDDEN, "", followed.kind) in related:
+        if is_unreadable(related, source):
             return Declaration(refusal=f"Berth may not list {resource}: add list and watch to its ClusterRole")
         if (BasePod.kind, NOT_SERVED, "", followed.kind) in related:
             return Declaration(refusal=f"the cluster has no {resource}: install that CRD, or {USE_THE_LABEL}")

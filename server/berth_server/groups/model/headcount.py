@@ -1,12 +1,12 @@
 """Counts how much of a group is currently scheduled.
 
-A member that has succeeded still counts as scheduled. A member that has failed or is leaving does not.
+A member that has succeeded counts as scheduled, as far as `wave` allows. One that has failed or is leaving does not.
 """
 
 from dataclasses import dataclass
 
 from berth_server.groups.model.assembly import is_leaving
-from berth_server.groups.model.succeeded import count_succeeded, has_succeeded, is_of_this_run
+from berth_server.groups.model.wave import short_tasks, wave_of
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Stage
 from berth_server.state.cluster import ClusterState
@@ -55,23 +55,17 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
     if group.kind != POD_GROUP:
         children = state.groups.children(group)
         return _of_children(group, [headcount(state, child) for child in children])
-    coming = active = waiting = 0
-    succeeded: set[str] = set()
-    unfinished: set[str] = set()
-    for uid in state.groups.linked(group):
-        item = state.items[uid]
-        if has_succeeded(item) and is_of_this_run(group, item):
-            succeeded.add(item.name)
-        if item.stage is Stage.TERMINAL or is_leaving(state, item):
-            continue
-        unfinished.add(item.name)
-        if item.holds_capacity:
-            active += 1
-        elif uid in state.reserved:
-            coming += 1
-        else:
-            waiting += 1
-    return Headcount(group.minimum, active + count_succeeded(group, succeeded, unfinished), coming, active, waiting)
+    members = [state.items[uid] for uid in state.groups.linked(group)]
+    live = [item for item in members if item.stage is not Stage.TERMINAL and not is_leaving(state, item)]
+    wave = wave_of(state, group, live, [item for item in members if item.stage is Stage.TERMINAL])
+    seated = [item for item in wave.live if item.holds_capacity or item.uid in state.reserved]
+    active = sum(item.holds_capacity for item in seated)
+    # A Job takes a moment to replace a Pod that has succeeded. Until a member waits, the group has not lost any.
+    succeeded = wave.done if active == len(wave.live) else wave.excused
+    # Spare members of one task do not make up for those that another lacks.
+    lacking = short_tasks(group, [*seated, *wave.succeeded]).total()
+    minimum = max(group.minimum, len(seated) + succeeded + lacking) if lacking else group.minimum
+    return Headcount(minimum, active + succeeded, len(seated) - active, active, len(wave.live) - len(seated))
 
 
 def _of_children(group: Group, children: list[Headcount]) -> Headcount:

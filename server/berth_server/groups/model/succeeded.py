@@ -15,7 +15,6 @@ from typing import Final
 from berth_server.objects.conditions import TRUE, OwnCondition, read_conditions
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
-from berth_server.objects.workload import revision_name
 
 MEMBERS_SUCCEEDED: Final = "berth.dev/MembersSucceeded"
 MAX_NAMES_LENGTH: Final = 32_000
@@ -37,16 +36,6 @@ _EMPTY: Final = SucceededMembers()
 def has_succeeded(item: Item) -> bool:
     """Whether a member finished its work. A Pod that exits with code 0 because it is deleted has not."""
     return item.succeeded and not item.terminating
-
-
-def job_of(item: Item) -> str:
-    """Return the `Kind/name` of the item's direct controller, or "" if it has none."""
-    return revision_name(item) if item.owners else ""
-
-
-def is_of_this_run(group: Group | None, item: Item) -> bool:
-    """Whether a member that has succeeded counts for its group."""
-    return group is None or job_of(item) not in group.past_runs
 
 
 def record_of(group: Group) -> SucceededMembers:

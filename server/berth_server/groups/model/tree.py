@@ -25,11 +25,14 @@ class Leaf:
     uid: str = ""
     succeeded: int = 0
     """The number of succeeded members that count toward the minimum."""
+    required: frozenset[str] = frozenset()
+    """The UIDs of the pending members that no other can stand in for. They come first."""
 
     @property
     def needed(self) -> int:
         """The number of pending members that must be placed. It is negative if the group exceeds its minimum."""
-        return self.minimum - len(self.seats) - self.succeeded
+        short = self.minimum - len(self.seats) - self.succeeded
+        return max(short, len(self.required)) if self.required else short
 
 
 @dataclass(frozen=True, slots=True)

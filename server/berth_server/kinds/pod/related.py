@@ -8,7 +8,13 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.kinds.pod.devices.stored import device_related_of
-from berth_server.kinds.pod.model.controllers import Job, missing_of_job, missing_replicas
+from berth_server.kinds.pod.model.controllers import (
+    Job,
+    missing_of_job,
+    missing_replicas,
+    progress_of_job,
+    template_gang,
+)
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import Namespace
 from berth_server.kinds.pod.model.pod_selectors import DaemonSet, Replicating, Selecting
@@ -25,7 +31,7 @@ NAMESPACE: Final = Namespace.kind
 TERMINATING: Final = "/terminating"
 """Marks the labels of a Namespace that is being deleted. It is no valid key, so no selector can name it."""
 _NO_POOL: Final = PoolKey(NODES.kind, "", "jobs")
-"""A change to a Job or a DaemonSet wakes no Pod."""
+"""A change to a Job or a DaemonSet wakes no Pod. `DeclaredGroups` wakes the gang of a Job."""
 
 
 def related_of(resource: Resource) -> Related | None:
@@ -34,7 +40,7 @@ def related_of(resource: Resource) -> Related | None:
     The stored value depends on the type:
     - Namespace: its labels.
     - Service or controller: its Selector.
-    - Job: nothing. It is stored only while it lacks Pods.
+    - Job: its JobProgress. One that has ended is stored only if it names a group.
     - Objects of resource.k8s.io: a DeviceObject.
     - Another project's PodGroup: its Declaration.
     - Storage objects: see `storage_value`.
@@ -44,8 +50,9 @@ def related_of(resource: Resource) -> Related | None:
     value: object
     match resource:
         case Job():
-            missing = missing_of_job(resource)
-            return None if missing is None else Related(_NO_POOL, *identity, None, missing)
+            job = progress_of_job(resource)
+            matters = job.ended is None or job.target
+            return Related(_NO_POOL, *identity, job, missing_of_job(resource, job.owed)) if matters else None
         case DaemonSet():
             return _with_template(Related(_NO_POOL, *identity, None), resource)
         case Namespace():
@@ -59,7 +66,8 @@ def related_of(resource: Resource) -> Related | None:
     if value is None:
         return device_related_of(resource)
     missing = missing_replicas(resource) if isinstance(resource, Replicating) else None
-    return _with_template(Related(NODES, *identity, value, missing), resource)
+    gang = template_gang(resource) if isinstance(resource, Replicating) else None
+    return _with_template(Related(NODES, *identity, value, missing, gang=gang), resource)
 
 
 def _with_template(related: Related, resource: Resource) -> Related:

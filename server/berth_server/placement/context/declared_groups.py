@@ -1,57 +1,104 @@
 """Keeps the groups in the state that Pods declare outside the Workload API. `Ingest` reports what they depend on.
 
-Such a group exists while it has a member. A PodGroup of the Workload API with the same name takes its place.
+Each run of a gang is a group, which exists while it has a member. The latest has the gang's name. A PodGroup of the
+Workload API with that name takes the place of all.
 """
 
 from bisect import bisect_left, insort
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
+from itertools import chain
+from typing import Final, Protocol
 
 import msgspec
 
-from berth_server.groups.model.declared import Membership, declared_group, membership_of
+from berth_server.framework.kinds import Kinds
+from berth_server.groups.model.declared import declared_group, earlier_run_name, membership_of, stored_minimum
+from berth_server.groups.model.runs import GangRun, Membership, runs_of
 from berth_server.objects.conditions import OwnCondition, with_own
-from berth_server.objects.declarations import FOREIGN_KINDS
+from berth_server.objects.declarations import FOREIGN_KINDS, Declaration
+from berth_server.objects.gang_owners import JOB, GangOwner, JobProgress, progress_of
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
+from berth_server.objects.resources import BasePod
+from berth_server.objects.workload import owner_of
 from berth_server.placement.context.listings import Named
 from berth_server.state.cluster import ClusterState
 
+_CONTROLLERS: Final = (JOB, "ReplicaSet", "StatefulSet")
+
+
+class _Publish(Protocol):
+    def __call__(self, before: Item | None, after: Item | None, group: str = "", *, by_job: bool = False) -> None: ...
+
 
 class _Members:
-    """The members of one group, kept so that an event does not cost a pass over a gang of thousands."""
+    """The members of one gang, kept so that an event does not cost a pass over a gang of thousands."""
 
     def __init__(self) -> None:
         self.arrivals: dict[Membership, list[int]] = {}
         """The sorted arrivals of the members that are otherwise equal."""
+        self._samples: dict[Membership, list[Membership]] = {}
+        self.uids: dict[GangOwner, set[str]] = {}
+        self.group_names: dict[GangOwner, str] = {}
+        self.runs: dict[str, GangRun] = {}
+        """The runs from which the groups were last derived, by the names of these."""
 
-    def add(self, member: Membership) -> None:
-        insort(self.arrivals.setdefault(member._replace(arrival=0), []), member.arrival)
+    def add(self, member: Membership, uid: str) -> None:
+        self.uids.setdefault(member.owner, set()).add(uid)
+        key = member._replace(arrival=0)
+        insort(self.arrivals.setdefault(key, []), member.arrival)
+        self._resample(key)
 
-    def remove(self, member: Membership) -> None:
+    def remove(self, member: Membership, uid: str) -> None:
+        self.uids[member.owner].remove(uid)
+        if not self.uids[member.owner]:
+            del self.uids[member.owner]
         key = member._replace(arrival=0)
         arrivals = self.arrivals[key]
         del arrivals[bisect_left(arrivals, member.arrival)]
-        if not arrivals:
-            del self.arrivals[key]
+        self._resample(key)
+
+    def _resample(self, key: Membership) -> None:
+        if arrivals := self.arrivals[key]:
+            self._samples[key] = [key._replace(arrival=arrival) for arrival in {arrivals[0], arrivals[-1]}]
+        else:
+            del self.arrivals[key], self._samples[key]
 
     def sample(self) -> list[Membership]:
         """Return the oldest and the newest of each sort of member. The others do not affect the group."""
-        return [key._replace(arrival=arrivals[end]) for key, arrivals in self.arrivals.items() for end in (0, -1)]
+        return list(chain.from_iterable(self._samples.values()))
 
 
 class DeclaredGroups:
-    """Derives a group again whenever one of its members or its PodGroup changes. Not thread-safe."""
+    """Derives a gang's groups again whenever a member, a controller or its PodGroup changes. Not thread-safe."""
 
-    def __init__(self, state: ClusterState, publish: Callable[[str], None]) -> None:
-        """`publish` gets the UID of each group that was added, updated or removed."""
+    def __init__(self, state: ClusterState, kinds: Kinds, publish: _Publish) -> None:
+        self._kinds = kinds
         self._state = state
         self._publish = publish
         self._members: dict[Named, _Members] = {}
+        self._named_by: dict[Named, Counter[str]] = {}
+        """By namespace and `Kind/name` of a controller: the groups that its Pods name, in any way."""
+        self._jobs: dict[Named, JobProgress] = {}
+        """The last progress of each Job. Most updates of a Job do not change it."""
+
+    def in_its_run(self, item: Item) -> Item:
+        """Return an observed item, which names its gang, as a member of the group of its run."""
+        if not item.group:
+            return item
+        if item.declaration is None and (declaration := self._hidden_gang(item)):
+            item = replace(item, declaration=declaration, group=declaration.name)
+        members = self._members.get((item.namespace, item.group)) if item.group and item.declaration else None
+        group = item.group if members is None else members.group_names.get(owner_of(item), item.group)
+        return item if group == item.group else replace(item, group=group)
 
     def member_changed(self, before: Item | None, after: Item | None) -> None:
         """Handle an added, updated or deleted item."""
+        self._count(after, 1)
+        self._count(before, -1)
         was, now = membership_of(before), membership_of(after)
         if was == now:
             return
@@ -59,21 +106,27 @@ class DeclaredGroups:
         for item, membership, change in ((before, was, _Members.remove), (after, now, _Members.add)):
             if item is not None and membership is not None:
                 name = (item.namespace, membership.declaration.name)
-                change(self._members.setdefault(name, _Members()), membership)
+                change(self._members.setdefault(name, _Members()), membership, item.uid)
                 changed[name] = None
         for name in changed:
-            if not self._members[name].arrivals:
-                del self._members[name]
-            self._derive(name)
+            self._derive(name, only_changed=True)
 
     def object_changed(self, resource: str, name: Named) -> None:
         """Handle an added, updated or deleted object of any resource."""
-        if name in self._members and (resource in FOREIGN_KINDS or resource == POD_GROUP):
+        if resource in FOREIGN_KINDS or resource == POD_GROUP:
             self._derive(name)
+        elif resource in _CONTROLLERS:
+            namespace, controller = name
+            gangs = set(self._named_by.get((namespace, f"{resource}/{controller}"), ()))
+            if resource == JOB:
+                self._job_changed(name, gangs)
+            else:
+                for gang in sorted(gangs):
+                    self._derive((namespace, gang))
 
     def absence_changed(self, resource: str) -> None:
         """Handle a resource that can be listed now, or no longer."""
-        for name in list(self._members) if resource in FOREIGN_KINDS else ():
+        for name in list(self._members) if resource in FOREIGN_KINDS or resource == JOB else ():
             self._derive(name)
 
     def give_way(self, name: Named) -> None:
@@ -81,22 +134,96 @@ class DeclaredGroups:
         known = self._state.groups.named(POD_GROUP, *name)
         if known is not None and known.source:
             self._state.remove_group(known.uid)
-            self._publish(known.uid)
+            self._publish(None, None, known.uid)
 
     def keep_conditions(self, uid: str, conditions: Sequence[OwnCondition], now: datetime) -> None:
         """Set conditions of a group, for which no object has a place. They are lost with this process."""
         if group := self._state.groups.get(uid):
             raw = msgspec.json.encode(with_own(group.conditions, conditions, now))
             self._state.put_group(replace(group, conditions=raw))
-            self._publish(uid)
+            self._publish(None, None, uid)
 
-    def _derive(self, name: Named) -> None:
-        """Bring the group with this name up to date."""
-        known = self._state.groups.named(POD_GROUP, *name)
-        if name not in self._members:
-            self.give_way(name)
-        elif known is None or known.source:
-            group = declared_group(self._state.related, *name, self._members[name].sample())
+    def _hidden_gang(self, item: Item) -> Declaration | None:
+        """Return the gang that the Job of a Pod declares, although the Pod names a PodGroup of the Workload API.
+
+        With the feature gate WorkloadWithJob, a Job that asks for no such PodGroup gets one with the basic policy.
+        """
+        job = progress_of(owner_of(item).stored(self._state.related, item.namespace)) if item.owner_uid else None
+        return job.declaration if job and job.target and self._kinds.of(item).eligibility.is_ours(item) else None
+
+    def _reveal_gang(self, namespace: str, groups: set[str]) -> None:
+        """Apply `_hidden_gang` to the members of these groups, which were seen before their Job."""
+        for uid in sorted(uid for group in groups for uid in self._state.groups.naming(namespace, group)):
+            before = self._state.items[uid]
+            if before.declaration is None and (after := self.in_its_run(before)) is not before:
+                self._state.put_item(after)
+                self._publish(before, after)
+                self.member_changed(before, after)
+
+    def _count(self, item: Item | None, change: int) -> None:
+        if item is None or not item.group or not item.owners:
+            return
+        controller = item.namespace, item.owners[-1]
+        gangs = self._named_by.setdefault(controller, Counter())
+        gangs += Counter({item.declaration.name if item.declaration else item.group: change})
+        if not gangs:
+            del self._named_by[controller]
+
+    def _job_changed(self, name: Named, gangs: set[str]) -> None:
+        """Wake the groups of a Job, also those of the Workload API: what it owes decides whether they are complete."""
+        before, after = self._jobs.pop(name, None), progress_of(self._state.related.get((BasePod.kind, JOB, *name)))
+        if after is not None:
+            self._jobs[name] = after
+        if before == after:
+            return
+        namespace, job_name = name
+        if before is None:
+            self._reveal_gang(namespace, gangs)
+        for gang in sorted(gangs | {job.target.partition("/")[2] for job in (before, after) if job and job.target}):
+            self._derive((namespace, gang), only_changed=True)
+            members = self._members.get((namespace, gang))
+            for group_name in (members and members.runs) or [gang]:
+                group = self._state.groups.named(POD_GROUP, namespace, group_name)
+                if group is not None and (not group.source or job_name in group.jobs):
+                    self._publish(None, None, group.uid, by_job=True)
+
+    def _derive(self, name: Named, *, only_changed: bool = False) -> None:
+        """Bring a gang's groups up to date. With `only_changed`, only members and Jobs have changed."""
+        members, (namespace, gang) = self._members.get(name), name
+        if members is None:
+            return
+        before, members.runs = members.runs, self._runs(namespace, gang, members.sample())
+        for group_name, run in before.items():
+            # A name that passes to another run must not take holds and conditions along.
+            if group_name not in members.runs or run.starts.items().isdisjoint(members.runs[group_name].starts.items()):
+                self.give_way((namespace, group_name))
+        self._move_members(members, gang)
+        for group_name, run in members.runs.items():
+            known = self._state.groups.named(POD_GROUP, namespace, group_name)
+            if known is not None and (not known.source or (only_changed and run == before.get(group_name))):
+                continue
+            group = declared_group(self._state.related, namespace, group_name, run)
             if group != known:
                 self._state.put_group(replace(group, conditions=b"" if known is None else known.conditions))
-                self._publish(group.uid)
+                self._publish(None, None, group.uid)
+        if not members.arrivals:
+            del self._members[name]
+
+    def _runs(self, namespace: str, gang: str, members: list[Membership]) -> dict[str, GangRun]:
+        known = self._state.groups.named(POD_GROUP, namespace, gang)
+        if not members or (known is not None and not known.source):
+            return {}
+        minimum = stored_minimum(self._state.related, namespace, gang, members)
+        *earlier, latest = runs_of(self._state, namespace, gang, members, minimum)
+        return {earlier_run_name(gang, run): run for run in earlier} | {gang: latest}
+
+    def _move_members(self, members: _Members, gang: str) -> None:
+        """Put each member into the group of its run."""
+        before = members.group_names
+        members.group_names = {owner: name for name, run in members.runs.items() for owner in run.owners}
+        for owner, uids in members.uids.items():
+            group_name = members.group_names.get(owner, gang)
+            for uid in sorted(uids) if group_name != before.get(owner, gang) else ():
+                item = self._state.items[uid]
+                self._state.put_item(replace(item, group=group_name))
+                self._publish(item, self._state.items[uid])

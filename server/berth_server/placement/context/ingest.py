@@ -59,6 +59,8 @@ class Update(Struct, frozen=True):
     events: tuple[StateEvent, ...]
     group: str = ""
     """The UID of a group that was added, updated or deleted."""
+    by_job: bool = False
+    """Whether what has changed is not `group` itself, but the progress of one of its Jobs."""
 
 
 Subscriber = Callable[[Update], None]
@@ -80,7 +82,7 @@ class Ingest(Timed):
     ) -> None:
         self.state = state
         self.views: dict[str, KindView] = {resource: KindView() for resource in kinds.followed}
-        self.declared = DeclaredGroups(state, lambda uid: self._publish(None, None, uid))
+        self.declared = DeclaredGroups(state, kinds, self._publish)
         self._kinds = kinds
         self._store = store
         self._clock = clock
@@ -453,7 +455,7 @@ class Ingest(Timed):
             case None:
                 return False
             case Item() as observed:
-                self.state.put_item(observed)
+                self.state.put_item(self.declared.in_its_run(observed))
                 item = self.state.items[observed.uid]
                 is_first_list = resource.kind in self._listing and not self.views[resource.kind].listed
                 if not (is_first_list and before is None and _is_quiet(item)):
@@ -498,12 +500,12 @@ class Ingest(Timed):
             self._hide(kind, role, resource, key, uid)
         self.declared.object_changed(resource, key)
 
-    def _publish(self, before: Item | None, after: Item | None, group: str = "") -> None:
+    def _publish(self, before: Item | None, after: Item | None, group: str = "", *, by_job: bool = False) -> None:
         """Pass an update to the subscribers, followed by any events that they cause."""
         events = self.state.take_events()
         if not (before or after or events or group):
             return  # as after nearly every heartbeat
-        update = Update(before, after, tuple(events), group)
+        update = Update(before, after, tuple(events), group, by_job)
         self._publishing = True
         try:
             while update.before or update.after or update.events or update.group:

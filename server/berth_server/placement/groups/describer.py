@@ -154,7 +154,9 @@ class GroupDescriber:
             )
             return f"{item.title} {why_not}, so it does not count toward the minimum."
         why = self._reader.member_ineligibility(item)
-        return "its retry delay has just ended" if why is None else not_eligible(item, why).message
+        if why is not None:
+            return not_eligible(item, why).message
+        return "an earlier run of its workload goes first" if item.owners else "its retry delay has just ended"
 
     def _scheduled(self, uid: str) -> MemberResult | None:
         item = self._reader.state.items.get(uid)

@@ -15,7 +15,7 @@ from berth_server.api.errors import invalid_field, not_watched
 from berth_server.api.requests import InlineGroup, InlineObject, check_created
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree, InvalidTree, root_of, seat_of
-from berth_server.groups.model.declared import declared_group, membership_of
+from berth_server.groups.model.draft_run import drafted_group
 from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.objects.admission import SMALLEST_OBJECT, Admitted
@@ -24,6 +24,7 @@ from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.template import JOB_NAME_LABEL
+from berth_server.objects.workload import revision_name
 from berth_server.placement.context.reader import Reader
 from berth_server.state.cluster import ClusterState
 from berth_server.state.groups import Groups
@@ -101,7 +102,7 @@ async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
         # Copies share their manifest, but the terms, ports and claims of each are indexed, and undone in one step.
         created += (inline_object.copies or 1) * len(item.terms) * SMALLEST_OBJECT
         created = _counted(created, [item.admitted], inline_object.field)
-        item = replace(item, group=generated.get(inline_object.job, item.group))
+        item = _in_its_job(replace(item, group=generated.get(inline_object.job, item.group)), pods)
         fields.setdefault((POD_GROUP, item.group or ""), inline_object.field)
         for index, name in enumerate(
             [item.name] if inline_object.copies is None else names_of_copies(item, inline_object.copies, pods)
@@ -177,12 +178,9 @@ def _derived(
     there = real.groups.named(POD_GROUP, namespace, name)
     if there is not None and not there.source:
         return None
-    members = {key: item for key, item in given.items() if item.group == name}
-    for item in [real.items[uid] for uid in real.groups.linked(there)] if there else ():
-        if (item.kind, item.name) not in members or seat_of(real, item) is not None:
-            members[item.kind, item.name] = item
-    memberships = set(filter(None, map(membership_of, members.values())))
-    return declared_group(real.related, namespace, name, memberships, pod_group) if memberships or pod_group else None
+    new = [item for item in given.values() if item.group == name]
+    stored = [real.items[uid] for uid in real.groups.linked(there)] if there else []
+    return drafted_group(real, namespace, name, new, stored, pod_group)
 
 
 def _member(reader: Reader, given: InlineObject) -> Item:
@@ -197,6 +195,14 @@ def _member(reader: Reader, given: InlineObject) -> Item:
     # `item` only asks for the candidate that its manifest names, but no scheduler would count it toward its group.
     if name := item.assigned_name or (item.admitted and item.admitted.pinned_to):
         raise invalid_field(given.field, f"{item.title} is assigned to {name}: remove the assignment")
+    return item
+
+
+def _in_its_job(item: Item, pods: Sequence[Item]) -> Item:
+    """Put the template of a Job that exists into the run of that Job's Pods."""
+    for pod in pods[:1]:
+        if item.group == (pod.declaration.name if pod.declaration else pod.group):
+            return replace(item, group=pod.group, owners=pod.owners, owner_uid=pod.owner_uid)
     return item
 
 
@@ -252,6 +258,8 @@ def _items(real: ClusterState, groups: Groups, given: Mapping[_Name, Item]) -> d
     for group in groups:
         for uid in real.groups.members(group):
             there = real.items[uid]
+            if revision_name(there) in group.past_runs:
+                continue
             new = given.get((there.kind, there.name))
             if new is None or seat_of(real, there) is not None:
                 by_key[there.kind, there.name] = there

@@ -17,7 +17,7 @@ from berth_server.api.results import Diagnosis
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import Rejected, refilter
 from berth_server.groups.model.assembly import MAX_DEPTH, ReadyTree, members_below
-from berth_server.groups.model.declared import is_unavailable
+from berth_server.groups.model.declared import is_unreadable
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item, is_waiting
@@ -223,7 +223,7 @@ class DefaultPreemption(PostFilter):
             group = self._reader.state.groups.named(kind, item.namespace, name or "")
             if group is None:
                 return kind not in self._ingest.views or self._ingest.views[kind].absent is not None
-            if is_unavailable(self._reader.state.related, group.source):
+            if is_unreadable(self._reader.state.related, group.source) and not group.all_together:
                 return True
             kind, name = COMPOSITE_POD_GROUP, group.parent
             if not name:

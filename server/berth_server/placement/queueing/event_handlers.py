@@ -80,7 +80,7 @@ class EventHandlers:
         if change.group:
             if self._reader.state.groups.get(change.group) is None:
                 self._reservations.drop_group(change.group, End.ITEM_GONE)
-            for item in self._groups.group_changed(change.group):
+            for item in self._groups.group_changed(change.group, by_job=change.by_job):
                 self._enqueue(item)
         for event in change.events if len(change.events) < MANY_EVENTS else _merged(change.events):
             self._happened(event)

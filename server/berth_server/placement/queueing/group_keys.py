@@ -24,6 +24,7 @@ from berth_server.groups.model.assembly import (
 )
 from berth_server.groups.model.rank import rank_of
 from berth_server.groups.model.succeeded import has_succeeded, record_of
+from berth_server.groups.model.wave import most_done
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.group import POD_GROUP, Group
@@ -131,7 +132,7 @@ class GroupKeys:
         """Update the key of a member whose retry delay ended, or whose reservation ended without an assignment."""
         self._touch(self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or ""))
 
-    def group_changed(self, uid: str) -> list[Item]:
+    def group_changed(self, uid: str, *, by_job: bool = False) -> list[Item]:
         """Handle an added, updated or deleted group. Return the members that now belong under a different key."""
         groups = self._reader.state.groups
         before, after = self._seen.pop(uid, None), groups.get(uid)
@@ -140,7 +141,7 @@ class GroupKeys:
         else:
             # The group may still have a key, if an attempt was in flight when its PodGroups were deleted.
             self._update_key(uid, self._reader.clock.monotonic())
-        if before is not None and after is not None and _relevant(before) == _relevant(after):
+        if before is not None and after is not None and _relevant(before) == _relevant(after) and not by_job:
             return []
         moved: list[Item] = []
         for group in filter(None, (before, after)):
@@ -343,7 +344,7 @@ class GroupKeys:
                 return IncompleteReason.GATED.value, f"{gated.title} has scheduling gates, which may be removed next"
             self._releasing.cancel(top.uid)
         valid = root is top and not fault_of(state, top)
-        message = missing(state, top, lambda leaf: state.groups.size(leaf) + record_of(leaf).count) if valid else ""
+        message = missing(state, top, lambda leaf: state.groups.size(leaf) + most_done(state, leaf)) if valid else ""
         return (IncompleteReason.WAITING_FOR_MEMBERS.value, message) if message else None
 
     # --- trees ----------------------------------------------------------------------------------------------------
@@ -377,6 +378,8 @@ def signature(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
         return None
     if len(waiting) < _size(reader, top):
         return None  # some members are placed or have finished
+    if top.tasks:
+        return None  # equal members may differ in their task
     # An item's signature omits labels that no placed item selects. But a member may select the labels of other members,
     # and then all labels must be compared.
     selects = any(item.terms or not reader.kind(item).eligibility.is_independent(item) for item in waiting)
@@ -406,5 +409,5 @@ def _of(reader: Reader, group: Group, *, labelled: bool) -> tuple[Hashable, ...]
 
 def _size(reader: Reader, group: Group) -> int:
     if group.kind == POD_GROUP:
-        return reader.state.groups.size(group) + record_of(group).count
+        return reader.state.groups.size(group) + most_done(reader.state, group)
     return sum(_size(reader, child) for child in reader.state.groups.children(group))

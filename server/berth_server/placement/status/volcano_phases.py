@@ -1,15 +1,18 @@
 """Sets Volcano's PodGroups to the phase Inqueue, because some operators create no Pods before that.
 
-Berth has no queues, so it admits every PodGroup that its Pods name. A PodGroup without Pods names no scheduler. Berth
-admits it only if there is no sign of Volcano's scheduler, whose queues that would bypass.
+That would bypass the queues of a running Volcano, so Berth writes nothing while its scheduler has a Pod. Otherwise it
+admits every PodGroup that its own Pods name. A PodGroup without Pods names no scheduler, and Volcano may run outside
+the cluster, so any trace of its work keeps Berth from admitting those.
 """
 
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from typing import Final
 
 from berth.manifests.gangs import VOLCANO
 from berth_server.groups.model.declared import stored_group
+from berth_server.kinds.pod.model.neighbours import VOLCANO_SCHEDULER, runs_program
 from berth_server.objects.declarations import VolcanoGroup
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.related import Related
@@ -22,7 +25,7 @@ from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import WriteRequest, patch_custom_status
 
 UNCLAIMED_SECONDS: Final = 5.0
-"""Volcano's scheduler runs every second, and writes a condition to each PodGroup that it cannot place."""
+"""The time for a Volcano that Berth cannot see to act first, and for a deleted Pod of its scheduler to be replaced."""
 
 
 @dataclass(eq=False)
@@ -38,6 +41,8 @@ class VolcanoPhases:
     """The UIDs of pending PodGroups to leave alone. Each is written once, so that Berth never fights with Volcano."""
     _due: dict[str, Related] = field(default_factory=dict)
     """The PodGroups to admit, as of the last check."""
+    _scheduler: str = ""
+    """The UID of the last Pod of Volcano's scheduler. It saves a pass over all Pods."""
 
     def check(self) -> None:
         """Start the writes that are due."""
@@ -50,13 +55,29 @@ class VolcanoPhases:
         self._since = {group.uid: self._since.get(group.uid, now) for group in pending}
         self._decided &= {group.uid for group in groups}
         undecided = [group for group in pending if group.uid not in self._decided]
+        if undecided and self._has_scheduler():
+            self._since, undecided = {}, []
         due = [group for group in undecided if self._is_ours(group)]
-        if not any(group.value.has_conditions for group in groups):
+        if len(due) < len(undecided) and not self._has_traces(groups):
             old = [group for group in undecided if now >= self._since[group.uid] + UNCLAIMED_SECONDS]
             due += self._without_pods([group for group in old if not self._is_ours(group)])
         self._due = {group.uid: group for group in due}
         for uid in self._due:
             self._reconciler.reconcile(("the phase of a PodGroup", uid), partial(self._desired, uid), Lane.URGENT)
+
+    def _has_scheduler(self) -> bool:
+        items = self._reader.state.items
+        last = [items[self._scheduler]] if self._scheduler in items else []
+        pods = (item for item in chain(last, items.values()) if runs_program(item, VOLCANO_SCHEDULER))
+        self._scheduler = next((pod.uid for pod in pods), "")
+        return bool(self._scheduler)
+
+    def _has_traces(self, groups: list[Related]) -> bool:
+        """Whether a PodGroup has a status that only Volcano writes, or a Pod runs that Volcano has placed."""
+        if any(group.value.has_conditions or group.value.phase == "Running" for group in groups):
+            return True
+        running = (item for item in self._reader.state.items.values() if item.declaration and item.holds_capacity)
+        return any(item.scheduler == "volcano" and not item.group for item in running)
 
     def _is_ours(self, group: Related) -> bool:
         declared = self._reader.state.groups.named(POD_GROUP, group.namespace, group.name)

@@ -61,7 +61,7 @@ def leaf_of(found: ReadyTree | IncompleteTree | InvalidTree) -> Leaf:
 
 
 def test_members_whichever_came_first() -> None:
-    """A leaf has only its own members: pending ones by age regardless of priority, and the candidates of the rest."""
+    """A leaf has only its own members: pending ones by priority, then age, and the candidates of the rest."""
     state = world(
         member("late", arrival=9),
         member("early", arrival=1),
@@ -74,7 +74,7 @@ def test_members_whichever_came_first() -> None:
     state.put_item(held)
     state.reserve(held, "ns/p2")
     leaf = leaf_of(assembled(state))
-    assert [each.name for each in leaf.pending] == ["early", "late", "urgent"]
+    assert [each.name for each in leaf.pending] == ["urgent", "early", "late"]
     assert leaf.seats == ("ns/p1", "ns/p2")
     assert (leaf.minimum, leaf.key) == (2, RACK)
 

@@ -102,10 +102,74 @@ async def test_it_preempts_as_a_whole(source, cpu, want_evicted):
 
 
 @every_source
-@pytest.mark.parametrize(("mode", "want_evicted"), [("all", 4), ("single", 1)])
+@pytest.mark.parametrize(("mode", "want_evicted"), [("all", 4), ("single", 1), ("All", 4)])
 async def test_the_disruption_mode(source, mode, want_evicted):
     harness = await start(node_json("a", cpu="4"), *gang(source, mode=mode, on="a"), pod_json("high", priority=10))
     assert len(harness.evicted) == want_evicted
+
+
+@pytest.mark.parametrize("source", [COSCHEDULING, VOLCANO], ids=lambda source: source.name)
+@pytest.mark.parametrize("absent", [Absence.FORBIDDEN, Absence.OTHER_VERSION, Absence.UNAVAILABLE])
+@pytest.mark.parametrize(("mode", "want_evicted"), [("", 0), ("all", 4)])
+async def test_an_unreadable_pod_group_may_have_the_mode_all(source, absent, mode, want_evicted):
+    harness = await start(node_json("a", cpu="4"), *members(source, mode=mode, on="a"))
+    harness.service.ingest.replace(Listing(source.kind, 0, (), absent=absent))
+    await add(harness, pod_json("high", priority=10))
+    assert len(harness.evicted) == want_evicted
+
+
+def task(name, count, **fields):
+    pods = [pod_json(f"{name}{at}", labels={"volcano.sh/task-spec": name}, **fields) for at in range(count)]
+    return [VOLCANO.join(pod, "g", 0) for pod in pods]
+
+
+@pytest.mark.parametrize(
+    ("minimum", "tasks", "pods", "want_placed"),
+    [
+        pytest.param(3, {"a": 2, "z": 1}, [*task("a", 2), *task("z", 1)], "a0 a1 z0", id="all-pods"),
+        pytest.param(3, {"a": 2, "z": 1}, [*task("a", 4), *task("z", 1)], "a0 a1 z0", id="spare-members"),
+        pytest.param(3, {"a": 2, "z": 1}, task("a", 4), "", id="a-task-has-no-pod"),
+        pytest.param(2, {"z": 1}, [*task("a", 3), *task("z", 1, cpu="4")], "", id="a-task-does-not-fit"),
+        pytest.param(3, {"z": 1}, [*task("a", 3), *task("z", 1, cpu="2")], "", id="the-sum-does-not-fit"),
+        pytest.param(3, {"z": 1}, [*task("a", 1, cpu="2"), *task("b", 3), *task("z", 1)], "b0 b1 z0", id="search"),
+        pytest.param(2, {"a": 3, "z": 1}, [*task("a", 3), *task("z", 1)], "a0 a1 a2", id="ignored-as-in-volcano"),
+        pytest.param(2, {"z": 1}, [*task("a", 1), *task("z", 1, on="n", phase="Succeeded")], "a0 z0", id="succeeded"),
+        pytest.param(3, {}, [*task("a", 4), *task("z", 1, priority=9)], "a0 a1 z0", id="priority"),
+        pytest.param(
+            3, {}, [*task("a", 1, cpu="2"), *task("b", 3), *task("z", 1, priority=9)], "b0 b1 z0", id="priority-search"
+        ),
+    ],
+)
+@pytest.mark.parametrize("key", ["", RACK])
+async def test_which_members_make_the_minimum(minimum, tasks, pods, want_placed, key):
+    group = with_metadata(VOLCANO.groups("g", minimum, minTaskMember=tasks), annotations={TOPOLOGY_KEY: key})
+    harness = await start(node_json("n", cpu="3", labels={RACK: "r"}), *group, *pods)
+    assert sorted(placed(harness)) == want_placed.split()
+    plan = await harness.service.plan_group(PlanGroupRequest(named("a0")))
+    assert want_placed or plan.verdict.is_negative
+
+
+@pytest.mark.parametrize(("cpu", "want_evicted"), [("2", ["low"]), ("4", [])])
+async def test_it_preempts_only_if_every_task_then_fits(cpu, want_evicted):
+    pods = [*task("a", 3, priority=9), *task("z", 1, cpu=cpu, priority=9)]
+    group = VOLCANO.groups("g", 2, minTaskMember={"z": 1})
+    harness = await start(node_json("n", cpu="3"), pod_json("low", cpu="2", on="n"), *group, *pods)
+    assert harness.evicted == want_evicted
+
+
+@pytest.mark.parametrize(
+    ("metadata", "want_fix"),
+    [
+        pytest.param({"annotations": {"alpha.jobset.sigs.k8s.io/exclusive-topology": RACK}}, TOPOLOGY_KEY, id="jobset"),
+        pytest.param({"annotations": {"leaderworkerset.sigs.k8s.io/exclusive-topology": RACK}}, TOPOLOGY_KEY, id="lws"),
+        pytest.param({"labels": {"leaderworkerset.sigs.k8s.io/worker-index": "0"}}, "LeaderCreated", id="startup"),
+    ],
+)
+async def test_a_leader_says_why_it_stays_alone(metadata, want_fix):
+    harness = await start(node_json("a", cpu="4"))
+    await add(harness, *with_metadata(members(LABEL)[:1], **metadata))
+    assert want_fix in harness.condition("g0")["message"]
+    assert want_fix in (await harness.service.plan_group(PlanGroupRequest(named("g0")))).message
 
 
 async def test_a_member_gains_no_priority_by_joining():
@@ -174,7 +238,7 @@ def volcano_with(**spec):
 
 
 REFUSED = [
-    pytest.param(volcano_with(minTaskMember={"worker": 3}), "spec.minTaskMember is not supported", id="task-minimum"),
+    pytest.param(volcano_with(minTaskMember={"worker": "3"}), "spec.minTaskMember must give", id="task-minimum"),
     pytest.param(volcano_with(subGroupPolicy=[{"name": "a"}]), "spec.subGroupPolicy", id="subgroups"),
     pytest.param(volcano_with(networkTopology={"highestTierAllowed": 1}), TOPOLOGY_KEY, id="network-topology"),
     pytest.param(volcano_with(minMember="3"), "spec.minMember must be", id="minimum-as-text"),
@@ -182,6 +246,7 @@ REFUSED = [
     pytest.param(with_metadata(plain(), annotations={MIN_COUNT: "4"}), "names no group", id="no-label"),
     pytest.param(with_metadata(members(LABEL), annotations={MIN_COUNT: "0"}), "at least 1", id="zero"),
     pytest.param(with_metadata(members(LABEL), annotations={MIN_COUNT: "four"}), "whole number", id="word"),
+    pytest.param(with_metadata(members(LABEL), annotations={MIN_COUNT: "all"}), "Pods of a Job", id="all-of-nothing"),
     pytest.param(members(LABEL, key="zone, rack"), "one Node label", id="two-keys"),
     pytest.param(with_metadata(members(LABEL), labels={TOPOLOGY_KEY: "rack"}), "not a label", id="key-as-label"),
     pytest.param(members(LABEL, mode="All"), "single or all", id="mode"),
@@ -234,6 +299,7 @@ async def test_it_waits_for_its_pod_group(absent, want_fix, accepts_split):
     assert len(placed(harness)) == 4
 
 
+SCHEDULER = pod_json("batch", namespace="system", labels={"app": "volcano-scheduler"}, on="a")
 WITH_CONDITIONS = VOLCANO.groups("other", 1)[0] | {
     "status": {"phase": "Running", "conditions": [{"type": "Scheduled"}]}
 }
@@ -247,6 +313,11 @@ WITH_CONDITIONS = VOLCANO.groups("other", 1)[0] | {
         pytest.param([], [None, "Inqueue"], id="no-pods"),
         pytest.param([WITH_CONDITIONS], [None, None], id="no-pods-beside-volcano"),
         pytest.param(members(VOLCANO, scheduler="volcano"), [None, None], id="pods-of-volcano"),
+        pytest.param([SCHEDULER], [None, None], id="idle-volcano"),
+        pytest.param([SCHEDULER, *members(VOLCANO)], [None, None], id="our-pods-beside-its-scheduler"),
+        pytest.param([SCHEDULER | {"status": {"phase": "Failed"}}], [None, "Inqueue"], id="its-scheduler-has-ended"),
+        pytest.param([WITH_CONDITIONS | {"status": {"phase": "Running"}}], [None, None], id="a-phase-of-volcano"),
+        pytest.param(members(VOLCANO, name="h", scheduler="volcano", on="a"), [None, None], id="volcano-has-bound"),
     ],
 )
 async def test_the_phase_of_a_volcano_pod_group(things, want_phases):

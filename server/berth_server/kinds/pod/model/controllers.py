@@ -1,21 +1,48 @@
-"""Reads from the status of a ReplicaSet, StatefulSet or Job whether it has created all its Pods."""
+"""Reads from a ReplicaSet, StatefulSet or Job whether it has created all its Pods, and what it says about its gang."""
 
+import re
 from dataclasses import replace
-from typing import ClassVar, Final
+from typing import Any, ClassVar, Final
 
 import msgspec
 
-from berth_server.kinds.pod.model.owners import owners_above
+from berth_server.kinds.pod.model.owners import owners_above, owners_of
 from berth_server.kinds.pod.model.pod_selectors import ControllerCondition, PodMeta, Replicating, StatefulSet
 from berth_server.kinds.pod.model.reports import shortened
 from berth_server.objects.advice import REFUSED, MissingReplicas
 from berth_server.objects.conditions import TRUE
+from berth_server.objects.declarations import Declaration, declaration_of_pod
 from berth_server.objects.followed import Api, Followed, Role
-from berth_server.objects.resources import Resource
+from berth_server.objects.gang_owners import JOB, GangOwner, JobProgress, job_set_of
+from berth_server.objects.resources import ObjectMeta, Resource
+from berth_server.objects.timestamps import micros
 
 SUSPENDED: Final = "Suspended"
 NOT_CREATED: Final = "NotCreated"
-_ENDING: Final = frozenset({"Complete", "Failed", "SuccessCriteriaMet", "FailureTarget"})
+_SUCCESS: Final = frozenset({"Complete", "SuccessCriteriaMet"})
+_ENDING: Final = _SUCCESS | {"Failed", "FailureTarget"}
+_INDEXES: Final = re.compile(r"([0-9]{1,9})(?:-([0-9]{1,9}))?")
+_DELEGATION: Final = frozenset({"scheduling.k8s.io/workload-name", "scheduling.k8s.io/group-template-name"})
+_REVISION: Final = "deployment.kubernetes.io/revision"
+
+
+class JobPodSpec(msgspec.Struct, frozen=True, rename="camel"):
+    """The one field that Berth reads from the `spec` of a Job's template."""
+
+    scheduling_group: Any = None
+
+
+class JobPodTemplate(msgspec.Struct, frozen=True):
+    """The parts of a Job's template that can name a group."""
+
+    metadata: Any = None
+    spec: JobPodSpec | None = None
+
+
+class UncountedPods(msgspec.Struct, frozen=True):
+    """The UIDs of the Pods that a Job is about to add to its counters."""
+
+    succeeded: list[str] | None = None
 
 
 class JobSpec(msgspec.Struct, frozen=True, rename="camel"):
@@ -24,6 +51,8 @@ class JobSpec(msgspec.Struct, frozen=True, rename="camel"):
     suspend: bool | None = None
     parallelism: int | None = None
     completions: int | None = None
+    template: JobPodTemplate | None = None
+    scheduling: Any = None
 
 
 class JobStatus(msgspec.Struct, frozen=True, rename="camel"):
@@ -33,13 +62,15 @@ class JobStatus(msgspec.Struct, frozen=True, rename="camel"):
     active: int | None = None
     succeeded: int | None = None
     failed: int | None = None
+    failed_indexes: str | None = None
+    uncounted_terminated_pods: UncountedPods | None = None
     conditions: list[ControllerCondition] | None = None
 
 
 class Job(Resource, frozen=True, rename="camel"):
-    """A Job. It does not affect placement."""
+    """A Job. It affects only the placement of gangs."""
 
-    kind: ClassVar[str] = "Job"
+    kind: ClassVar[str] = JOB
     metadata: PodMeta
     spec: JobSpec | None = None
     status: JobStatus | None = None
@@ -49,7 +80,7 @@ JOBS: Final = Followed(
     Api(Job.kind, "batch", plural="jobs"),
     Job,
     Role.RELATED,
-    limitation="explanations leave out Jobs that are suspended or cannot create their Pods",
+    limitation="a resumed or repeated gang may start in part, and explanations leave out Jobs that lack Pods",
 )
 
 
@@ -70,18 +101,77 @@ def missing_replicas(controller: Replicating) -> MissingReplicas | None:
     return missing
 
 
-def missing_of_job(job: Job) -> MissingReplicas | None:
-    """Return what a Job lacks. After a failure it waits on purpose, which does not count."""
-    spec, status = job.spec or JobSpec(), job.status or JobStatus()
-    has_ended = any(condition.type in _ENDING and condition.status == TRUE for condition in status.conditions or ())
-    if has_ended or job.metadata.deletion_timestamp:
+def template_gang(controller: Replicating) -> Declaration | None:
+    """Return the gang that a controller's template describes with a minimum, if any."""
+    template = controller.spec.template if controller.spec else None
+    declaration = _declared_by(template.get("metadata")) if isinstance(template, dict) else None
+    if declaration is None or not declaration.minimum:
         return None
-    wanted, active = 1 if spec.parallelism is None else spec.parallelism, status.active or 0
-    if spec.completions is not None:
-        wanted = min(wanted, spec.completions - (status.succeeded or 0))
-    elif status.succeeded:
-        wanted = 0  # a work queue is done once one Pod succeeds
-    if active >= wanted:
+    revision = (controller.metadata.annotations or {}).get(_REVISION, "")[:18]
+    return replace(declaration, revision=int(revision) if revision.isdecimal() else 0)
+
+
+def progress_of_job(job: Job) -> JobProgress:
+    """Return what a Job has done, and what it still owes."""
+    metadata, spec, status = job.metadata, job.spec or JobSpec(), job.status or JobStatus()
+    endings = [ending for ending in status.conditions or () if ending.type in _ENDING and ending.status == TRUE]
+    size = 1 if spec.parallelism is None else spec.parallelism
+    done = _count_done(status)
+    if spec.completions is None:
+        owed = 0 if done else size  # a work queue creates no Pod after the first success
+    else:
+        size = min(size, spec.completions)
+        owed = max(min(size, spec.completions - done), 0)
+    if (done and not owed) or any(ending.type in _SUCCESS for ending in endings):
+        done = max(done, size)
+    created = micros(metadata.creation_timestamp) or 0
+    ended = min((micros(str(ending.last_transition_time)) or created for ending in endings), default=None)
+    group, declaration = _group_of(spec, metadata)
+    target = f"{metadata.namespace}/{group}" if group else ""
+    return JobProgress(target, _as_owner(metadata), size, 0 if endings else owed, done, created, ended, declaration)
+
+
+def _count_done(status: JobStatus) -> int:
+    """An index that has used up its retries is not replaced either."""
+    uncounted = (status.uncounted_terminated_pods or UncountedPods()).succeeded or ()
+    failed = sum(int(last or first) - int(first) + 1 for first, last in _INDEXES.findall(status.failed_indexes or ""))
+    return (status.succeeded or 0) + len(uncounted) + failed
+
+
+def _as_owner(job: PodMeta) -> GangOwner:
+    """A Job that was created by hand from a CronJob has any name, so only its own reference shows the CronJob."""
+    cron_job = [title for title in owners_of(job) if title.startswith("CronJob/")]
+    titles = (*cron_job, f"{JOB}/{job.name}") if cron_job else owners_above(JOB, job)
+    return GangOwner(titles, job.uid, job_set_of(job.labels or {}))
+
+
+def _group_of(spec: JobSpec, job: PodMeta) -> tuple[str, Declaration | None]:
+    """Return the group that a Job's template names, and what it declares. The Workload API overrides a declaration."""
+    template = spec.template or JobPodTemplate()
+    match template.spec:
+        case JobPodSpec(scheduling_group={"podGroupName": str(name)}):
+            return name, None
+    if spec.scheduling is not None or not _DELEGATION.isdisjoint(job.annotations or ()):
+        return "", None
+    declaration = _declared_by(template.metadata)
+    return declaration.name if declaration else "", declaration
+
+
+def _declared_by(metadata: Any) -> Declaration | None:
+    """Read the metadata of a template, which nothing has validated if it comes from a file."""
+
+    def texts(section: str) -> dict[str, str]:
+        values = metadata.get(section) if isinstance(metadata, dict) else None
+        return {key: str(value) for key, value in values.items()} if isinstance(values, dict) else {}
+
+    return declaration_of_pod(ObjectMeta(name="", labels=texts("labels"), annotations=texts("annotations")))
+
+
+def missing_of_job(job: Job, wanted: int) -> MissingReplicas | None:
+    """Return what a Job lacks of the Pods that it owes. After a failure it waits on purpose, which does not count."""
+    spec, status = job.spec or JobSpec(), job.status or JobStatus()
+    active = status.active or 0
+    if active >= wanted or job.metadata.deletion_timestamp:
         return None
     missing = _missing(job.kind, job.metadata, active, wanted)
     if spec.suspend:

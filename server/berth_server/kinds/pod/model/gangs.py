@@ -6,6 +6,7 @@ from functools import lru_cache
 from typing import Final
 
 from berth_server.kinds.pod.model.objects import Pod
+from berth_server.kinds.pod.model.owners import owner_uid_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.declarations import USE_THE_LABEL, Declaration, declaration_of_pod
 from berth_server.objects.item import Item
@@ -24,7 +25,8 @@ def with_gang(item: Item, pod: Pod, is_ours: Callable[[Item], bool], *, accepts_
         return item
     declaration = _shared(declaration, accepts_split=accepts_split or not is_ours(item))
     if declaration.name:
-        return replace(item, declaration=declaration, group=declaration.name if is_ours(item) else None)
+        group = declaration.name if is_ours(item) else None
+        return replace(item, declaration=declaration, group=group, owner_uid=owner_uid_of(pod.metadata))
     if declaration.accepts_split:
         return item
     # There is no group that could wait, so the refusal is a constraint of the Pod itself.

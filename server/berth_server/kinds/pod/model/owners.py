@@ -27,6 +27,11 @@ def owners_of(metadata: PodMeta) -> tuple[str, ...]:
     return ()
 
 
+def owner_uid_of(metadata: PodMeta) -> str:
+    """Return the UID of a Pod's direct controller, or ""."""
+    return next((reference.uid or "" for reference in metadata.owner_references or () if reference.controller), "")
+
+
 def owners_above(kind: str, metadata: PodMeta) -> tuple[str, ...]:
     """Return what `owners_of` returns for the Pods of a controller."""
     return _owners(kind, metadata.name, *map((metadata.labels or {}).get, _READ))

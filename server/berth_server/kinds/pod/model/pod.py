@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec import structs
 
+from berth_server.kinds.pod.model.neighbours import is_admitted_by_kueue
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.node_selectors import integer
 from berth_server.kinds.pod.model.objects import (
@@ -19,7 +20,7 @@ from berth_server.kinds.pod.model.objects import (
     PodStatus,
     pod_scheduled,
 )
-from berth_server.kinds.pod.model.owners import owners_of
+from berth_server.kinds.pod.model.owners import owner_uid_of, owners_of
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.reports import Stall, shortened
 from berth_server.kinds.pod.model.requests import INFEASIBLE
@@ -120,6 +121,8 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
         max_run_time=_max_run_time(spec),
         started=micros(status.start_time),
         owners=owners_of(metadata),
+        owner_uid=owner_uid_of(metadata) if grouped else "",
+        had_its_turn=is_admitted_by_kueue(metadata.labels or {}),
         gone_by=None if metadata.deletion_timestamp is None else micros(metadata.deletion_timestamp),
         grace_seconds=_grace_seconds(pod.metadata, spec),
         resizing_from=_resizing_from(spec, metadata, status) if stage is Stage.ACTIVE else None,

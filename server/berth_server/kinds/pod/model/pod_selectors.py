@@ -23,6 +23,7 @@ class OwnerReference(msgspec.Struct, frozen=True, rename="camel"):
     controller: bool | None = None
     selector: Any = None
     """The owner's LabelSelector, in a Pod that Berth builds from a manifest. Kubernetes has no such field."""
+    uid: str | None = None
 
 
 class PodMeta(ObjectMeta, frozen=True, rename="camel"):
@@ -76,12 +77,13 @@ class ReplicatingSpec(SelectingSpec, frozen=True, rename="camel", omit_defaults=
     volume_claim_templates: Any = None
 
 
-class ControllerCondition(msgspec.Struct, frozen=True):
+class ControllerCondition(msgspec.Struct, frozen=True, rename="camel"):
     """One entry of `status.conditions` of a controller."""
 
     type: str = ""
     status: Any = None
     message: str | None = None
+    last_transition_time: Any = None
 
 
 class ReplicatingStatus(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):

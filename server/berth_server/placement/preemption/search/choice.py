@@ -124,7 +124,8 @@ class _Chooser:
 def _required(tree: Tree, placeable: Container[str] = ()) -> Iterator[Item]:
     """Yield the first members with which a tree reaches its minimum. Those whose UIDs are `placeable` come first."""
     if isinstance(tree, Leaf):
-        yield from sorted(tree.pending, key=lambda item: item.uid not in placeable)[: max(tree.needed, 0)]
+        members = sorted(tree.pending, key=lambda item: item.uid not in tree.required and item.uid not in placeable)
+        yield from members[: max(tree.needed, 0)]
         return
     needs = [list(_required(child, placeable)) for child in tree.children if not is_unresolvable(child)]
     needs.sort(key=lambda some: (bool(some), any(item.uid not in placeable for item in some)))

@@ -121,6 +121,8 @@ async def _ranked(scenario: Scenario, outcome: Outcome, marks: Mapping[Unit, int
             if len(rows):
                 placed.append(Placed(item, await costs.condemn_cheapest(columns, rows)))
                 scenario.place(placed[-1])
+            elif item.uid in leaf.required:
+                return ()
         if len(placed) - before < leaf.needed:
             return ()
     return tuple(placed)

@@ -1,0 +1,173 @@
+"""Divides the controllers that use the name of one gang into runs. Pure.
+
+A template cannot give each run its own name, so the name alone does not say which Pods must start together. Controllers
+are taken in order of age. Each joins the latest run, unless
+
+- that run has an earlier start of the same workload, such as the previous Job of a CronJob;
+- that run had ended or was deleted when the controller was created; or
+- that run has its minimum without the controller, which is a Job that has its minimum alone.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from math import inf
+from typing import NamedTuple
+
+from berth_server.objects.declarations import Declaration
+from berth_server.objects.gang_owners import JOB, GangOwner, JobProgress, progress_of
+from berth_server.objects.item import Item, Stage
+from berth_server.objects.resources import BasePod
+from berth_server.objects.workload import owner_of
+from berth_server.state.cluster import ClusterState
+
+
+class Membership(NamedTuple):
+    """All that a member contributes to its group. Most members of a gang have equal ones."""
+
+    declaration: Declaration
+    priority: int
+    arrival: int
+    is_live: bool
+    """False once it has ended or is being deleted."""
+    is_assigned: bool
+    owner: GangOwner
+
+    @staticmethod
+    def of(item: Item) -> "Membership":
+        """Describe a member."""
+        is_live = item.stage is not Stage.TERMINAL and not item.terminating
+        declaration = item.declaration or Declaration()
+        return Membership(declaration, item.priority, item.arrival, is_live, item.assigned, owner_of(item))
+
+    @property
+    def waits(self) -> bool:
+        """Whether it still needs a place."""
+        return self.is_live and not self.is_assigned
+
+
+@dataclass(slots=True)
+class GangRun:
+    """The controllers whose Pods start together."""
+
+    members: list[Membership] = field(default_factory=list)
+    jobs: list[JobProgress] = field(default_factory=list)
+    """Its Jobs that Berth has, also those without Pods."""
+    starts: dict[str, str] = field(default_factory=dict)
+    """For each workload, oldest first: what tells this start of it from others."""
+    size: float = 0
+    """The Pods that its Jobs run at once."""
+    minimum: float = 0
+    created: float = inf
+    ended: float = -inf
+    """In wall microseconds, as is `created`. It is infinite while the run goes on."""
+
+    def absorb(self, other: "GangRun") -> None:
+        """Add the controllers of another."""
+        self.members += other.members
+        self.jobs += other.jobs
+        self.starts |= other.starts
+        self.size += other.size
+        self.minimum = max(self.minimum, other.minimum)
+        self.created = min(self.created, other.created)
+        self.ended = max(self.ended, other.ended)
+
+    @property
+    def owners(self) -> set[GangOwner]:
+        """The controllers that have Pods."""
+        return {member.owner for member in self.members}
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether it needs no further Job. A group with a minimum of 1 is no gang, so any Job may join it."""
+        return 1 < self.minimum <= self.size
+
+    @property
+    def is_unseen(self) -> bool:
+        """Whether Berth has other Jobs of the gang, but none of this run. They are deleted, or very new."""
+        return self.size == inf and not self.jobs
+
+
+def jobs_naming(state: ClusterState, namespace: str, gang: str) -> Iterator[JobProgress]:
+    """Yield the Jobs whose template names a group."""
+    values = state.references.to(BasePod.kind, JOB, f"{namespace}/{gang}")
+    return (value for value in values if isinstance(value, JobProgress))
+
+
+def runs_of(
+    state: ClusterState,
+    namespace: str,
+    gang: str,
+    members: Iterable[Membership],
+    minimum: int,
+    given: Mapping[GangOwner, JobProgress] | None = None,
+) -> list[GangRun]:
+    """Return the runs that have members, oldest first.
+
+    `minimum` is that of the gang's PodGroup, or 0. Jobs that are `given` replace the stored ones.
+    """
+    by_owner: defaultdict[GangOwner, list[Membership]] = defaultdict(list)
+    for member in members:
+        by_owner[member.owner].append(member)
+    stored = {owner: progress_of(owner.stored(state.related, namespace)) for owner in by_owner}
+    with_pods = {job.owner for job in stored.values() if job is not None}
+    jobs = {job.owner: job for job in jobs_naming(state, namespace, gang) if job.owner not in with_pods} | stored
+    jobs.update(given or {})
+
+    sees_jobs = any(jobs.values())
+    parts: defaultdict[tuple[str, str], GangRun] = defaultdict(GangRun)
+    for owner, job in jobs.items():
+        part = _of_controller(job.owner if job else owner, job, by_owner[owner], minimum, sees_jobs=sees_jobs)
+        parts[next(iter(part.starts.items()))].absorb(part)
+
+    runs: list[GangRun] = []
+    for start in sorted(parts, key=lambda start: (parts[start].created, parts[start].ended, start)):
+        if runs and _joins(parts[start], runs[-1]):
+            runs[-1].absorb(parts[start])
+        else:
+            runs.append(parts[start])
+    return [run for run in runs if run.members]
+
+
+def _of_controller(
+    owner: GangOwner, job: JobProgress | None, members: list[Membership], minimum: int, *, sees_jobs: bool
+) -> GangRun:
+    """Return the run that one controller would be alone."""
+    part = GangRun(members, starts={owner.workload: _start_of(owner)})
+    declarations = [member.declaration for member in members]
+    if job is None:
+        part.created = min(member.arrival for member in members)
+        part.ended = inf if any(member.is_live for member in members) else -inf
+    else:
+        part.jobs, part.size, part.created = [job], job.size, job.created
+        part.ended = inf if job.ended is None else job.ended
+        declarations = [job.declaration] if job.declaration else declarations
+    part.minimum = max([minimum, *(declaration.minimum for declaration in declarations)])
+    if owner.is_job and any(declaration.wants_all for declaration in declarations) and minimum <= part.size:
+        # The Job is a gang of its own, also within a JobSet.
+        part.starts, part.size, part.minimum = {owner.title: owner.uid}, inf, inf
+    elif owner.job_set or (owner.is_job and job is None and sees_jobs):
+        # The JobSet's other Jobs may not exist yet, and the watch of Jobs may lag. To wait is the safe error.
+        part.size = inf
+    return part
+
+
+def _start_of(owner: GangOwner) -> str:
+    """Return what the controllers of one start of a workload share.
+
+    A rollout replaces a few Pods at a time, so the ReplicaSets of a Deployment could never start apart.
+    """
+    is_one_of_several = len(owner.titles) > 1 and not owner.workload.startswith("CronJob/")
+    return owner.job_set if is_one_of_several else f"{owner.title} {owner.uid}"
+
+
+def _joins(part: GangRun, run: GangRun) -> bool:
+    if not run.starts.keys().isdisjoint(part.starts) or (run.is_whole and part.is_whole):
+        return False
+    if run.is_unseen and part.jobs:
+        return False  # the garbage collector is about to delete its Pods
+    if run.ended == -inf:
+        # Only a Job records its end. But a member that was placed shows that the run did not end before it came.
+        return any(member.is_assigned for member in part.members)
+    # Times are whole seconds, and a short Job can begin and end within one.
+    return part.created < run.ended or part.created == run.created
