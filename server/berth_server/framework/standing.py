@@ -53,14 +53,14 @@ class StandingReservations(Alike):
     @override
     def class_key(self, item: Item) -> Hashable:
         """Return what decides which reservations apply. An owner's view is never shared, so it needs no key."""
-        return item.requests, item.priority, item.max_run_time, item.namespace, item.group
+        return item.requests, item.priority, item.max_run_time, item.had_its_turn, item.namespace, item.group
 
     @override
     def signature(self, item: Item, view: View) -> Hashable:
         """The result does not depend on the current reservations, so that the queue's classes last."""
         if not view.pool.is_contested:
             return None
-        return item.priority, item.max_run_time, view.is_owner and item.uid
+        return item.priority, item.max_run_time, item.had_its_turn, view.is_owner and item.uid
 
     @override
     def filter(self, prepared: _Kept, view: View, rows: Rows | slice) -> Codes:

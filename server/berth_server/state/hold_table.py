@@ -109,8 +109,10 @@ class HoldTable:
         """Return the standing reservations whose capacity the item may not use.
 
         It may use its own, those of lower priority, those that it will leave in time, and, if it has one itself, those
-        of later owners.
+        of later owners. Kueue has its own order, and frees capacity for what it admits, so those items may use all.
         """
+        if item.had_its_turn:
+            return ()
         own, priority = self.standing_of(item.uid), self._groups.priority_of(item)
         return tuple(
             standing

@@ -89,6 +89,42 @@ async def test_both_sides_are_told(members):
     assert harness.metric("berth_standing_reservation_changes_total", change="created") == 1
 
 
+@pytest.mark.parametrize(("label", "starts"), [("podset", True), ("managed", True), ("queue-name", False)])
+async def test_a_pod_that_kueue_has_admitted_is_not_blocked(label, starts):
+    """It must not wait in one class with an equal Pod that is blocked."""
+    harness = await half_free(PODS)
+    for small in (pod_json("blocked"), pod_json("queued", labels={f"kueue.x-k8s.io/{label}": "true"})):
+        harness.put(small)
+        await settled(harness)
+    assert {"blocked", "queued"} & PODS.placed(harness).keys() == ({"queued"} if starts else set())
+
+
+def program(name):
+    made = pod_json(f"{name}-5d-x", cpu="0", on="n", labels={"pod-template-hash": "5d"})
+    made["metadata"]["ownerReferences"] = [{"kind": "ReplicaSet", "name": f"{name}-5d", "controller": True}]
+    return made
+
+
+@pytest.mark.parametrize(
+    ("labels", "pods", "is_kept"),
+    [
+        pytest.param({"karpenter.sh/nodepool": "a"}, [], False, id="karpenter"),
+        pytest.param({}, [program("prod-aws-cluster-autoscaler")], False, id="cluster-autoscaler"),
+        pytest.param({}, [program("cluster-autoscaler-operator")], True, id="only-its-operator"),
+        pytest.param({"berth.dev/autoscaled": "true"}, [], False, id="labelled"),
+        pytest.param({"berth.dev/autoscaled": "false", "karpenter.sh/nodepool": "a"}, [], True, id="fixed-pool"),
+    ],
+)
+async def test_nothing_is_kept_on_the_nodes_of_an_autoscaler(labels, pods, is_kept):
+    harness = await half_free(PODS)
+    await harness.label("Node", "n", "", **labels)
+    for thing in (*pods, pod_json("small")):
+        harness.put(thing)
+    for _ in range(3):
+        await settled(harness, seconds=PERIOD_SECONDS)
+    assert (bool(kept(harness)), "small" in PODS.placed(harness)) == (is_kept, not is_kept)
+
+
 async def test_another_namespace_is_not_told_the_owner():
     harness = await half_free(PODS)
     harness.put(pod_json("small", namespace="other"))

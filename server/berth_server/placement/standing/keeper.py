@@ -5,6 +5,7 @@ one member. Nothing is stored in the cluster: a new leader derives the reservati
 """
 
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from math import inf
 from typing import Final
@@ -21,6 +22,7 @@ from berth_server.groups.algorithm.recheck import place_again, placed_leaves
 from berth_server.groups.model.assembly import ReadyTree, seat_of
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.kinds.pod.model.neighbours import CLUSTER_AUTOSCALER, is_autoscaled, runs_program
 from berth_server.kinds.pod.preemption import may_block
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
@@ -88,6 +90,8 @@ class _Check:
     forecast: Forecast
     pause: Pause
     """There is only one, because many short evaluations with a pause each would never yield."""
+    autoscaled: frozenset[str]
+    """The UIDs of the Nodes on which nothing is kept: their autoscaler would see it as free, and add no Node."""
 
 
 class _OpenCandidates(PlacementContext):
@@ -124,8 +128,13 @@ class StandingKeeper:
         """Update the existing reservations, then make one for the first key that needs it."""
         if not (config.reserve_after and self._reader.replica.leader):
             return
-        check = _Check(config, Forecast(self._state), ShortSteps(self._reader.clock))
         self._forget_past(config)
+        due = self._reader.clock.wall() - round(config.reserve_after * SECOND)
+        if not self._state.holds.standings and not any(self._waiting_since(due)):
+            return
+        pause = ShortSteps(self._reader.clock)
+        autoscaled = await self._autoscaled(pause)
+        check = _Check(config, Forecast(self._state), pause, autoscaled)
         given_up_priority = -inf
         try:
             for standing in self._state.holds.standings:
@@ -138,6 +147,17 @@ class StandingKeeper:
             pass  # the next check starts again
         finally:
             self._ingest.flush_events()
+
+    def _waiting_since(self, due: int) -> Iterator[QueueKey]:
+        """Yield the keys that have waited long enough for a reservation, and may get one."""
+        skipped = {*self._hopeless, *(standing.uid for standing in self._state.holds.standings)}
+        return (key for key in self._queue.short_of_capacity() if key.arrival <= due and key.uid not in skipped)
+
+    async def _autoscaled(self, pause: ShortSteps) -> frozenset[str]:
+        items = list(self._state.items.values())
+        is_running = bool(await pause.filtered(items, lambda item: runs_program(item, CLUSTER_AUTOSCALER)))
+        candidates = self._state.candidates.values()
+        return frozenset(node.uid for node in candidates if is_autoscaled(node, has_cluster_autoscaler=is_running))
 
     def _forget_past(self, config: QueueConfig) -> None:
         """Account for the reservations that the state has ended, and drop what has expired."""
@@ -157,6 +177,9 @@ class StandingKeeper:
     async def _maintain(self, standing: Standing, check: _Check) -> bool:
         """Update or end a reservation. Return whether it was given up."""
         progress, now = self._progress[standing.uid], self._reader.clock.monotonic()
+        if not check.autoscaled.isdisjoint(standing.kept):
+            self._end(standing, "ended")
+            return False
         if now >= progress.review_at or not standing.kept.keys() <= self._state.candidates.keys():
             progress.review_at = now + REVIEW_SECONDS
             reviewed = await self._review(standing, check)
@@ -213,9 +236,7 @@ class StandingKeeper:
         due = self._reader.clock.wall() - round(check.config.reserve_after * SECOND)
         taken = list(self._state.holds.standings)
         last = taken[-1] if len(taken) >= check.config.max_reservations else None
-        skipped = {*self._hopeless, *(standing.uid for standing in taken)}
-        keys = (key for key in self._queue.short_of_capacity() if key.arrival <= due and key.uid not in skipped)
-        turns = (self._in_turn(key) for key in keys if key.priority > above_priority)
+        turns = (self._in_turn(key) for key in self._waiting_since(due) if key.priority > above_priority)
         line = sorted(turns, key=lambda key: key.order)
         # A hopeless key returns only after all others have had their try. Otherwise the first ones would take them all.
         passed_over = HOPELESS_SECONDS + PERIOD_SECONDS * (len(line) // TRIES_A_CHECK)
@@ -282,7 +303,7 @@ class StandingKeeper:
         """Return the placement that the forecast allows first, or None if the owner never fits on open candidates."""
         forecast, pause = check.forecast, check.pause
         await forecast.add({item.pool for item in owner.members}, self._reader.clock.wall(), pause)
-        closed = self._patience.closed(owner.key.priority, check.config.give_up_after)
+        closed = self._patience.closed(owner.key.priority, check.config.give_up_after) | check.autoscaled
         blocks = await self._blocks(owner, pause)
         blockers: Blockers = {}
         best = await evaluate(await self._context(check, inf, blockers, closed), owner.tree, skip=True)
