@@ -189,7 +189,7 @@ format: venv ## Format the code
 # The tests that make test leaves out.
 HEAVY := (slow or cluster or programs)
 # The tests that only a target of their own runs.
-APART := (kubernetes_1_37 or long_wait or mpi_operator)
+APART := (kubernetes_1_37 or long_wait or mpi_operator or neighbours)
 
 .PHONY: test
 test: venv ## The tests that need nothing but Python; under 5 minutes on two cores
@@ -224,6 +224,12 @@ test-1.37: apiserver apiserver-1.37 ## The tests that need Kubernetes 1.37: its 
 test-mpi-operator: apiserver apiserver-1.34 ## Build Kubeflow's MPI operator with Go, and schedule its gangs on 1.34 and 1.38
 	@$(BIN)/python -m testkit.cluster.mpi_operator
 	@$(BIN)/pytest -q -n 0 tests/cluster/test_mpi_operator.py
+
+# Karpenter listens on all addresses, so the tests get a network namespace that has only loopback.
+.PHONY: test-neighbours
+test-neighbours: apiserver ## Build Kueue and Karpenter with Go, and run gangs beside them, or only the tests that match ONLY
+	@$(BIN)/python -m testkit.neighbours.binaries
+	@unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/pytest -q -n 2 -k "$(ONLY)" tests/cluster/test_kueue_and_karpenter.py'
 
 # The batches mostly wait, so each gets a worker, however many cores there are.
 .PHONY: test-upstream
@@ -291,6 +297,10 @@ soak-day: apiserver ## A day of churn in virtual time on a real API server; fail
 .PHONY: soak-churn
 soak-churn: apiserver ## Everything at once for DURATION seconds: real controllers, two replicas, faults, and a checker
 	@$(BIN)/python -m testkit.churn $(DURATION) $(if $(BESIDE),--beside $(BESIDE)) $${BERTH_SEED:+--seed $$BERTH_SEED}
+
+.PHONY: soak-lives
+soak-lives: apiserver ## 300 new histories of gangs under the real controllers; every wave must start whole
+	@$(BIN)/python -m testkit.lives 300 --seed $${BERTH_SEED:-$$RANDOM}
 
 .PHONY: agree-groups
 agree-groups: apiserver ## Compare WORLDS random worlds of groups with kube-scheduler 1.38

@@ -62,6 +62,8 @@ class Kubelet:
         self._attaches = attaches
         self._storage: dict[tuple[str, str, str], JSON] = {}
         """By kind, namespace and name. A VolumeAttachment is under its Node and its volume."""
+        self.stop_code = 0
+        """The exit code of a deleted Pod. With 0, a Job may count it as succeeded."""
         self._http = http
         self._stop_seconds = stop_seconds
         self._exit_of = exit_of
@@ -178,7 +180,7 @@ class Kubelet:
         if is_kept and pod["status"]["phase"] not in _ENDED:
             await asyncio.sleep(min(self._stop_seconds(pod), grace))
             # The Job controller keeps its finalizer on a Pod until the Pod has ended.
-            await self._report(pod, 0)
+            await self._report(pod, self.stop_code)
         await self._write("DELETE", _path(pod), {"gracePeriodSeconds": 0, "preconditions": {"uid": metadata["uid"]}})
 
     async def _report(self, pod: JSON, exit_code: int | None) -> None:

@@ -290,8 +290,12 @@ def running(binaries: Binaries, folder: Path, crds: Path, *, flags: tuple[str, .
 
 
 def install(cluster: Cluster, path: Path) -> None:
+    """Like `install_crd`, for a file."""
+    install_crd(cluster, yaml.safe_load(path.read_text()))
+
+
+def install_crd(cluster: Cluster, crd: dict[str, Any]) -> None:
     """Create a CustomResourceDefinition and wait until it is served."""
-    crd = yaml.safe_load(path.read_text())
     spec = crd["spec"]
     cluster.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd)
     served = f"/apis/{spec['group']}/{spec['versions'][0]['name']}/{spec['names']['plural']}"

@@ -1,0 +1,1 @@
+"""Generated lives of gangs under the real controllers, with a checker that shares no code with Berth."""

@@ -1,0 +1,104 @@
+"""Installs and runs Kueue and Karpenter on a test API server. Call these on the main thread."""
+
+import json
+import urllib.request
+from base64 import b64encode
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import trustme
+import yaml
+
+from testkit.cluster.api import JSON
+from testkit.cluster.processes import Cluster, Process, free_port, install, install_crd
+from testkit.needs import skip
+from testkit.neighbours.binaries import require
+
+KUEUE_API: Final = "kueue.x-k8s.io/v1beta2"
+KARPENTER_APIS: Final = ("karpenter.sh/v1", "karpenter.kwok.sh/v1alpha1")
+
+
+@contextmanager
+def karpenter(cluster: Cluster) -> Iterator[None]:
+    """Run Karpenter. It creates Nodes, which the caller must make Ready."""
+    folder, health = require(), free_port()
+    if Path("/proc/net/route").read_text(encoding="ascii").count("\n") > 1:
+        skip("Karpenter listens on all addresses, so it needs the network namespace of make test-neighbours")
+    for crd in (*folder.glob("karpenter.*.yaml"), *folder.glob("autoscaling.*.yaml")):
+        install(cluster, crd)
+    flags = ("--disable-leader-election", f"--health-probe-port={health}", f"--metrics-port={free_port()}")
+    with _running(cluster, folder / "kwok", flags, health):
+        yield
+
+
+@contextmanager
+def kueue(cluster: Cluster) -> Iterator[None]:
+    """Run Kueue for Jobs, with its webhooks."""
+    folder, port, health = require(), free_port(), free_port()
+    client = _serve_tls(cluster.folder, port)
+    for path in folder.glob("kueue.*.yaml"):
+        crd = yaml.load(path.read_text(), yaml.CSafeLoader)
+        crd["spec"]["versions"] = [version for version in crd["spec"]["versions"] if version["storage"]]
+        # One version needs no conversion, but Kueue does not start before it has put its authority there.
+        webhook = {"clientConfig": client, "conversionReviewVersions": ["v1"]}
+        crd["spec"]["conversion"] = {"strategy": "Webhook", "webhook": webhook}
+        install_crd(cluster, crd)
+    cluster.call("POST", "/api/v1/namespaces/kube-system/secrets", {"metadata": {"name": "kueue-webhook-server-cert"}})
+    _register_webhooks(cluster, folder / "manifests.yaml", client)
+    config = {
+        "apiVersion": f"config.{KUEUE_API}",
+        "kind": "Configuration",
+        "namespace": "kube-system",
+        "webhook": {"host": "127.0.0.1", "port": port, "certDir": str(cluster.folder)},
+        "health": {"healthProbeBindAddress": f"127.0.0.1:{health}"},
+        "metrics": {"bindAddress": "0"},
+        "leaderElection": {"leaderElect": False},
+        "integrations": {"frameworks": ["batch/job"]},
+        "featureGates": {"VisibilityOnDemand": False},
+    }
+    (cluster.folder / "kueue.json").write_text(json.dumps(config))
+    with _running(cluster, folder / "kueue", (f"--config={cluster.folder / 'kueue.json'}",), health):
+        yield
+
+
+def _serve_tls(folder: Path, port: int) -> JSON:
+    """Write a certificate for the loopback address, and return the `clientConfig` that trusts it."""
+    authority = trustme.CA()
+    issued = authority.issue_cert("127.0.0.1")
+    issued.cert_chain_pems[0].write_to_path(folder / "tls.crt")
+    issued.private_key_pem.write_to_path(folder / "tls.key")
+    return {"url": f"https://127.0.0.1:{port}", "caBundle": b64encode(authority.cert_pem.bytes()).decode()}
+
+
+def _register_webhooks(cluster: Cluster, manifests: Path, client: JSON) -> None:
+    for configuration in yaml.safe_load_all(manifests.read_text()):
+        hooks = [
+            hook | {"clientConfig": client | {"url": client["url"] + hook["clientConfig"]["service"]["path"]}}
+            for hook in configuration["webhooks"]
+            if hook["rules"][0]["apiGroups"] in (["batch"], ["kueue.x-k8s.io"])
+        ]
+        path = f"/apis/{configuration['apiVersion']}/{configuration['kind'].lower()}s"
+        cluster.call("POST", path, configuration | {"webhooks": hooks})
+
+
+@contextmanager
+def _running(cluster: Cluster, binary: Path, flags: tuple[str, ...], health: int) -> Iterator[None]:
+    # An empty environment, because a developer's variables name a real cluster.
+    command = ["/usr/bin/env", "-i", f"KUBECONFIG={cluster.kubeconfig()}", str(binary), *flags]
+    process = Process(command, cluster.folder / f"{binary.name}.log")
+    process.start()
+    try:
+        process.wait_until(lambda: _is_ready(health), 120)
+        yield
+    finally:
+        process.kill()
+
+
+def _is_ready(port: int) -> bool:
+    try:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/readyz", timeout=10):
+            return True
+    except OSError:
+        return False

@@ -1,0 +1,142 @@
+"""The guide's manifests beside the real Kueue and Karpenter. What kube-scheduler starts, Berth must start too."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from berth_server.config.preemption import PreemptionConfig
+from berth_server.kube.memory.mergepatch import merge_patch
+from testkit.cluster.berth import until
+from testkit.neighbours.site import CONFIG, SCHEDULERS, example, site
+from testkit.pods import pod_json
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.neighbours,
+    pytest.mark.timeout(600),
+    pytest.mark.parametrize("scheduler", SCHEDULERS),
+]
+ZONE, RACK = "topology.kubernetes.io/zone", "example.com/rack"
+
+
+def deployment(name, replicas, cpu, **spec):
+    template = {"metadata": {"labels": {"app": name}}, "spec": pod_json(cpu=cpu, **spec)["spec"]}
+    spec = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
+    return {"kind": "Deployment", "metadata": {"name": name, "namespace": "default"}, "spec": spec}
+
+
+def queued(name, size, *, completions=None, priority=None, topology=None):
+    """The guide's Job with a fixed size."""
+    metadata = {"name": name, "annotations": None, "labels": {"kueue.x-k8s.io/priority-class": priority}}
+    of_pods = {
+        "labels": {"berth.dev/pod-group-name": name},
+        "annotations": {"kueue.x-k8s.io/podset-required-topology": topology},
+    }
+    spec = {"parallelism": size, "completions": completions or size, "template": {"metadata": of_pods}}
+    return merge_patch(*example("queued-gang"), {"metadata": metadata, "spec": spec})
+
+
+def quota_only():
+    return [thing | {"spec": {}} if thing["kind"] == "ResourceFlavor" else thing for thing in example("kueue")]
+
+
+def names(pods):
+    return {pod["metadata"]["name"] for pod in pods}
+
+
+async def succeed(here, pods):
+    for pod in pods:
+        await here.objects.patch(pod, {"status": {"phase": "Succeeded"}}, "/status")
+
+
+async def test_a_queued_gang_scales_up_from_zero_in_one_zone(tmp_path, scheduler):
+    change = {"metadata": {"labels": {"kueue.x-k8s.io/queue-name": "research"}}}
+    async with site(tmp_path, scheduler, with_kueue=True, with_karpenter=True) as here:
+        await here.apply(*quota_only(), *example("node-pool"), merge_patch(*example("zonal-gang"), change))
+        assert len(await here.domains(await here.running("train", 4), ZONE)) == 1
+
+
+async def test_a_pod_that_gets_no_node_does_not_block_others(tmp_path, scheduler):
+    """`large` waits for one particular Node. Karpenter sees room for `web` there, and so adds none."""
+    async with site(tmp_path, scheduler, with_karpenter=True) as here:
+        await here.apply(*example("node-pool"), deployment("service", 1, "1"))
+        (host,) = await here.domains(await here.running("service", 1), "kubernetes.io/hostname")
+        await here.apply(deployment("large", 1, "3500m", nodeSelector={"kubernetes.io/hostname": host}))
+        await here.refused("large")
+        await asyncio.sleep(12)  # two of the checks that would make a standing reservation
+        await here.apply(deployment("web", 1, "1"))
+        await here.running("web", 1)
+
+
+async def test_consolidation_spares_a_gang_only_with_the_annotation(tmp_path, scheduler):
+    filler = deployment("filler", 5, "2500m", nodeSelector={ZONE: "test-zone-a"})
+    async with site(tmp_path, scheduler, with_karpenter=True) as here:
+        await here.apply(*example("node-pool"), filler)
+        await here.running("filler", 5)
+        await here.apply(*example("zonal-gang"))
+        members = await here.running("train", 4)
+        await here.objects.delete(filler)
+        await here.nodes(4)
+        await here.until("a refusal", lambda: here.objects.listed("Event"), lambda said: "do-not-disrupt" in str(said))
+        assert names(await here.running("train", 4)) == names(members)
+
+        await here.objects.patch(members[0], {"metadata": {"annotations": {"karpenter.sh/do-not-disrupt": None}}})
+        # Karpenter looks again only after five minutes, or when the pool changes.
+        await here.objects.patch(example("node-pool")[1], {"spec": {"disruption": {"consolidateAfter": "5s"}}})
+        await here.nodes(3)
+        moved = await here.running("train", 4)
+        assert names(members) - names(moved) == names(members[:1])
+        assert await here.domains(moved, ZONE) == {"test-zone-a"}
+
+
+async def test_a_gang_takes_the_place_of_placeholders(tmp_path, scheduler):
+    """The pool is at its limit at first, so only a preemption can start the gang."""
+    config = replace(CONFIG, preemption=PreemptionConfig(enabled=True, taint_nodes=True))
+    node_class, pool = example("node-pool")
+    async with site(tmp_path, scheduler, with_karpenter=True, config=config) as here:
+        await here.apply(node_class, merge_patch(pool, {"spec": {"limits": {"cpu": 8}}}), *example("placeholders"))
+        await here.running("spare", 2)
+        await here.apply(queued("train", 4))
+        await here.running("train", 4)
+        await here.objects.patch(pool, {"spec": {"limits": None}})
+        await here.running("spare", 2)
+
+
+async def test_kueue_preempts_for_an_urgent_job_and_resumes_the_other(tmp_path, scheduler):
+    """`wide` is not queued, and waits for the whole Node. The Job is preempted in its second wave."""
+    async with site(tmp_path, scheduler, with_kueue=True) as here:
+        await here.kubelet.add_node("n1", {"cpu": "8"})
+        await here.apply(*quota_only(), deployment("service", 1, "1"), queued("low", 6, completions=12))
+        await here.running("service", 1)
+        await succeed(here, await here.running("low", 6))
+        await here.running("low", 6)
+        await here.apply(deployment("wide", 1, "8"))
+        await here.refused("wide")
+        await until(lambda: not here.berth or here.berth.service.state.holds.standings, "the Node is kept")
+
+        await here.apply(queued("urgent", 6, priority="urgent"))
+        urgent = await here.running("urgent", 6)
+        assert not await here.pods("low", "Running")
+        await succeed(here, urgent)
+        await here.running("low", 6)
+
+
+async def test_partial_admission(tmp_path, scheduler):
+    """Kueue admits 8 of 10 Pods. Only kube-scheduler starts 6 of them."""
+    async with site(tmp_path, scheduler, with_kueue=True) as here:
+        await here.kubelet.add_node("n1", {"cpu": "6"})
+        await here.apply(*quota_only(), *example("queued-gang"))
+        await here.refused("train")
+        await here.running("train", 0 if here.berth else 6)
+        await here.kubelet.add_node("n2", {"cpu": "6"})
+        await succeed(here, await here.running("train", 8))
+        await here.running("train", 2)
+
+
+async def test_topology_aware_scheduling(tmp_path, scheduler):
+    async with site(tmp_path, scheduler, with_kueue=True) as here:
+        for name, cpu in {"a1": "5", "b1": "3", "b2": "3"}.items():
+            await here.kubelet.add_node(name, {"cpu": cpu}, labels={RACK: name[0]})
+        await here.apply(*example("kueue"), queued("train", 6, topology=RACK))
+        assert await here.domains(await here.running("train", 6), RACK) == {"b"}
