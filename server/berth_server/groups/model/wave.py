@@ -91,10 +91,11 @@ def _jobs_of(state: ClusterState, group: Group) -> list[JobProgress]:
     return list(filter(None, map(progress_of, jobs)))
 
 
-def _turn(wave: Wave, minimum: int) -> tuple[bool, ...]:
-    """Sort the waves that wait first: those that are complete, and among them those that need their members."""
+def _turn(wave: Wave, minimum: int) -> tuple[int, ...]:
+    """Sort the complete wave that needs the least room first. If it does not fit, no other of its template does."""
     assigned = sum(item.assigned for item in wave.live)
-    return assigned == len(wave.live), wave.size < minimum, assigned + wave.excused >= minimum
+    needed = min(minimum, len(wave.live)) - assigned
+    return assigned == len(wave.live), wave.size < minimum, max(needed, 1), needed <= 0
 
 
 def _of_run(state: ClusterState, group: Group, run: GangRun, live: Sequence[Item], succeeded: Sequence[Item]) -> Wave:

@@ -123,6 +123,16 @@ async def test_a_resumed_gang_that_waits_is_not_shown_as_scheduled():
     assert await state_of(harness) is GroupState.UNSCHEDULABLE
 
 
+@pytest.mark.parametrize("running", [2, 3], ids=["replacement", "spare"])
+@pytest.mark.parametrize("names", [(FIRST, SECOND), (SECOND, FIRST)], ids=["older", "newer"])
+async def test_a_run_without_room_does_not_block_another_in_its_pod_group(running, names):
+    going, waiting = (partial(pods_of, name, minimum=3, way=None) for name in names)
+    harness = await start(
+        node_json("a", cpu="1"), pod_group("g", 3), *going(running, **RUNNING), *going(1), *waiting(3)
+    )
+    assert f"new-{names[0]}-0" in placed(harness)
+
+
 async def test_the_record_of_an_earlier_run_does_not_count():
     record = {"type": "berth.dev/MembersSucceeded", "status": "True", "message": "3 succeeded: x,y,z"}
     group = pod_group("g", 3) | {"status": {"conditions": [record | {"lastTransitionTime": ago(200)}]}}
