@@ -57,6 +57,10 @@ class Checker:
     def overdue(self) -> Iterator[str]:
         """Yield what a controller or the scheduler has yet to do."""
         runs = self._runs()
+        for cron_job in self.all("CronJob"):
+            minute = int(cron_job["spec"]["schedule"].split()[0])
+            if not cron_job["status"].get("lastScheduleTime", "").endswith(f":{minute:02}:00Z"):
+                yield "the CronJob has not started its run"
         for job in self.all("Job"):
             live = sum(_owner(pod) == _uid(job) and is_live(pod) for pod in self.all("Pod"))
             if live != (0 if job["spec"]["suspend"] else self.owed(job)):

@@ -36,6 +36,7 @@ class Life:
         self._minimum = self._random.choice((2, 3, 3))
         self._size = self._minimum + (self._random.random() < 0.25)
         self._serial = 0
+        self._next: _Step | None = None
         self._clock = datetime.now(UTC) - timedelta(hours=1)
 
     async def begin(self) -> None:
@@ -59,20 +60,31 @@ class Life:
             # A Job doubles its delay of ten seconds after each failure.
             self.fail: 2 * bool(self._running() and (is_service or "fail" not in self.steps)),
             self.collect: 3 * any(map(has_ended, self.checker.all("Pod"))),
-            self.suspend: 2 * any(not job["spec"]["suspend"] for job in jobs),
+            self.suspend: (8 if self.steps[-1:] == ["succeed"] else 1)
+            * any(not job["spec"]["suspend"] for job in jobs),
             self.resume: 8 * any(job["spec"]["suspend"] for job in jobs),
             self.scale: 2 * (is_service or bool(jobs and self.kind != "Jobs")),
             self.edit: 3 * is_service + (self.kind == "CronJob" and not self._group()),
             self.run_again: 3 * (can_repeat and len(jobs) < 3),
         }
         (step,) = self._random.choices(list(weights), list(weights.values()))
+        if self._next is not None:
+            step, self._next = self._next, None
+        elif step in (self.resume, self.run_again) and self._random.random() < 0.6:
+            step, self._next = self.leave_too_little, step
         self.steps.append(step.__name__)
         with suppress(NotFoundError):  # a controller has deleted the Pod
             await step()
 
     async def change_room(self) -> None:
         """Less room than is in use stands for other work that takes what this gang frees."""
-        cpu = self._random.choice((1, self._size - 1, self._size, self._size + 1, 2 * self._size))
+        await self._set_room(self._random.choice((1, self._size - 1, self._size, self._size + 1, 2 * self._size)))
+
+    async def leave_too_little(self) -> None:
+        """A split shows only if the next wave nearly fits."""
+        await self._set_room(self.checker.used + self._minimum - 1)
+
+    async def _set_room(self, cpu: int) -> None:
         await self._objects.patch(node(self.name, cpu), node(self.name, cpu), "/status")
 
     async def succeed(self) -> None:
@@ -119,6 +131,8 @@ class Life:
             return
         self._clock += timedelta(minutes=1)
         await self._objects.patch(self._workload(), {"spec": {"schedule": self._schedule()}})
+        # After a new schedule the controller sleeps until the next time. Any other change wakes it.
+        await self._objects.patch(self._workload(), {"metadata": {"labels": {"run": str(self._serial)}}})
 
     async def reuse_name(self) -> None:
         """Replace the workload, without waiting for its Pods to go."""
