@@ -125,7 +125,8 @@ def leader_ready(**templates):
     ],
 )
 def test_followers_that_wait_for_their_leader(tmp_path, manifest, forms):
-    result = ask(tmp_path, "simulate --strict", [manifest])
+    prepared = node_json("c", cpu="2", labels={"rack": "c", "alpha.jobset.sigs.k8s.io/namespaced-job": "ns_s-a-0"})
+    result = ask(tmp_path, "simulate --strict", [manifest], [prepared])
     assert (result.exit_code == 0, "never forms" in " ".join(result.stdout.split())) == (forms, not forms), (
         result.output
     )
