@@ -43,7 +43,8 @@ def test_health_and_reflection() -> None:
         database = ProtoReflectionDescriptorDatabase(channel)
         assert [name for name in database.get_services() if name.startswith("berth.")] == SERVICES
         methods = DescriptorPool(database).FindServiceByName("berth.v1.PlacementService").methods_by_name
-        assert {"Filter", "Score", "Plan", "PlanBatch", "Reserve", "Release", "Bind"} == set(methods)
+        by_id = {"RenewReservation", "GetReservation", "Release"}
+        assert {"Filter", "Score", "Plan", "PlanBatch", "Reserve", "Bind", *by_id} == set(methods)
 
 
 def test_a_reader_serves_without_deciding() -> None:
