@@ -3,7 +3,8 @@
 A template cannot give each run its own name, so the name alone does not say which Pods must start together. Controllers
 are taken in order of age. Each joins the latest run, unless
 
-- that run has an earlier start of the same workload, such as the previous Job of a CronJob;
+- that run has an earlier start of the same workload, such as the previous Job of a CronJob, and is more than a service
+  that has outlived its Jobs;
 - that run had ended or was deleted when the controller was created; or
 - that run has its minimum without the controller, which is a Job that has its minimum alone.
 """
@@ -81,6 +82,17 @@ class GangRun:
     def is_whole(self) -> bool:
         """Whether it needs no further Job. A group with a minimum of 1 is no gang, so any Job may join it."""
         return 1 < self.minimum <= self.size
+
+    @property
+    def has_outlived_jobs(self) -> bool:
+        """Whether only a service is left, such as a parameter server. The next Jobs need it for their minimum."""
+        have_ended = bool(self.jobs) and all(job.ended is not None for job in self.jobs)
+        return have_ended and {member.owner.is_job for member in self.members if member.is_live} == {False}
+
+    @property
+    def kinds(self) -> set[str]:
+        """The kinds of its workloads."""
+        return {workload.partition("/")[0] for workload in self.starts}
 
     @property
     def is_unseen(self) -> bool:
@@ -162,12 +174,23 @@ def _start_of(owner: GangOwner) -> str:
 
 
 def _joins(part: GangRun, run: GangRun) -> bool:
-    if not run.starts.keys().isdisjoint(part.starts) or (run.is_whole and part.is_whole):
+    is_repeat = not run.starts.keys().isdisjoint(part.starts)
+    if (is_repeat and not (part.jobs and run.has_outlived_jobs)) or _are_independent(part, run):
         return False
     if run.is_unseen and part.jobs:
         return False  # the garbage collector is about to delete its Pods
     if run.ended == -inf:
         # Only a Job records its end. But a member that was placed shows that the run did not end before it came.
-        return any(member.is_assigned for member in part.members)
+        # An operator's workload has all its roles, so another of that kind is a successor, and never a sibling.
+        is_successor = part.kinds == run.kinds and not any(owner.is_job for owner in part.owners)
+        return not is_successor and any(member.is_assigned for member in part.members)
     # Times are whole seconds, and a short Job can begin and end within one.
     return part.created < run.ended or part.created == run.created
+
+
+def _are_independent(part: GangRun, run: GangRun) -> bool:
+    """Whether neither needs the other."""
+    if inf in (part.minimum, run.minimum):
+        # No other Pod may stand in for one of a Job that wants all, unless a larger minimum counts on both.
+        return all(side.minimum <= max(side.size, 1) for side in (part, run))
+    return part.is_whole and run.is_whole

@@ -34,7 +34,11 @@ def lives(way):
     yield "same-name", [*pods("a", 3, **RUNNING), job("a", 3, uid="again", age=9)], pods("a", 3, uid="again")
     yield "job-not-seen-yet", [job("a", 3, ended=70)], pods("a", 3, uid="again")
     yield "service-after-job", [job("a", 3, ended=70)], pods("s", 3, kind="StatefulSet")
+    server = with_metadata(pods("s", 1, kind="StatefulSet", **RUNNING), creationTimestamp=ago(200))
+    yield "cron-beside-a-service", [*server, job(FIRST, 2, ended=50), job(SECOND, 2, age=9)], pods(SECOND, 2)
     if way is not None:
+        custom = partial(pods, kind="PyTorchJob")
+        yield "successor-restarts", [*custom("a", 3, **SUCCEEDED), *custom("b", 3, **FAILED)], custom("b", 3)
         yield "second-job", [job("a", 3), *pods("a", 3, **RUNNING), job("b", 3, age=9)], pods("b", 3)
         yield "late-launcher", [job("a", 3), *pods("a", 3, **RUNNING), job("b", 1, age=9)], pods("b", 1)
 
@@ -56,6 +60,11 @@ def labelled_lives():
     yield "all", [job_json("a", 3, "all", completions=9)], pods_of("a", 3, "all")
     beside = [job_json("a", 1, "all"), *pods_of("a", 1, "all", **RUNNING), job_json("b", 2, "all")]
     yield "all-beside-another", beside, pods_of("b", 2, "all")
+    for name, age in (("older", 200), ("newer", 50)):
+        loose = [job_json("a", 2, 1, age=age), *pods_of("a", 2, 1, **RUNNING), job_json("b", 3, "all")]
+        yield f"all-beside-{name}-single-pods", loose, pods_of("b", 3, "all")
+    both = [job_json("a", 1, 3), job_json("b", 2, "all")]
+    yield "all-within-a-larger-minimum", both, [*pods_of("a", 1, 3), *pods_of("b", 2, "all")]
     basic = pods_of("a", 3, 3, schedulingGroup={"podGroupName": "a-basic"})
     yield "default-pod-group", [job_json("a", 3, 3), pod_group("a-basic", 1)], basic
 
