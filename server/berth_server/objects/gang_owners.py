@@ -61,6 +61,11 @@ class JobProgress(Referring):
     declaration: Declaration | None = None
     """What its template says."""
 
+    @property
+    def task(self) -> str:
+        """The task of its Pods. See `Group.tasks`."""
+        return self.declaration.task if self.declaration else ""
+
 
 def job_set_of(labels: Mapping[str, str]) -> str:
     """Return `GangOwner.job_set` for a Job or a Pod with these labels."""

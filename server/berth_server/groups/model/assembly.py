@@ -255,7 +255,7 @@ def _missing_of_task(root: Group, roster: Roster) -> str:
     if not root.tasks:
         return ""
     wave = roster.wave(root)
-    for task, count in short_tasks(root, [*wave.live, *wave.succeeded]).items():
+    for task, count in (short_tasks(root, wave.live) - wave.excused_by_task).items():
         wanted = dict(root.tasks)[task]
         return f"{root.title} has {wanted - count} of the {wanted} members with {TASK}={task[:63]} in minTaskMember"
     return ""

@@ -63,7 +63,7 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
     # A Job takes a moment to replace a Pod that has succeeded. Until a member waits, the group has not lost any.
     succeeded = wave.done if active == len(wave.live) else wave.excused
     # Spare members of one task do not make up for those that another lacks.
-    lacking = short_tasks(group, [*seated, *wave.succeeded]).total()
+    lacking = (short_tasks(group, seated) - wave.excused_by_task).total()
     minimum = max(group.minimum, len(seated) + succeeded + lacking) if lacking else group.minimum
     return Headcount(minimum, active + succeeded, len(seated) - active, active, len(wave.live) - len(seated))
 

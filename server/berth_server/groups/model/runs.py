@@ -95,6 +95,11 @@ class GangRun:
         return {workload.partition("/")[0] for workload in self.starts}
 
     @property
+    def tasks(self) -> set[str]:
+        """The tasks of its Jobs, except those of a JobSet, which has all its tasks."""
+        return {job.task for job in self.jobs if job.task and not job.owner.job_set}
+
+    @property
     def is_unseen(self) -> bool:
         """Whether Berth has other Jobs of the gang, but none of this run. They are deleted, or very new."""
         return self.size == inf and not self.jobs
@@ -193,4 +198,5 @@ def _are_independent(part: GangRun, run: GangRun) -> bool:
     if inf in (part.minimum, run.minimum):
         # No other Pod may stand in for one of a Job that wants all, unless a larger minimum counts on both.
         return all(side.minimum <= max(side.size, 1) for side in (part, run))
-    return part.is_whole and run.is_whole
+    # Jobs of different tasks may each have minMember, but not minTaskMember.
+    return part.is_whole and run.is_whole and part.tasks <= run.tasks

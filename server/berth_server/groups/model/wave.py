@@ -28,8 +28,8 @@ class Wave:
 
     live: Sequence[Item]
     """Those that are placed or may be placed."""
-    succeeded: Sequence[Item] = ()
-    """Those that have succeeded, and still exist."""
+    excused_by_task: Counter[str]
+    """Like `excused`, for the minimum of each task."""
     done: int = 0
     """How many have finished their work, including deleted ones."""
     excused: int = 0
@@ -131,10 +131,20 @@ def _wave(
     done = len(succeeded)
     if has_record and record_of(group).count:
         done = count_succeeded(group, {item.name for item in succeeded}, {item.name for item in live})
+    by_task = _excused_by_task(group, jobs, succeeded)
     if not jobs or not (done or any(job.done for job in jobs)):
-        return Wave(live, succeeded, done, excused=done)
+        return Wave(live, by_task, done, excused=done)
     # A Job speaks for its own Pods, so collecting them changes nothing.
     titles = {job.owner.title for job in jobs}
     done = max(done, sum(job.done for job in jobs) + sum(revision_name(item) not in titles for item in succeeded))
     owed = sum(job.owed for job in jobs) + sum(revision_name(item) not in titles for item in live)
-    return Wave(live, succeeded, done, excused=min(done, max(group.minimum - owed, 0)))
+    return Wave(live, by_task, done, excused=min(done, max(group.minimum - owed, 0)))
+
+
+def _excused_by_task(group: Group, jobs: Sequence[JobProgress], succeeded: Sequence[Item]) -> Counter[str]:
+    excused = Counter[str]()
+    for task, minimum in group.tasks:
+        own = [job for job in jobs if job.task == task]
+        done = max(sum(job.done for job in own), sum(task_of(item) == task for item in succeeded))
+        excused[task] = min(done, max(minimum - sum(job.owed for job in own), 0))
+    return excused

@@ -69,7 +69,26 @@ def labelled_lives():
     yield "default-pod-group", [job_json("a", 3, 3), pod_group("a-basic", 1)], basic
 
 
+def lives_of_tasks():
+    """Each Job is the task of its name."""
+
+    def job(name, size, **fields):
+        made = job_json(name, size, 0, VOLCANO, **fields)
+        made["spec"]["template"]["metadata"]["labels"] = {"volcano.sh/task-spec": name}
+        return made
+
+    def pods(name, count, **fields):
+        return pods_of(name, count, 0, VOLCANO, labels={"volcano.sh/task-spec": name}, **fields)
+
+    yield "collected", [job("a", 2, ended=50), job("b", 1)], pods("b", 1)
+    yield "spare-members", [job("a", 3), job("b", 3)], [*pods("a", 2), *pods("b", 1)]
+    resumed = [job("a", 2, completions=4, status={"succeeded": 2}), *pods("a", 2, **SUCCEEDED)]
+    yield "resumed", [*resumed, job("b", 2), *pods("b", 2, **RUNNING)], pods("a", 2)
+
+
 def cases():
+    for name, things, wave in lives_of_tasks():
+        yield pytest.param([*VOLCANO.groups("g", 3, minTaskMember={"a": 2, "b": 1}), *things], wave, id=f"task-{name}")
     for way, groups in ((LABEL, []), (VOLCANO, VOLCANO.groups("g", 3)), (None, [pod_group("g", 3)])):
         for name, things, wave in (*lives(way), *(labelled_lives() if way is LABEL else ())):
             yield pytest.param([*groups, *things], wave, id=f"{name}-{way.name if way else 'workload-api'}")
