@@ -6,7 +6,7 @@ Workload API with that name takes the place of all.
 
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 from itertools import chain
@@ -41,6 +41,8 @@ class _Members:
         self.arrivals: dict[Membership, list[int]] = {}
         """The sorted arrivals of the members that are otherwise equal."""
         self._samples: dict[Membership, list[Membership]] = {}
+        self.has_new_sample = False
+        """Whether `sample` may differ from its last result."""
         self.uids: dict[GangOwner, set[str]] = {}
         self.group_names: dict[GangOwner, str] = {}
         self.runs: dict[str, GangRun] = {}
@@ -62,13 +64,16 @@ class _Members:
         self._resample(key)
 
     def _resample(self, key: Membership) -> None:
+        before = self._samples.get(key)
         if arrivals := self.arrivals[key]:
             self._samples[key] = [key._replace(arrival=arrival) for arrival in {arrivals[0], arrivals[-1]}]
         else:
             del self.arrivals[key], self._samples[key]
+        self.has_new_sample |= self._samples.get(key) != before
 
     def sample(self) -> list[Membership]:
         """Return the oldest and the newest of each sort of member. The others do not affect the group."""
+        self.has_new_sample = False
         return list(chain.from_iterable(self._samples.values()))
 
 
@@ -84,6 +89,16 @@ class DeclaredGroups:
         """By namespace and `Kind/name` of a controller: the groups that its Pods name, in any way."""
         self._jobs: dict[Named, JobProgress] = {}
         """The last progress of each Job. Most updates of a Job do not change it."""
+        self.is_deferring = False
+        """Set while an object of a first list is applied. Each would cost a pass over all controllers of its gang."""
+        self._deferred: dict[Named, None] = {}
+
+    def derive_deferred(self) -> Iterator[None]:
+        """Catch up with what has changed while `is_deferring` was set. Yield after each gang."""
+        for name in list(self._deferred):
+            self._deferred.pop(name, None)
+            self._derive(name)
+            yield
 
     def in_its_run(self, item: Item) -> Item:
         """Return an observed item, which names its gang, as a member of the group of its run."""
@@ -109,7 +124,8 @@ class DeclaredGroups:
                 change(self._members.setdefault(name, _Members()), membership, item.uid)
                 changed[name] = None
         for name in changed:
-            self._derive(name, only_changed=True)
+            if self._members[name].has_new_sample:
+                self._derive(name, only_changed=True)
 
     def object_changed(self, resource: str, name: Named) -> None:
         """Handle an added, updated or deleted object of any resource."""
@@ -191,6 +207,9 @@ class DeclaredGroups:
         """Bring a gang's groups up to date. With `only_changed`, only members and Jobs have changed."""
         members, (namespace, gang) = self._members.get(name), name
         if members is None:
+            return
+        if self.is_deferring:
+            self._deferred[name] = None
             return
         before, members.runs = members.runs, self._runs(namespace, gang, members.sample())
         for group_name, run in before.items():

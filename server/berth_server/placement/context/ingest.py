@@ -352,8 +352,13 @@ class Ingest(Timed):
             if view.unlisted and resource.metadata is not None:
                 view.unlisted.pop(key_of(resource.metadata), None)
             if not view.shows(resource):
-                self._take(page.kind, resource)
+                self.declared.is_deferring = not view.listed
+                try:
+                    self._take(page.kind, resource)
+                finally:
+                    self.declared.is_deferring = False
                 yield
+        yield from self.declared.derive_deferred()
         self._publish(None, None)  # the events of quiet items
         if page.last:
             yield from self._conclude(page)
