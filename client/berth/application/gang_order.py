@@ -1,9 +1,10 @@
 """Finds the gangs that their operator creates in another way than a simulation does, which has all Pods at once."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
+from berth.application.model import Entry
 from berth.application.pod_sets import PodSet
-from berth.application.values import JSON, get, mapping, text
+from berth.application.values import JSON, gang_of, get, mapping, pod_count, template_of, text
 from berth.manifests.gangs import (
     ALL_PODS,
     LEADER_BOUND_FIRST,
@@ -33,6 +34,25 @@ def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int) -> Iterato
         yield f"the order of its Pods: {LEADER_BOUND_FIRST}"
     if needed > at_first and get(workload, "spec", "startupPolicy") == "LeaderReady":
         yield f"the order of its Pods: {LEADER_READY_FIRST}"
+
+
+def note_separate_runs(entries: Sequence[Entry], pod_groups: Mapping[tuple[str, str], Entry]) -> None:
+    """Add a caveat to Jobs that share a gang's name, but would each start alone. One step places them all."""
+    whole: set[tuple[str, str]] = set()
+    for entry in entries:
+        link = gang_of(entry.manifest)
+        if link is None or entry.origin.translated or entry.manifest["kind"] not in ("Job", "CronJob"):
+            continue
+        gang = entry.origin.namespace, link.name
+        stated = text(template_of(entry.manifest), "metadata", "annotations", MIN_COUNT)
+        of_group = str(get(pod_groups[gang].manifest, "spec", "minMember")) if gang in pod_groups else ""
+        minimum = max((int(count[:9]) for count in (stated, of_group) if count.isdecimal()), default=0)
+        if (stated == ALL_PODS or minimum > 1) and minimum <= pod_count(entry.manifest):
+            if gang in whole:
+                entry.origin.caveats.append(
+                    f"that each Job with the minimum of {link.name} is a gang of its own: give each its own gang name"
+                )
+            whole.add(gang)
 
 
 def _joins_gang(template: JSON) -> bool:

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from berth.application.gang_order import gang_caveats
+from berth.application.gang_order import gang_caveats, note_separate_runs
 from berth.application.kinds import Exclusive, KindRule
 from berth.application.labels import Labeller, with_labels
 from berth.application.model import Entry, Origin
@@ -141,6 +141,7 @@ def linked(entries: Sequence[Entry], foreign: Sequence[Entry], names: Names) -> 
     The server translates such a PodGroup, just as it does one of the cluster.
     """
     known = {(group.origin.namespace, group.origin.source.name): group for group in foreign}
+    note_separate_runs(entries, known)
     result: list[Entry] = []
     made: set[tuple[str, str]] = set()
     for entry in entries:

@@ -101,6 +101,17 @@ def test_the_pods_of_another_run_do_not_count(tmp_path, running, want_exit):
     assert result.exit_code == want_exit, result.output
 
 
+@pytest.mark.parametrize("source", [LABEL, COSCHEDULING], ids=lambda source: source.name)
+@pytest.mark.parametrize(("size", "is_one_gang"), [(2, True), (3, False)])
+def test_jobs_that_would_start_apart_get_a_caveat(tmp_path, source, size, is_one_gang):
+    other = job(source, 3)
+    other["metadata"]["name"] = "other"
+    other["spec"] |= {"parallelism": size, "completions": size}
+    result = ask(tmp_path, "simulate --strict", [*source.groups("g", 3), job(source, 3), other])
+    has_caveat = "gang of its own" in " ".join(result.stdout.split())
+    assert (result.exit_code == 0, has_caveat) == (is_one_gang, not is_one_gang), result.output
+
+
 def job_set(minimum, *annotations):
     jobs = {"name": "a", "template": {"spec": {"parallelism": 2, "template": LABEL.join(TEMPLATE, "g", minimum)}}}
     metadata = {"name": "s", "annotations": {f"alpha.jobset.sigs.k8s.io/{key}": "rack" for key in annotations}}
