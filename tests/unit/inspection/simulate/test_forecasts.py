@@ -26,9 +26,9 @@ def changed(things, path, value):
     return [put(thing, tuple(path.split(".")), value) for thing in things]
 
 
-def disk(mode="ReadWriteOnce"):
+def disk(mode="ReadWriteOnce", source="csi"):
     """Return one Pod on n1 with a volume."""
-    volume = policy("PersistentVolume", spec={"accessModes": [mode], "csi": {"driver": "p", "volumeHandle": "h"}})
+    volume = policy("PersistentVolume", spec={"accessModes": [mode], source: {"driver": "p", "volumeHandle": "h"}})
     return [volume, claim_json("data", "p"), *changed(running(cpu="1", nodes=["n1"]), "spec.volumes", DATA)]
 
 
@@ -75,6 +75,16 @@ def check(answer, result, want):
 FULL = "InsufficientCPU"
 SPARE = [pod_json(f"spare-{node}", on=node, priority=-1) for node in ("n1", "n2")]
 CRON = job() | {"kind": "CronJob", "spec": {"jobTemplate": {"spec": job()["spec"]}}}
+INLINE = [{"name": "data", "awsElasticBlockStore": {"volumeID": "v"}}]
+UNBOUND = [
+    policy("CSIDriver", spec={}),
+    policy("StorageClass", provisioner="p", volumeBindingMode="WaitForFirstConsumer"),
+    {
+        "kind": "PersistentVolumeClaim",
+        "metadata": {"name": "data", "namespace": "ns"},
+        "spec": {"storageClassName": "p", "accessModes": ["ReadWriteOnce"]},
+    },
+]
 UPGRADES = {
     "no-surge": ([release()], running(), ("STUCK", FULL, "maxUnavailable to 1")),
     "no-surge-of-daemons": (
@@ -135,6 +145,22 @@ UPGRADES = {
         hook: ([release(cpu="1"), job(hook)], running(), COMPLETES)
         for hook in ("pre-upgrade", "post-upgrade", "post-install")
     },
+    **{
+        source: (with_disk(), disk(source=source), ("STUCK", "VolumeInUse", "Recreate"))
+        for source in ("iscsi", "fc", "vsphereVolume")
+    },
+    "nfs": (with_disk(), disk(source="nfs"), COMPLETES),
+    "inline-disk": (
+        changed(with_disk(), "spec.template.spec.volumes", INLINE),
+        changed(disk()[2:], "spec.volumes", INLINE),
+        ("STUCK", "VolumeInUse", "Recreate"),
+    ),
+    "new-disk": (with_disk(), UNBOUND, COMPLETES),
+    "new-disk-for-two": (
+        changed(with_disk(), "spec.replicas", 2),
+        UNBOUND,
+        ("DEPENDS", "VolumeInUse", "ReadWriteMany"),
+    ),
     "cron-job": ([release(cpu="1"), CRON], running(), COMPLETES),
     "a-job-may-never-end": ([release(cpu="1"), job()], running(), ("DEPENDS", FULL, "")),
 }

@@ -13,6 +13,7 @@ from berth_server.inspection.simulate.forecast.rehearsal import Participant, Reh
 from berth_server.kinds.pod.controllers.base import OwnedPod
 from berth_server.kinds.pod.controllers.eviction import BudgetModel
 from berth_server.kinds.pod.controllers.stateful_set import StatefulSetModel
+from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.placement.cycle.admission import EXCEEDED_QUOTA
 
 COMPLETES: Final = StepForecast(Completion.COMPLETES)
@@ -52,7 +53,8 @@ def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
         message = f"{title} cannot {'stop' if pod.is_terminating else 'run'}, because its Node does not respond"
         return _stuck("NodeUnreachable", message, "bring that Node back, or delete it once it is shut down")
     if use := rehearsal.unattached.get(pod):
-        message = f"{title} cannot attach the ReadWriteOnce volume of claim {use.name}, which is in use on another Node"
+        volume = f"the ReadWriteOnce volume of claim {use.name}" if isinstance(use, ClaimUse) else "its disk"
+        message = f"{title} cannot attach {volume}, which is in use on another Node"
         return _stuck("VolumeInUse", message, "use a ReadWriteMany volume, or a StatefulSet with a claim for each Pod")
     if pod.node:
         return _stuck("PodNotReady", f"{title} is not ready", "repair it; kubectl describe and logs show the cause")

@@ -17,7 +17,8 @@ from berth_server.kinds.pod.controllers.base import ControllerModel, NewPod, Own
 from berth_server.kinds.pod.controllers.census import Census, OwnerKey
 from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, ClaimUse
+from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
+from berth_server.kinds.pod.plugins.nodes import selected
 from berth_server.objects.item import Item, Stage
 
 _CYCLES_OF_PREEMPTION: Final = 10
@@ -54,7 +55,7 @@ class Rehearsal:
         self.scheduler = RehearsedScheduler(survey, chance)
         self.dead = {name for name, node in survey.unwell.items() if kubelet.is_dead(node, chance)}
         self.owners: dict[OwnedPod, Participant] = {}
-        self.unattached: dict[OwnedPod, ClaimUse] = {}
+        self.unattached: dict[OwnedPod, kubelet.VolumeUse] = {}
         """The bound Pods that wait for a volume, which another Node has."""
         self.cycles = 0
         self.was_tight = False
@@ -63,7 +64,7 @@ class Rehearsal:
         self._participants: dict[OwnerKey, Participant] = {}
         self._uids: dict[OwnedPod, str] = {}
         self._by_uid: dict[str, OwnedPod] = {}
-        self._mounted: dict[ClaimUse, set[str]] = {}
+        self._mounted: dict[kubelet.VolumeUse, set[str]] = {}
         self._retried: set[OwnedPod] = set()
         self._serial = count()
         self._may_evict: Callable[[OwnedPod], bool] = lambda _: True
@@ -284,19 +285,26 @@ class Rehearsal:
 
     def _attach(self, pod: OwnedPod) -> bool:
         """Attach the Pod's volumes to its Node, or else let it wait. Return whether it has them."""
-        items, claims = self._fork.items, list(kubelet.exclusive_claims(pod.item, self._fork.view(pod.item)))
-        for use in claims:
+        items, volumes = self._fork.items, list(kubelet.exclusive_volumes(pod.item, self._fork.view(pod.item)))
+        for use in volumes:
             users = self._mounted.setdefault(use, set(self.survey.mounted.get(use, ())))
             users.discard(self._uids[pod])  # that was the Pod which it replaces
             nodes = {items[uid].assigned_name for uid in users if uid in items}
-            if nodes and pod.node not in nodes:
+            if nodes and (pod.node not in nodes or self._strays(pod, use)):
                 self.unattached[pod] = use
                 self.was_tight |= self.owners[pod].is_asked_about
                 return False
-        for use in claims:
+        for use in volumes:
             self._mounted[use].add(self._uids[pod])
         self.unattached.pop(pod, None)
         return True
+
+    def _strays(self, pod: OwnedPod, use: kubelet.VolumeUse) -> bool:
+        """A new claim ties its Pods to one Node only until it is bound, which never happens on a fork."""
+        view, needs = self._fork.view(pod.item), needs_of(pod.item)
+        if not kubelet.is_unbound(use, view) or needs.affinities.required or selected(view, needs).sum() <= 1:
+            return False
+        return not self.chance.assumes("whether the Pods that share a new volume go to the same Node")
 
     async def _start(self, pod: OwnedPod) -> None:
         if pod.is_terminating:

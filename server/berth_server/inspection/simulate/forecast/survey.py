@@ -9,9 +9,9 @@ from berth_server.inspection.simulate.placer import Placer
 from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.kinds.pod.controllers.census import Census, OwnerKey, take_census
 from berth_server.kinds.pod.controllers.chance import Chance
-from berth_server.kinds.pod.controllers.kubelet import is_dead
+from berth_server.kinds.pod.controllers.kubelet import VolumeUse, is_dead
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, ClaimUse, needs_of
+from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Stage
 from berth_server.placement.context.reader import Reader
@@ -37,8 +37,8 @@ class Survey:
     """The workloads that may take or free capacity by themselves."""
     unwell: dict[str, Candidate] = field(default_factory=dict)
     """The Nodes that may be dead, by name."""
-    mounted: dict[ClaimUse, set[str]] = field(default_factory=dict)
-    """The UIDs of the started Pods that use each claim."""
+    mounted: dict[VolumeUse, set[str]] = field(default_factory=dict)
+    """The UIDs of the started Pods that use each volume."""
     schedulers: set[str] = field(default_factory=lambda: {DEFAULT_SCHEDULER})
     """The names of the schedulers that are known to run."""
     admitted: dict[tuple[bytes, str, int], Item] = field(default_factory=dict)
@@ -63,5 +63,6 @@ class Survey:
             self.restless[key] = None
         if pod.assigned and pod.phase != "Pending":
             self.schedulers.add(pod.scheduler)
-            for use in needs_of(pod).claims:
+            uses: tuple[VolumeUse, ...] = (*needs_of(pod).claims, *needs_of(pod).disks)
+            for use in uses:
                 self.mounted.setdefault(use, set()).add(pod.uid)

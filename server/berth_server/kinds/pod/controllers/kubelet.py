@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.kinds.pod.model.disks import InlineDisk
 from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import INIT_RUNNING, routing_of
@@ -16,6 +17,7 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.state.view import View
 
+VolumeUse = ClaimUse | InlineDisk
 _SHARED_MODES: Final = frozenset(("ReadWriteMany", "ReadOnlyMany"))
 
 
@@ -46,15 +48,25 @@ def is_failing(item: Item) -> bool:
     return stall is not None and stall.reason not in ("ContainerCreating", INIT_RUNNING)
 
 
-def exclusive_claims(item: Item, view: View) -> Iterator[ClaimUse]:
-    """Yield the claims whose volumes are attached to one Node at a time. No scheduler takes that into account."""
-    for use in existing_claims(item) if item.kind == POD else ():
-        claim = claim_of(view, use)
-        if volume := volume_of(view, claim):
-            driver, modes = volume.driver, volume.offer.access_modes
-        elif claim and (made_by := class_of(view, claim)) and view.related(CSIDriver.kind, "", made_by.provisioner):
-            driver, modes = made_by.provisioner, claim.request.access_modes
-        else:
-            continue
-        if driver and modes and modes.isdisjoint(_SHARED_MODES) and driver_named(view, driver).attaches:
-            yield use
+def exclusive_volumes(item: Item, view: View) -> Iterator[VolumeUse]:
+    """Yield the volumes that are attached to one Node at a time. No scheduler takes that into account."""
+    if item.kind == POD:
+        yield from (disk for disk in needs_of(item).disks if disk.driver and not disk.read_only)
+        yield from (use for use in existing_claims(item) if _is_exclusive(use, view))
+
+
+def is_unbound(use: VolumeUse, view: View) -> bool:
+    """Whether it is a claim that has no volume yet."""
+    return isinstance(use, ClaimUse) and volume_of(view, claim_of(view, use)) is None
+
+
+def _is_exclusive(use: ClaimUse, view: View) -> bool:
+    claim = claim_of(view, use)
+    if volume := volume_of(view, claim):
+        attaches = driver_named(view, volume.driver).attaches if volume.driver else volume.is_attachable
+        modes = volume.offer.access_modes
+    elif claim and (made_by := class_of(view, claim)) and view.related(CSIDriver.kind, "", made_by.provisioner):
+        attaches, modes = driver_named(view, made_by.provisioner).attaches, claim.request.access_modes
+    else:
+        return False
+    return attaches and bool(modes) and modes.isdisjoint(_SHARED_MODES)

@@ -358,6 +358,9 @@ class PersistentVolumeSpec(msgspec.Struct, frozen=True, rename="camel"):
     azure_disk: Any = None
     cinder: Any = None
     portworx_volume: Any = None
+    iscsi: Any = None
+    fc: Any = None
+    vsphere_volume: Any = None
 
 
 class PersistentVolume(Resource, frozen=True, rename="camel"):

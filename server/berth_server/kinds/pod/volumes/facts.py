@@ -94,6 +94,8 @@ class VolumeFacts:
     is_deleting: bool = False
     new_since: int = 0
     """The wall time at which a volume with a claim was created, until `capacity.no_longer_new` resets it to 0."""
+    is_attachable: bool = False
+    """Whether it is attached to Nodes although it has no `driver`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -256,6 +258,7 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
         is_available=volume.status is None or volume.status.phase in (None, "Available"),
         is_deleting=volume.metadata.deletion_timestamp is not None,
         new_since=0 if claim is None else micros(volume.metadata.creation_timestamp) or 0,
+        is_attachable=bool(spec.iscsi or spec.fc or spec.vsphere_volume),
     )
 
 
