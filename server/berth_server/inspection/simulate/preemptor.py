@@ -44,6 +44,7 @@ class Preemptor:
         """`planner` is the server's, and provides the options. `reader` must read the fork."""
         self.is_enabled = bool(planner.config.enabled)
         """Whether this server really evicts."""
+        self.is_overdue = planner.is_overdue
         flight = planner.in_flight()
         self._spent = Counter(flight.spent)
         self._reader = reader = copy(reader)

@@ -250,6 +250,10 @@ class PreemptionPlanner:
     def _steps(self, pause: Pause | None) -> Pause:
         return pause or ShortSteps(self.reader.clock)
 
+    def is_overdue(self, item: Item) -> bool:
+        """Whether a terminating item should have gone long ago."""
+        return item.gone_by is not None and self._now() >= item.gone_by + self.config.termination_timeout * SECOND
+
     def _now(self) -> int:
         return self.now or self.reader.clock.wall()
 
@@ -286,8 +290,9 @@ class PreemptionPlanner:
             return not (item.group and kind.writes.can_unassign and disruption_root(state, item))
 
         def can_await(item: Item) -> bool:
-            is_overdue = item.gone_by is not None and now >= item.gone_by + config.termination_timeout * SECOND
-            return not (is_overdue or item.uid in flight.stuck) and self._seconds_to_go(item) <= limits.seconds
+            return (
+                not (self.is_overdue(item) or item.uid in flight.stuck) and self._seconds_to_go(item) <= limits.seconds
+            )
 
         return VictimRules(
             blocking_keys=blocking_keys,

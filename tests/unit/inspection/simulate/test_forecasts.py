@@ -62,6 +62,15 @@ def stored_set(cpu, **spec):
     return release("ReplicaSet", name="w-old", template=template(cpu, "main:1"), **spec)
 
 
+def on_a_dead_node(**limit):
+    """Return an unchanged release, and its cluster."""
+    tolerations = [{"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute", **limit}]
+    owners = [release(replicas=1, template=template("3", "main:1")), stored_set("3", replicas=1)]
+    manifest, stored = changed(owners, "spec.template.spec.tolerations", tolerations)
+    node = DEAD | {"spec": DEAD["spec"] | {"unschedulable": True}}
+    return [manifest], [node, stored, *changed(running(nodes=["n3"]), "spec.tolerations", tolerations)]
+
+
 def check(answer, result, want):
     forecast, (outcome, reason, fix) = result.forecast, want
     assert (pb.ForecastOutcome.Name(forecast.outcome), forecast.verdict.reason) == (
@@ -85,6 +94,9 @@ UNBOUND = [
         "spec": {"storageClassName": "p", "accessModes": ["ReadWriteOnce"]},
     },
 ]
+OVERDUE = changed(stateful(["n1"]), "metadata.deletionTimestamp", "1999-01-01T00:00:00Z")
+NO_IMAGE = {"phase": "Pending", "containerStatuses": [{"name": "c", "state": {"waiting": {"reason": "ErrImagePull"}}}]}
+UNPULLED = [*changed(running(), "status", NO_IMAGE), stored_set("3")]
 UPGRADES = {
     "no-surge": ([release()], running(), ("STUCK", FULL, "maxUnavailable to 1")),
     "no-surge-of-daemons": (
@@ -161,6 +173,16 @@ UPGRADES = {
         UNBOUND,
         ("DEPENDS", "VolumeInUse", "ReadWriteMany"),
     ),
+    "stuck-terminating": ([release("StatefulSet")], OVERDUE, ("DEPENDS", "PodNotReady", "finalizers")),
+    "terminating": (
+        [release("StatefulSet")],
+        changed(OVERDUE, "metadata.deletionTimestamp", "2999-01-01T00:00:00Z"),
+        COMPLETES,
+    ),
+    "same-missing-image": ([release(template=template("1", "main:1"))], UNPULLED, ("DEPENDS", "PodNotReady", "repair")),
+    "another-image": ([release(cpu="1")], UNPULLED, COMPLETES),
+    "stays-on-a-dead-node": (*on_a_dead_node(), ("STUCK", "NodeUnreachable", "Node")),
+    "leaves-a-dead-node": (*on_a_dead_node(tolerationSeconds=60), COMPLETES),
     "cron-job": ([release(cpu="1"), CRON], running(), COMPLETES),
     "a-job-may-never-end": ([release(cpu="1"), job()], running(), ("DEPENDS", FULL, "")),
 }
@@ -198,6 +220,7 @@ DRAINS = {
         [*ONE, stored_set("1", replicas=1), quota("pods", "0", "1")],
         ("STUCK", "ExceededQuota", "quota"),
     ),
+    "stuck-terminating": (OVERDUE, ("DEPENDS", "PodNotReady", "finalizers")),
     "disk-follows": (disk(), COMPLETES),
 }
 

@@ -39,7 +39,7 @@ def of_controller(rehearsal: Rehearsal, owner: Participant) -> StepForecast:
     if pod is None:
         message = "the Deployment cannot follow a change of its replicas while its last rollout is unfinished"
         return _stuck("UnfinishedRollout", message, "apply this release with the present replicas first")
-    if pod.node not in rehearsal.dead and pod.item.uid and model.must_be_deleted(pod):
+    if pod.node not in rehearsal.dead and pod.item.uid and not pod.is_terminating and model.must_be_deleted(pod):
         state = "not ready" if pod.node else "Pending"
         message = f"{_title(pod)} is {state} with an earlier template, and its controller does not replace it"
         return _stuck("OutdatedPod", message, f"delete {_title(pod)} once the new template is applied")
@@ -52,6 +52,8 @@ def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
     if pod.node in rehearsal.dead:
         message = f"{title} cannot {'stop' if pod.is_terminating else 'run'}, because its Node does not respond"
         return _stuck("NodeUnreachable", message, "bring that Node back, or delete it once it is shut down")
+    if pod.is_terminating:
+        return _stuck("PodNotReady", f"{title} is stuck terminating", "check its finalizers and its kubelet")
     if use := rehearsal.unattached.get(pod):
         volume = f"the ReadWriteOnce volume of claim {use.name}" if isinstance(use, ClaimUse) else "its disk"
         message = f"{title} cannot attach {volume}, which is in use on another Node"

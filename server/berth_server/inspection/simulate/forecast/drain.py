@@ -49,8 +49,8 @@ class DrainRehearsal:
 
     async def prepare(self, items: Sequence[Item]) -> None:
         """Find the workloads and the budgets of the items on the drained candidates."""
-        dead = self._rehearsal.dead
-        leaving = [item for item in items if not item.terminating or item.assigned_name in dead]
+        dead, overdue = self._rehearsal.dead, self._survey.overdue
+        leaving = [item for item in items if not item.terminating or item.assigned_name in dead or item.uid in overdue]
         leaving.sort(key=lambda item: (-item.priority, item.arrival, item.namespace, item.name))
         uids = {item.uid for item in leaving}
         for key in dict.fromkeys(map(OwnerKey.of_item, leaving)):

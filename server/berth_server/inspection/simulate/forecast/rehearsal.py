@@ -113,7 +113,8 @@ class Rehearsal:
         """Go on until nothing changes any more, not even after the minutes for which Pods tolerate a dead Node."""
         await self._run()
         async for pod in self.survey.budget.pause.each(list(self.owners) if self.dead else ()):
-            if pod.node in self.dead and kubelet.leaves_dead_node(pod.item):
+            stored = self.owners[pod].census.stored.get(pod.revision)
+            if pod.node in self.dead and kubelet.leaves_dead_node(pod.item, stored):
                 await self._delete(pod)
         await self._run()
 
@@ -143,7 +144,9 @@ class Rehearsal:
             pod.is_ready = False
             owner.model.observe(pod)
         elif pod.is_terminating:
-            self._to_stop[pod] = None
+            is_overdue = pod.item.uid in self.survey.overdue
+            if not is_overdue or self.chance.assumes("whether the Pods that are stuck terminating go away"):
+                self._to_stop[pod] = None
         elif not pod.node:
             if self._competes(pod.item):
                 self._to_schedule[pod] = None
@@ -316,9 +319,12 @@ class Rehearsal:
 
     def _gets_ready(self, pod: OwnedPod) -> bool:
         """A template counts as sound, unless Pods of it fail and none works."""
-        siblings = self.owners[pod].census.by_revision.get(pod.revision, ())
+        census = self.owners[pod].census
+        siblings = census.by_revision.get(pod.revision, ())
         if any(item.phase == "Running" and not item.unready for item in siblings):
             return True
+        if any(images.issubset(needs_of(pod.item).images) for images in census.unpulled):
+            return self.chance.assumes("whether its images can be pulled, which fails now")
         is_suspect = any(kubelet.is_failing(item) and item.assigned_name not in self.dead for item in siblings)
         return not is_suspect or self.chance.assumes("whether a new Pod becomes ready, as none of its template is")
 

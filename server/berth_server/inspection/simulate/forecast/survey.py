@@ -37,6 +37,8 @@ class Survey:
     """The workloads that may take or free capacity by themselves."""
     unwell: dict[str, Candidate] = field(default_factory=dict)
     """The Nodes that may be dead, by name."""
+    overdue: set[str] = field(default_factory=set)
+    """The UIDs of the terminating Pods that should have gone long ago."""
     mounted: dict[VolumeUse, set[str]] = field(default_factory=dict)
     """The UIDs of the started Pods that use each volume."""
     schedulers: set[str] = field(default_factory=lambda: {DEFAULT_SCHEDULER})
@@ -61,6 +63,8 @@ class Survey:
     def _note(self, pod: Item, key: OwnerKey) -> None:
         if not pod.assigned or pod.terminating or (pod.assigned_name in self.unwell and not pod.is_daemon):
             self.restless[key] = None
+        if self.preemptor.is_overdue(pod):
+            self.overdue.add(pod.uid)
         if pod.assigned and pod.phase != "Pending":
             self.schedulers.add(pod.scheduler)
             uses: tuple[VolumeUse, ...] = (*needs_of(pod).claims, *needs_of(pod).disks)

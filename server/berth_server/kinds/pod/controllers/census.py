@@ -12,6 +12,7 @@ import numpy as np
 from berth_server.kinds.pod.controllers.base import ControllerModel, OwnedPod
 from berth_server.kinds.pod.controllers.daemon_set import DaemonSetModel
 from berth_server.kinds.pod.controllers.deployment import DeploymentModel, SetSize
+from berth_server.kinds.pod.controllers.kubelet import lacks_image
 from berth_server.kinds.pod.controllers.plain import PlainModel
 from berth_server.kinds.pod.controllers.stateful_set import StatefulSetModel
 from berth_server.kinds.pod.model import revisions
@@ -80,6 +81,13 @@ class Census:
         for item in self.live:
             found.setdefault(self.revision_of(item), []).append(item)
         return found
+
+    @cached_property
+    def unpulled(self) -> set[frozenset[str]]:
+        """For each Pod that cannot pull an image, those of its images that no running Pod has."""
+        pods = [item for item in self.live if item.kind == POD]
+        pulled = {image for pod in pods if pod.phase == "Running" for image in needs_of(pod).images}
+        return {frozenset(needs_of(pod).images) - pulled for pod in pods if lacks_image(pod)} - {frozenset()}
 
     def revision_of(self, item: Item) -> str:
         """Identify the template of an item. Each Pod of a Job or of an operator may have its own."""

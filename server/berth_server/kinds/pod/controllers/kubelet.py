@@ -9,15 +9,19 @@ from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import INIT_RUNNING, routing_of
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
-from berth_server.kinds.pod.model.taints import NO_SCHEDULE
+from berth_server.kinds.pod.model.stored import StoredController
+from berth_server.kinds.pod.model.taints import NO_EXECUTE, NO_SCHEDULE, Taint, parse_tolerations, tolerated
 from berth_server.kinds.pod.volumes.facts import claim_of, class_of, driver_named, volume_of
 from berth_server.kinds.pod.volumes.objects import CSIDriver
 from berth_server.kinds.pod.volumes.templates import existing_claims
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.faults import Faults
 from berth_server.objects.item import Item
+from berth_server.objects.template import at
 from berth_server.state.view import View
 
 VolumeUse = ClaimUse | InlineDisk
+_UNREACHABLE: Final = Taint("node.kubernetes.io/unreachable", "", NO_EXECUTE)
 _SHARED_MODES: Final = frozenset(("ReadWriteMany", "ReadOnlyMany"))
 
 
@@ -34,8 +38,13 @@ def is_dead(candidate: Candidate, chance: Chance) -> bool:
     return bool(signs & {"NotReady", "Ready=False"}) and not chance.assumes("whether the NotReady Nodes recover")
 
 
-def leaves_dead_node(item: Item) -> bool:
+def leaves_dead_node(item: Item, controller: StoredController | None) -> bool:
     """Whether Kubernetes deletes the Pod some minutes after its Node has died."""
+    # Only the template says for how long a toleration lasts.
+    stated = at(controller and controller.spec.template, "spec").get("tolerations")
+    lasting = [one for one in stated if at(one).get("tolerationSeconds") is None] if isinstance(stated, list) else []
+    if tolerated(_UNREACHABLE, parse_tolerations(lasting, Faults())):
+        return False
     tolerations = needs_of(item).tolerations
     return not item.is_daemon and all(toleration.key or toleration.effect == NO_SCHEDULE for toleration in tolerations)
 
@@ -46,6 +55,12 @@ def is_failing(item: Item) -> bool:
         return item.unready
     stall = routing_of(item).stall
     return stall is not None and stall.reason not in ("ContainerCreating", INIT_RUNNING)
+
+
+def lacks_image(pod: Item) -> bool:
+    """Whether a Pod waits with a reason such as ImagePullBackOff or InvalidImageName."""
+    stall = routing_of(pod).stall
+    return stall is not None and "Image" in stall.reason
 
 
 def exclusive_volumes(item: Item, view: View) -> Iterator[VolumeUse]:
