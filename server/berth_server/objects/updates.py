@@ -66,6 +66,10 @@ class UpdatePolicy:
     phase: ReleasePhase = ReleasePhase.ROLLOUT
     template: bytes = b"null"
     """The Pod template as JSON. If it is the one that runs, nothing is replaced."""
+    spec: bytes = b"{}"
+    """The rest of the spec as JSON."""
+    is_hook: bool = False
+    """Whether Helm or Argo CD deletes the object before it applies the manifest."""
 
 
 _ROLLING: Final = {
@@ -92,6 +96,8 @@ def update_of(owner: JSON, field: str, complain: Complain) -> UpdatePolicy:
         is_paused=spec.get("paused") is True,
         phase=_phase(kind, owner),
         template=msgspec.json.encode(spec.get("template")),
+        spec=msgspec.json.encode(spec | {"template": None}),
+        is_hook=not at(owner, "metadata", "annotations").keys().isdisjoint(("helm.sh/hook", "argocd.argoproj.io/hook")),
     )
 
 

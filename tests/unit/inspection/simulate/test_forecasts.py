@@ -183,6 +183,7 @@ UPGRADES = {
     "another-image": ([release(cpu="1")], UNPULLED, COMPLETES),
     "stays-on-a-dead-node": (*on_a_dead_node(), ("STUCK", "NodeUnreachable", "Node")),
     "leaves-a-dead-node": (*on_a_dead_node(tolerationSeconds=60), COMPLETES),
+    "disk-with-stated-limits": (with_disk(strategy=NO_DOWNTIME), disk(), ("STUCK", "VolumeInUse", "Recreate")),
     "cron-job": ([release(cpu="1"), CRON], running(), COMPLETES),
     "a-job-may-never-end": ([release(cpu="1"), job()], running(), ("DEPENDS", FULL, "")),
 }
@@ -249,6 +250,56 @@ def test_the_text_and_the_exit_code(tmp_path, cluster, want_code, want_lines):
     asked = Cluster(tmp_path, node_json("n1"), node_json("n2"), *cluster)
     result = asked.ask("simulate", "--drain", "node/n1", "--exit-code", "--strict")
     assert (result.exit_code, [line for line in want_lines if line not in result.stdout]) == (want_code, [])
+
+
+def claims(size, **spec):
+    return [{"metadata": {"name": "data"}, "spec": {"resources": {"requests": {"storage": size}}, **spec}}]
+
+
+REFUSALS = {
+    "same-selector": ("Deployment", {}, ""),
+    "selector": (
+        "Deployment",
+        {"selector": {"matchExpressions": [{"key": "app", "operator": "Exists"}]}},
+        "selector cannot",
+    ),
+    "labels": ("DaemonSet", {"selector": {"matchLabels": {"a": "b"}}}, "does not match"),
+    "recreate": ("Deployment", {"strategy": RECREATE | NO_DOWNTIME}, "no rollingUpdate"),
+    "on-delete": ("StatefulSet", {"updateStrategy": {"type": "OnDelete", "rollingUpdate": {}}}, "no rollingUpdate"),
+    "daemons-on-delete": ("DaemonSet", {"updateStrategy": {"type": "OnDelete", "rollingUpdate": {}}}, ""),
+    "service": ("StatefulSet", {"serviceName": "other"}, "serviceName"),
+    "policy": ("StatefulSet", {"podManagementPolicy": "Parallel"}, "podManagementPolicy"),
+    "larger-claims": ("StatefulSet", {"volumeClaimTemplates": claims("2Gi")}, "volumeClaimTemplates"),
+    "same-values": (
+        "StatefulSet",
+        {"volumeClaimTemplates": claims("1024Mi"), "podManagementPolicy": "OrderedReady", "serviceName": "w"},
+        "",
+    ),
+}
+
+
+@pytest.mark.parametrize(("kind", "spec", "want"), REFUSALS.values(), ids=REFUSALS)
+async def test_updates_that_the_api_server_refuses(kind, spec, want):
+    stored = {
+        "Deployment": stored_set("1", selector={"matchLabels": LABELS | {"pod-template-hash": "old"}}),
+        "StatefulSet": release(kind, serviceName="w", volumeClaimTemplates=claims("1Gi", volumeMode="Filesystem")),
+        "DaemonSet": release(kind),
+    }
+    answer = await ask(release(kind, "1", **spec), cluster=[stored[kind], *running(kind, "1")], update=True)
+    verdict = answer.results[0].forecast.verdict
+    assert (verdict.reason == "UpdateRefused") == bool(want)
+    assert want in verdict.message
+
+
+@pytest.mark.parametrize(
+    ("annotations", "want"),
+    [({}, 1), ({"helm.sh/hook": "pre-upgrade"}, 0), ({"argocd.argoproj.io/hook": "Sync"}, 0)],
+    ids=["plain", "helm", "argo"],
+)
+async def test_a_changed_job_has_a_caveat_unless_it_is_a_hook(annotations, want):
+    manifests = changed([job()], "metadata.annotations", annotations)
+    answer = await ask(*manifests, cluster=running("Job", "1", "job"), update=True)
+    assert len(answer.results[0].caveats) == want
 
 
 def test_an_unchanged_release_passes_on_a_lived_in_cluster(tmp_path, seed):

@@ -24,6 +24,11 @@ def _stuck(reason: str, message: str, fix: str) -> StepForecast:
     return StepForecast(Completion.STUCK, Verdict(VerdictCode.UNSCHEDULABLE, reason, message), fix)
 
 
+def of_refusal(problem: str, fix: str) -> StepForecast:
+    """Explain a rollout that does not start."""
+    return _stuck("UpdateRefused", f"the API server refuses the update: {problem}", fix)
+
+
 def of_controller(rehearsal: Rehearsal, owner: Participant) -> StepForecast:
     """Explain why a controller does not have the available Pods that it wants."""
     model = owner.model

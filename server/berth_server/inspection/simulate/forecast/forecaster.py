@@ -4,6 +4,8 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+import msgspec
+
 from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import Completion, Step, StepForecast, StepResult
 from berth_server.api.verdict import Verdict, VerdictCode
@@ -197,4 +199,8 @@ def _recreating(stuck: StepResult) -> tuple[UpdatePolicy, str] | None:
     is_deployment = isinstance(what, HypotheticalItem) and what.source.startswith("Deployment/")
     if policy is None or not is_deployment or stuck.rollout is None or not stuck.rollout.replaces_pods:
         return None
-    return replace(policy, strategy=Strategy.RECREATE), "set strategy.type to Recreate, which stops the old Pods first"
+    if policy.strategy is Strategy.RECREATE:
+        return None
+    spec = msgspec.json.encode(msgspec.json.decode(policy.spec) | {"strategy": None})
+    advice = "set strategy.type to Recreate, which stops the old Pods first, and rollingUpdate to null"
+    return replace(policy, strategy=Strategy.RECREATE, spec=spec), advice

@@ -15,6 +15,7 @@ from berth_server.inspection.simulate.forecast.rehearsal import Participant, Reh
 from berth_server.inspection.simulate.forecast.templates import NEW, resembles
 from berth_server.kinds.pod.controllers.census import MAX_REPLICAS, OwnerKey
 from berth_server.kinds.pod.controllers.daemon_set import DaemonSetModel
+from berth_server.kinds.pod.controllers.refusals import refusal_of_update
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.simulation.changes import daemon_candidates
 from berth_server.objects.item import Item
@@ -143,6 +144,9 @@ class UpgradeRehearsal:
             rollout.wanted = model.wanted
             check_replicas(rollout.what, model.wanted, step.manifest_field)
         rollout.replaces = any(pod.node and pod.revision != target and not model.keeps(pod) for pod in model.active)
+        if refusal := refusal_of_update(census, policy):  # the rehearsal goes on, to tell whether the result would fit
+            rollout.forecast = blockers.of_refusal(*refusal)
+            rollout.progress = _progress(rollout, rollout.forecast.verdict)
         self._rehearsal.wake(owner)
 
     def _likely_revision(self, rollout: _Rollout) -> str:
@@ -210,6 +214,9 @@ class UpgradeRehearsal:
             yield OLD_LIMITS
         if owner.model.target == NEW and owner.factory.has_injected_containers():
             yield _INJECTED
+        is_replaced = owner.census.items and owner.model.policy.strategy is Strategy.RECREATE
+        if owner.census.key.kind == "Job" and is_replaced and not rollout.policy.is_hook:
+            yield "whether the old Job is deleted first; its template cannot be changed"
         if template.gates:
             yield "its scheduling gates, which another controller must remove"
         if template.scheduler not in {*survey.schedulers, *survey.reader.kind(template).schedulers}:

@@ -74,6 +74,7 @@ class ReplicatingSpec(SelectingSpec, frozen=True, rename="camel", omit_defaults=
     template: Any = None
     update_strategy: Any = None
     ordinals: Any = None
+    service_name: Any = None
     volume_claim_templates: Any = None
 
 
