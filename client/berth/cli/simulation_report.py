@@ -123,6 +123,9 @@ class SimulationReport:
         heading += [
             "{} {}/{}: left out, and may create Pods".format(*skipped.name) for skipped in self.application.left_out
         ]
+        evicted = self.answer.evicted
+        if {each.forecast.outcome for each in evicted} == {pb.FORECAST_OUTCOME_COMPLETES}:
+            heading += [] if any(map(_caveats, evicted)) else ["The drain completes"]
         heading += self.remedies()
         if not self.counting:
             heading += ["", *_table(results, self._changes(results)), ""] if len(results) > 1 else []

@@ -184,6 +184,7 @@ UPGRADES = {
     "stays-on-a-dead-node": (*on_a_dead_node(), ("STUCK", "NodeUnreachable", "Node")),
     "leaves-a-dead-node": (*on_a_dead_node(tolerationSeconds=60), COMPLETES),
     "disk-with-stated-limits": (with_disk(strategy=NO_DOWNTIME), disk(), ("STUCK", "VolumeInUse", "Recreate")),
+    "missing-claim": (with_disk(), running(), ("STUCK", "ClaimNotFound", "PersistentVolumeClaim created")),
     "cron-job": ([release(cpu="1"), CRON], running(), COMPLETES),
     "a-job-may-never-end": ([release(cpu="1"), job()], running(), ("DEPENDS", FULL, "")),
 }
@@ -235,6 +236,7 @@ async def test_drains(cluster, want):
 @pytest.mark.parametrize(
     ("cluster", "want_code", "want_lines"),
     [
+        pytest.param(ONE, 0, ["The drain completes\n"], id="completes"),
         pytest.param(
             DRAINS["budget-allows-none"][0],
             3,

@@ -10,9 +10,11 @@ from typing import Final
 from berth_server.api.simulation import Completion, StepForecast, StepResult
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.inspection.simulate.forecast.rehearsal import Participant, Rehearsal
+from berth_server.kinds.pod.advice.rejections import OF_CLAIMS
 from berth_server.kinds.pod.controllers.base import OwnedPod
 from berth_server.kinds.pod.controllers.eviction import BudgetModel
 from berth_server.kinds.pod.controllers.stateful_set import StatefulSetModel
+from berth_server.kinds.pod.messages import REMEDIES
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.placement.cycle.admission import EXCEEDED_QUOTA
 
@@ -69,6 +71,8 @@ def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
         message = f"{title} waits for its {'scheduling gates' if pod.item.gates else 'group'}"
         return _stuck("PodNotReady", message, f"see berth why pod/{pod.item.name}")
     verdict = with_rejection(rehearsal, owner.result, [pod]).last
+    if verdict.reason in OF_CLAIMS:  # no Node would help
+        return StepForecast(Completion.STUCK, verdict, f"the Pod needs {REMEDIES[verdict.reason]}")
     return StepForecast(Completion.STUCK, verdict, "add a Node that the Pod fits on, or relax its requests or rules")
 
 
