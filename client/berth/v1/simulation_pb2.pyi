@@ -545,7 +545,7 @@ class Forecast(_message.Message):
     @_builtins.property
     def verdict(self) -> _resources_pb2.Verdict:
         """What blocks it, or may. The reason is one of SimulationResult, or DisruptionBudget, NodeUnreachable, OutdatedPod,
-        Paused, PodNotReady, PodReturns, UnfinishedRollout or VolumeInUse.
+        Paused, PodNotReady, PodReturns, UnfinishedRollout, UpdateRefused or VolumeInUse.
         """
 
     def __init__(
