@@ -24,6 +24,7 @@ from berth_server.inspection.explain.reason import reason_of, wait_of
 from berth_server.inspection.explain.reserved import reserved_for_others
 from berth_server.inspection.hints import hints
 from berth_server.inspection.standing import standing_notes
+from berth_server.kinds.pod.controllers.census import is_left_outdated
 from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.group import POD_GROUP, Group
@@ -95,6 +96,9 @@ class Explainer:
         if is_known and would_go and (wait := self.wait_of(item)) and is_left_to_caller(wait):
             reason, message = WAITING_FOR_CALLER, f"{item.title} fits, but {wait.message}."
             cause = cause and Cause(reason, f"it fits, but {wait.message}")
+        notes = [] if is_foreign else list(self._notes(cycle, now, is_rejected=is_rejected))
+        if is_rejected and is_left_outdated(item, self._reader.state):
+            notes.append("It has an earlier template, and its StatefulSet does not replace it: delete the Pod.")
         answer = ExplainResult(
             reason=reason,
             message=message,
@@ -106,7 +110,7 @@ class Explainer:
             would_fit_if=hints(self._reader.state, kind, cycle) if is_rejected and kind.advice is None else (),
             matrix=matrix(cycle, request.matrix_rows) if is_judged and request.matrix_rows else None,
             nearest=nearest_candidate(kind, cycle, now) if is_rejected else None,
-            notes=() if is_foreign else list(self._notes(cycle, now, is_rejected=is_rejected)),
+            notes=notes,
             cause=cause,
         )
         if plan.result != Unschedulable() or ineligibility is not None or blocked:

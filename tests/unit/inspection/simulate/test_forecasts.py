@@ -304,6 +304,23 @@ async def test_a_changed_job_has_a_caveat_unless_it_is_a_hook(annotations, want)
     assert len(answer.results[0].caveats) == want
 
 
+@pytest.mark.parametrize(
+    ("revision", "spec", "want"),
+    [
+        pytest.param("old", {}, True, id="outdated"),
+        pytest.param("new", {}, False, id="updated"),
+        pytest.param("old", {"podManagementPolicy": "Parallel"}, False, id="parallel"),
+        pytest.param("old", {"updateStrategy": {"rollingUpdate": {"partition": 1}}}, False, id="below-the-partition"),
+    ],
+)
+def test_why_names_a_pod_that_its_stateful_set_does_not_replace(tmp_path, revision, spec, want):
+    stored = release("StatefulSet", **spec) | {"status": {"currentRevision": "old", "updateRevision": "new"}}
+    pods = changed(running("StatefulSet", "99", nodes=[""]), "metadata.labels.controller-revision-hash", revision)
+    pods = changed(pods, "spec.schedulerName", "default-scheduler")
+    result = Cluster(tmp_path, node_json("n1"), stored, *pods).ask("why", "pod/w-0")
+    assert (result.exit_code, "earlier template" in result.stdout) == (0, want), result.output
+
+
 def test_an_unchanged_release_passes_on_a_lived_in_cluster(tmp_path, seed):
     """No Node takes another Pod, so any replacement would get stuck."""
     world = LivedIn(6, pods_per_node=8, seed=seed)

@@ -185,6 +185,18 @@ class Census:
         return next(map(int, np.flatnonzero(selected(view, needs_of(item)))), -1)
 
 
+def is_left_outdated(pending: Item, state: ClusterState) -> bool:
+    """Whether a Pod has an earlier template of its StatefulSet, which waits for it instead of replacing it."""
+    key = OwnerKey.of_item(pending)
+    stored = state.related.get((POD, key.kind, key.namespace, key.name)) if key.kind == "StatefulSet" else None
+    if stored is None or not stored.controller or not pending.uid or pending.stage is Stage.TERMINAL:
+        return False
+    model = Census(key, [pending], [stored]).model(state)
+    (pod,), policy = model.pods, model.policy
+    waits = policy.strategy is Strategy.ON_DELETE or (policy.strategy is Strategy.ROLLING and not policy.is_parallel)
+    return waits and model.target not in (_STORED, pod.revision) and model.must_be_deleted(pod)
+
+
 class _Owners(msgspec.Struct):
     owners: tuple[str, ...]
 
