@@ -57,7 +57,7 @@ def _forecast(result: pb.SimulationResult, change: str) -> Iterator[str]:
     elif _outcome(result) == pb.FORECAST_OUTCOME_STUCK:
         yield f"The {change} gets stuck{progress}"
     elif rollout.replaces_pods:
-        yield f"The rollout completes{limits}"
+        yield f"The rollout completes{limits}, if the new Pods start and pass their probes"
     blocker = forecast.verdict.message or rollout.verdict.message
     if blocker and blocker != result.message and not result.verdict.invalid_fields:
         yield from indented([blocker])
