@@ -52,9 +52,9 @@ class Kubelet:
         http: aiohttp.ClientSession,
         stop_seconds: Callable[[JSON], float],
         exit_of: Callable[[JSON], Exit | None],
-        gets_ready: Callable[[JSON], bool],
+        gets_ready: Callable[[JSON], bool] = lambda _: True,
         *,
-        attaches: bool,
+        attaches: bool = False,
     ) -> None:
         self.dead: set[str] = set()
         """The Nodes on which no Pod starts or stops any more."""
