@@ -78,8 +78,13 @@ class Candidate:
 
     @property
     def traits(self) -> object:
-        """The fields that decisions read besides capacity and availability. `node` is read for topology domains."""
-        return self.labels, self.status, self.node, self.annotations
+        """The fields that decisions read besides capacity, availability and images. `node` gives the topology."""
+        return self.labels, getattr(self.status, "traits", self.status), self.node, self.annotations
+
+    @property
+    def images(self) -> Mapping[str, int]:
+        """The size of each image that it has. They change often and only affect a score, so they are no trait."""
+        return getattr(self.status, "images", None) or {}
 
     @property
     def ref(self) -> CandidateRef:

@@ -81,6 +81,22 @@ class Selector:
         return Selector(tuple(sorted({*self.requirements, *other.requirements}, key=_order)))
 
 
+class SelectingTerm:
+    """The base of a term in `Item.terms` that affects only the items which it selects. The state indexes it by that."""
+
+    __slots__ = ()
+
+    @property
+    def selector(self) -> Selector:
+        """What it requires of an item's labels."""
+        raise NotImplementedError
+
+    @property
+    def only_namespace(self) -> str | None:
+        """The one namespace whose items it can select, or None if there may be several."""
+        raise NotImplementedError
+
+
 NOTHING: Final = Selector(None)
 EVERYTHING: Final = Selector(())
 

@@ -395,6 +395,8 @@ def _name_of(candidate: Candidate) -> Named:
 
 def _differ(before: Candidate, after: Candidate) -> bool:
     """Whether any field that decisions read has changed, other than availability."""
+    if before.status != after.status:  # it has the images, which are no trait
+        return True
     return (before.capacity, before.traits, before.tallied) != (after.capacity, after.traits, after.tallied)
 
 

@@ -5,14 +5,15 @@ candidate, the item counts once. A target is the labels and affinity terms of a 
 this data.
 """
 
-from collections.abc import Callable, Hashable, Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from types import MappingProxyType
-from typing import Any
 
 from msgspec import Struct
 
 from berth_server.objects.item import Item, Requests
+from berth_server.state.catalog import TargetCatalog
 from berth_server.state.ledger import Ledger
 from berth_server.state.targets import LabelSet, Target, Targets
 
@@ -44,24 +45,18 @@ class Occupancy:
         "_resolve",
         "_touched",
         "_where",
-        "bearing",
+        "catalogs",
         "ledger",
-        "matched",
         "priorities",
         "targets",
-        "term_generation",
     )
 
     def __init__(self, resolve: Callable[[Named], str | None], touched: Touched) -> None:
         """`resolve` returns the UID of the known candidate with a given name, or None."""
         self.ledger = Ledger()
         self.targets: dict[Place, Targets] = {}
-        self.bearing: dict[str, dict[str, Targets]] = {}
-        """Kind -> namespace -> targets, only for the namespaces in which some item has affinity terms."""
-        self.term_generation = 0
-        """Incremented when a distinct affinity term appears in or disappears from a namespace."""
-        self.matched: dict[Hashable, tuple[int, list[tuple[str, Any]]]] = {}
-        """A cache for `View.terms`: query -> (term generation, the matching (namespace, term) pairs)."""
+        self.catalogs: defaultdict[str, TargetCatalog] = defaultdict(TargetCatalog)
+        """By the kind of the items."""
         self.priorities: dict[tuple[str, int], int] = {}
         """The number of presences for each (kind, priority) that has any."""
         self._resolve = resolve
@@ -141,18 +136,14 @@ class Occupancy:
         if before is not None:
             self.ledger.discharge(candidate, uid)
             self._count_priority(before, -1)
-            gone = self.targets[before.place].remove(before.target, candidate)
-            self.term_generation += gone
+            self.targets[before.place].remove(before.target, candidate)
         if after is not None:
             self.ledger.charge(candidate, uid, after.requests)
             self._count_priority(after, 1)
             if after.place not in self.targets:
-                self.targets[after.place] = Targets()
-            new = self.targets[after.place].add(after.target, candidate)
-            self.term_generation += new
-        for presence in (before, after):
-            if presence is not None and presence.target.terms:
-                self._follow_terms(presence.place)
+                kind, namespace = after.place
+                self.targets[after.place] = Targets(self.catalogs[kind], namespace)
+            self.targets[after.place].add(after.target, candidate)
         if before is not None and not self.targets[before.place]:
             del self.targets[before.place]
         self._touched(candidate, uid, before, after)
@@ -161,13 +152,6 @@ class Occupancy:
         key = presence.place[0], presence.priority
         if count := self.priorities.pop(key, 0) + change:
             self.priorities[key] = count
-
-    def _follow_terms(self, place: Place) -> None:
-        kind, namespace = place
-        if self.targets[place].bears:
-            self.bearing.setdefault(kind, {})[namespace] = self.targets[place]
-        else:
-            self.bearing.get(kind, {}).pop(namespace, None)
 
 
 def presence_of(item: Item) -> Presence:

@@ -67,8 +67,7 @@ class PlacedTerms:
             yield from ((uid, term, -1) for uid, target in placed.items() for term in target.terms)
 
     def _by_row(self, layer: Mapping[Place, Targets], query: OfTypes, name: str) -> Int64s:
-        counts = np.zeros(len(self.pool.columns()), np.int64)
-        for (kind, namespace), targets in layer.items():
-            if kind == self.pool.key.kind:
-                counts += row_counts(self.pool, targets, query, (namespace, name))
-        return counts
+        sources = [targets for (kind, _), targets in layer.items() if kind == self.pool.key.kind]
+        if not sources:
+            return np.zeros(len(self.pool.columns()), np.int64)
+        return row_counts(self.pool, sources, query, name).copy()

@@ -9,7 +9,7 @@ and no cost depends on the number of items. Only `ClusterState` changes a pool. 
 valid until the next await.
 """
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import Any, TypeVar
@@ -23,7 +23,9 @@ from berth_server.objects.quantity import MAX_UNITS
 Int64s = NDArray[np.int64]
 NOT_ADVERTISED = -1
 Array = TypeVar("Array", NDArray[np.uint8], Int64s)
+T = TypeVar("T")
 _LOG_BOUND = 4096
+MAX_IMAGE_FACETS = 256
 _epochs = count(1)
 
 
@@ -69,11 +71,12 @@ class Pool:
     derived: dict[str, Any] = field(default_factory=dict)
     """A cache for per-row values that other modules compute. It is reset when any capacity or the layout changes."""
     facet_generation: int = 0
-    """Incremented when the layout, or any candidate's labels or status, changes."""
+    """Incremented when `facets` is reset or an `image_facet` is dropped. What was computed from them is then void."""
     facets: dict[Hashable, Any] = field(default_factory=dict)
-    """A cache for values computed only from labels and status. It is reset when `facet_generation` changes."""
+    """A cache for values computed only from `Candidate.traits`. It is reset when any, or the layout, changes."""
     is_contested: bool = False
     """Whether the pool has ever had a standing reservation."""
+    _image_facets: dict[tuple[str, tuple[str, ...]], Any] = field(default_factory=dict)
     _rows: dict[str, _Row] = field(default_factory=dict)
     _columns: Columns | None = None
     _candidates: list[Candidate] = field(default_factory=list)
@@ -97,6 +100,8 @@ class Pool:
                 self._capacity_changed()
             if row.candidate.traits != candidate.traits:
                 self.forget_facets()
+            elif candidate.images != row.candidate.images:
+                self._forget_images({name for name, _ in row.candidate.images.items() ^ candidate.images.items()})
         self._refresh(candidate.name)
 
     def remove(self, name: str) -> None:
@@ -146,7 +151,19 @@ class Pool:
     def forget_facets(self) -> None:
         """Reset `facets`, because the labels or status of a candidate or of its Node changed."""
         self.facet_generation += 1
-        self.facets = {}  # not cleared: a snapshot may share it
+        self.facets, self._image_facets = {}, {}  # not cleared: a snapshot may share them
+
+    def image_facet(self, name: str, images: tuple[str, ...], compute: Callable[[], T]) -> T:
+        """Return `compute()`, cached like a facet, but also only until one of `images` changes on a candidate."""
+        if (name, images) not in self._image_facets:
+            computed = compute()
+            if len(self._image_facets) >= MAX_IMAGE_FACETS:
+                # A later change of the dropped images would go unnoticed, so nothing may rest on them any longer.
+                self.facet_generation += 1
+                self._image_facets = {}
+            self._image_facets[name, images] = computed
+        cached: T = self._image_facets[name, images]
+        return cached
 
     def standing_changed(self) -> None:
         """Drop what was cached about free capacity, because a standing reservation in this pool changed."""
@@ -173,6 +190,11 @@ class Pool:
         return self._columns is not None and all(
             resource in self._columns.resources for resource in (*(candidate.capacity or ()), *candidate.tallied)
         )
+
+    def _forget_images(self, changed: set[str]) -> None:
+        kept = {key: value for key, value in self._image_facets.items() if changed.isdisjoint(key[1])}
+        self.facet_generation += len(kept) < len(self._image_facets)
+        self._image_facets = kept
 
     def _capacity_changed(self) -> None:
         self.capacity_generation += 1

@@ -37,11 +37,6 @@ class Selected(Struct, frozen=True):
         """Return the counts of the matches by candidate UID, in parts. Terminating items are always included."""
         return targets.selected(self.selector)
 
-    def count(self, targets: Targets, columns: Columns) -> Int64s:
-        """Count from scratch."""
-        counts = _by_row(self.by_candidate(targets), columns)
-        return counts if self.leaving else counts - _by_row(targets.leaving(self.selector), columns)
-
 
 class Having(Struct, frozen=True):
     """A query for the items that have a given affinity term."""
@@ -55,10 +50,6 @@ class Having(Struct, frozen=True):
     def by_candidate(self, targets: Targets) -> Iterable[Mapping[str, int]]:
         """Return the counts of the matches by candidate UID, in parts."""
         return [targets.having(self.term)]
-
-    def count(self, targets: Targets, columns: Columns) -> Int64s:
-        """Count from scratch."""
-        return _by_row(self.by_candidate(targets), columns)
 
 
 class OfTypes(Struct, frozen=True):
@@ -74,45 +65,56 @@ class OfTypes(Struct, frozen=True):
         """Return the counts of the matches by candidate UID, in parts."""
         return (targets.having(term) for term in targets.terms() if isinstance(term, self.types))
 
-    def count(self, targets: Targets, columns: Columns) -> Int64s:
-        """Count from scratch."""
-        return _by_row(self.by_candidate(targets), columns)
-
 
 Query = Selected | Having | OfTypes
 
 
 @dataclass(slots=True)
 class _Cached:
-    """The counts of one query over `targets`, as of `generation`."""
+    """The counts of one query over `sources`, as of their `generations`."""
 
-    targets: Targets
-    generation: int
+    sources: list[Targets]
+    generations: list[int]
     counts: Int64s
 
+    def catch_up(self, query: Query, columns: Columns) -> bool:
+        """Apply the changes of the sources. Return False, and leave the counts unusable, if a log has lost some."""
+        for position, targets in enumerate(self.sources):
+            if targets.generation == self.generations[position]:
+                continue
+            changes = targets.changes_since(self.generations[position])
+            if changes is None:
+                return False
+            for target, candidate, sign in changes:
+                row = columns.row_of_uid.get(candidate)
+                if row is not None and (weight := query.weight(target)):
+                    self.counts[row] += sign * weight
+            self.generations[position] = targets.generation
+        return True
 
-def row_counts(pool: Pool, targets: Targets, query: Query, slot: Hashable) -> Int64s:
+
+def row_counts(pool: Pool, sources: list[Targets], query: Query, slot: Hashable) -> Int64s:
     """Return the query's count for each row as int64[N]. The caller must neither change nor keep the array.
 
-    The counts are cached under `slot` and `query`. If the slot was last used with another `Targets` object, such as
-    that of an earlier what-if `Trial`, the counts are recomputed.
+    The sum over `sources` is cached under `slot` and `query`, so a query takes one entry however many namespaces it
+    covers. If the slot was last used with other sources, such as those of an earlier `Trial`, the sum is recomputed.
     """
     columns = pool.columns()  # first: a new layout empties `derived`
     cache: OrderedDict[Hashable, _Cached] = pool.derived.setdefault("row counts", OrderedDict())
     known = cache.pop((slot, query), None)
-    changes = targets.changes_since(known.generation) if known is not None and known.targets is targets else None
-    if known is None or changes is None:
-        known = _Cached(targets, targets.generation, query.count(targets, columns))
-    else:
-        for target, candidate, sign in changes:
-            row = columns.row_of_uid.get(candidate)
-            if row is not None and (weight := query.weight(target)):
-                known.counts[row] += sign * weight
-        known.generation = targets.generation
+    if known is None or known.sources != sources or not known.catch_up(query, columns):
+        known = _Cached(sources, [targets.generation for targets in sources], _from_scratch(sources, query, columns))
     cache[slot, query] = known
     if len(cache) > MAX_CACHED:
         cache.popitem(last=False)
     return known.counts
+
+
+def _from_scratch(sources: list[Targets], query: Query, columns: Columns) -> Int64s:
+    counts = _by_row((part for targets in sources for part in query.by_candidate(targets)), columns)
+    if isinstance(query, Selected) and not query.leaving:
+        counts -= _by_row((part for targets in sources for part in targets.leaving(query.selector)), columns)
+    return counts
 
 
 def _by_row(by_candidate: Iterable[Mapping[str, int]], columns: Columns) -> Int64s:

@@ -1,56 +1,98 @@
-"""Finds the related objects, such as Services, whose label selectors match an item."""
+"""Finds the things whose label selectors match an item, such as Services, without trying every selector."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Hashable, Iterator, Mapping
+from typing import Generic, TypeVar
 
 from berth_server.objects.related import Related, RelatedKey
-from berth_server.objects.selectors import Operator, Selector
+from berth_server.objects.selectors import Operator, Requirement, Selector
 
-_Pair = tuple[str, str]
+T = TypeVar("T", bound=Hashable)
+
+
+class BySelector(Generic[T]):
+    """A set of entries with a selector each. An entry is filed under one label that its selector requires."""
+
+    __slots__ = ("_buckets", "_filed", "_unfiled")
+
+    def __init__(self) -> None:
+        self._buckets: dict[str, dict[str | None, dict[T, None]]] = {}
+        """By a label's key and then its value. None stands for any value."""
+        self._filed: dict[T, Requirement] = {}
+        self._unfiled: dict[T, None] = {}
+        """The entries whose selectors require no label."""
+
+    def add(self, entry: T, selector: Selector) -> None:
+        """Add an entry that is not in the set."""
+        required = [one for one in selector.requirements or () if one.operator in (Operator.IN, Operator.EXISTS)]
+        if not required:
+            self._unfiled[entry] = None
+            return
+        # The releases of one chart share most labels, so take the one that the fewest entries have.
+        rarest = self._filed[entry] = min(required, key=self._crowding)
+        by_value = self._buckets.setdefault(rarest.key, {})
+        for value in rarest.values or (None,):
+            by_value.setdefault(value, {})[entry] = None
+
+    def remove(self, entry: T) -> None:
+        """Remove an entry that is in the set."""
+        requirement = self._filed.pop(entry, None)
+        if requirement is None:
+            del self._unfiled[entry]
+            return
+        by_value = self._buckets[requirement.key]
+        for value in requirement.values or (None,):
+            del by_value[value][entry]
+            if not by_value[value]:
+                del by_value[value]
+        if not by_value:
+            del self._buckets[requirement.key]
+
+    def near(self, labels: Mapping[str, str]) -> list[T]:
+        """Return each entry whose selector matches `labels`, and a few others."""
+        entries = [*self._unfiled]
+        for key, value in labels.items():
+            if key in self._buckets:
+                by_value = self._buckets[key]
+                entries += by_value.get(value, ())
+                entries += by_value.get(None, ())
+        return entries
+
+    def __bool__(self) -> bool:
+        return bool(self._filed or self._unfiled)
+
+    def _crowding(self, requirement: Requirement) -> tuple[bool, int]:
+        by_value = self._buckets.get(requirement.key, {})
+        return not requirement.values, sum(len(by_value.get(value, ())) for value in requirement.values)
 
 
 class SelectorIndex:
-    """Indexes the related objects whose value is a Selector that requires a label to have one value.
-
-    Each object is filed under one such label, so a lookup visits only objects that share a label with the item.
-    """
+    """Indexes the related objects whose value is a Selector that requires a label to have one value."""
 
     __slots__ = ("_buckets", "_filed")
 
     def __init__(self) -> None:
-        self._buckets: dict[tuple[str, str, str], dict[_Pair, dict[str, Selector]]] = {}
-        self._filed: dict[RelatedKey, _Pair] = {}
+        self._buckets: dict[tuple[str, str, str], BySelector[RelatedKey]] = {}
+        self._filed: dict[RelatedKey, Selector] = {}
 
     def put(self, related: Related) -> None:
         """Add or update an object. One whose value is not such a Selector is ignored."""
-        self.remove(related.key)
-        if not isinstance(related.value, Selector):
+        key, selector = related.key, related.value
+        self.remove(key)
+        if not isinstance(selector, Selector):
             return
-        pairs = [
-            (requirement.key, *requirement.values)
-            for requirement in related.value.requirements or ()
-            if requirement.operator is Operator.IN and len(requirement.values) == 1
-        ]
-        if pairs:
-            buckets = self._buckets.setdefault(related.key[:3], {})
-            pair = min(((key, value) for key, value in pairs), key=lambda label: len(buckets.get(label, ())))
-            buckets.setdefault(pair, {})[related.name] = related.value
-            self._filed[related.key] = pair
+        if any(one.operator is Operator.IN and len(one.values) == 1 for one in selector.requirements or ()):
+            self._buckets.setdefault(key[:3], BySelector()).add(key, selector)
+            self._filed[key] = selector
 
     def remove(self, key: RelatedKey) -> None:
         """Remove an object, if it is indexed."""
-        pair = self._filed.pop(key, None)
-        if pair is not None:
-            buckets = self._buckets[key[:3]]
-            del buckets[pair][key[3]]
-            if not buckets[pair]:
-                del buckets[pair]
-            if not buckets:
+        if self._filed.pop(key, None) is not None:
+            self._buckets[key[:3]].remove(key)
+            if not self._buckets[key[:3]]:
                 del self._buckets[key[:3]]
 
     def matching(self, place: tuple[str, str, str], labels: Mapping[str, str]) -> Iterator[Selector]:
         """Yield the selectors that match `labels`. `place` is a RelatedKey without the name."""
-        buckets = self._buckets.get(place)
-        if buckets is not None:
-            for pair in labels.items():
-                if pair in buckets:
-                    yield from (selecting for selecting in buckets[pair].values() if selecting.matches(labels))
+        for key in self._buckets[place].near(labels) if place in self._buckets else ():
+            if self._filed[key].matches(labels):
+                yield self._filed[key]

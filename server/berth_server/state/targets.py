@@ -15,6 +15,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from berth_server.objects.selectors import Operator, Selector
+from berth_server.state.catalog import TargetCatalog
 
 LabelSet = frozenset[tuple[str, str]]
 LOG_LENGTH: Final = 64
@@ -50,9 +51,11 @@ class TargetCounts(dict[str, int]):
 class Targets:
     """The targets of one namespace."""
 
-    __slots__ = ("_by_labels", "_by_pair", "_by_term", "_leaving", "_log", "generation")
+    __slots__ = ("_by_labels", "_by_pair", "_by_term", "_catalog", "_leaving", "_log", "_namespace", "generation")
 
-    def __init__(self) -> None:
+    def __init__(self, catalog: TargetCatalog | None = None, namespace: str = "") -> None:
+        """The distinct labels and terms are also kept in `catalog`, under `namespace`."""
+        self._catalog, self._namespace = catalog, namespace
         self._by_labels: dict[LabelSet, TargetCounts] = {}
         self._by_pair: dict[tuple[str, str], set[LabelSet]] = {}
         self._by_term: dict[Hashable, TargetCounts] = {}
@@ -61,25 +64,28 @@ class Targets:
         self.generation = 0
         """Rises by one with every change."""
 
-    def add(self, target: Target, candidate: str) -> bool:
-        """Add a target on `candidate`. Return whether any of its terms is new in this namespace."""
+    def add(self, target: Target, candidate: str) -> None:
+        """Add a target on `candidate`."""
         self.generation += 1
         self._log.append((target, candidate, 1))
         counts = self._by_labels.get(target.labels)
         if counts is None:
             counts = self._by_labels[target.labels] = TargetCounts()
             for pair in target.labels:
+                if self._catalog is not None and pair not in self._by_pair:
+                    self._catalog.add_label(self._namespace, pair)
                 self._by_pair.setdefault(pair, set()).add(target.labels)
         counts.add(candidate, 1)
         if target.leaving:
             self._leaving.setdefault(target.labels, TargetCounts()).add(candidate, 1)
-        known = len(self._by_term)
         for term in target.terms:
-            self._by_term.setdefault(term, TargetCounts()).add(candidate, 1)
-        return len(self._by_term) != known
+            having = self._by_term.setdefault(term, TargetCounts())
+            if self._catalog is not None and not having:
+                self._catalog.add_term(self._namespace, term)
+            having.add(candidate, 1)
 
-    def remove(self, target: Target, candidate: str) -> bool:
-        """Undo one `add` with the same arguments. Return whether any term is now gone from this namespace."""
+    def remove(self, target: Target, candidate: str) -> None:
+        """Undo one `add` with the same arguments."""
         self.generation += 1
         self._log.append((target, candidate, -1))
         counts = self._by_labels[target.labels]
@@ -94,12 +100,14 @@ class Targets:
                 self._by_pair[pair].discard(target.labels)
                 if not self._by_pair[pair]:
                     del self._by_pair[pair]
-        known = len(self._by_term)
+                    if self._catalog is not None:
+                        self._catalog.remove_label(self._namespace, pair)
         for term in target.terms:
             self._by_term[term].add(candidate, -1)
             if not self._by_term[term]:
                 del self._by_term[term]
-        return len(self._by_term) != known
+                if self._catalog is not None:
+                    self._catalog.remove_term(self._namespace, term)
 
     def matching(self, selector: Selector, besides: Mapping[str, Target]) -> set[str]:
         """Return the UIDs of the candidates with a target that matches `selector`.

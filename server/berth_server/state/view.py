@@ -9,7 +9,7 @@ is read-only and valid only until the next await.
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from types import MappingProxyType
@@ -25,7 +25,8 @@ from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import FORBIDDEN, OLDER_API, Related
-from berth_server.objects.selectors import Selector
+from berth_server.objects.selectors import SelectingTerm, Selector
+from berth_server.state.catalog import OwnedTerm
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
 from berth_server.state.holds import HeldRow
 from berth_server.state.indexes import RelatedIndex
@@ -37,11 +38,11 @@ from berth_server.state.targets import Target, Targets
 from berth_server.state.view_sources import Departed, Overlay, SharedState
 
 Rows = NDArray[np.intp]
+_TargetLayer = tuple[np.ufunc, Mapping[Place, Targets], Mapping[str, Target]]
 _NO_TARGETS = Targets()
 T = TypeVar("T")
 Index = TypeVar("Index", bound=RelatedIndex)
 _MAX_FACETS = 256
-_MAX_MATCHED = 1024
 _NOWHERE: Mapping[str, Target] = MappingProxyType({})
 _NONE_REMOVED: Mapping[str, Item] = MappingProxyType({})
 
@@ -168,33 +169,38 @@ class View:
             targets |= overlay.targets.bearing(bears, overlay.besides)
         return self._found(targets)
 
-    def counts(self, selector: Selector, namespace: str, *, leaving: bool = True) -> Int64s:
-        """Count, for each row, the assigned or reserved items of a namespace that match `selector`.
+    def counts(self, selector: Selector, *namespaces: str, leaving: bool = True) -> Int64s:
+        """Count, for each row, the assigned or reserved items of these namespaces that match `selector`.
 
         With `leaving`, terminating items count too.
         """
-        return self._count(Selected(selector, leaving), namespace)
+        return self._count(Selected(selector, leaving), namespaces)
 
-    def namespaces(self) -> list[str]:
-        """Return the namespaces that have an assigned or reserved item of this kind."""
-        kind = self.pool.key.kind
-        matching = [namespace for of, namespace in self._around.occupancy.targets if of == kind]
-        if self._overlay is None:
-            return matching
-        return sorted({*matching, *(namespace for of, namespace in self._overlay.everywhere if of == kind)})
+    def namespaces(self, selector: Selector) -> list[str]:
+        """Return the namespaces in which `selector` may match an assigned or reserved item of this kind."""
+        kind, occupancy = self.pool.key.kind, self._around.occupancy
+        matching = occupancy.catalogs[kind].namespaces(selector)
+        if matching is None:
+            matching = [namespace for of, namespace in occupancy.targets if of == kind]
+        added = () if self._overlay is None else self._overlay.everywhere
+        return sorted({*matching, *(namespace for of, namespace in added if of == kind)})
 
-    def terms(self, bears: Callable[[Any], bool], asker: Hashable) -> list[tuple[Any, Int64s]]:
-        """Return each affinity term, from any namespace, that satisfies `bears`, with its count on each row.
+    def having(self, term: Hashable, namespace: str) -> Int64s:
+        """Count, for each row, how often the assigned or reserved items of a namespace have a term."""
+        return self._count(Having(term), (namespace,))
 
-        `asker` is the cache key, and must include every input of `bears` other than the term. The matches are cached
-        until a term appears or disappears.
+    def terms(self, term_type: type[T], bears: Callable[[T], bool]) -> list[tuple[T, Int64s]]:
+        """Return each term of a type, from any namespace, that satisfies `bears`, with its count on each row.
+
+        For a SelectingTerm, use `terms_selecting`.
         """
-        kind = self.pool.key.kind
-        wanted = self._matched(bears, (kind, asker))
-        if self._overlay is not None:
-            wanted = [*wanted, *self._added(bears, set(wanted))]
-        counted = ((term, self._count(Having(term), namespace)) for namespace, term in wanted)
-        return [(term, counts) for term, counts in counted if np.count_nonzero(counts)]
+        catalog = self._around.occupancy.catalogs[self.pool.key.kind]
+        return self._counted(catalog.of_type(term_type), term_type, bears)
+
+    def terms_selecting(self, item: Item, bears: Callable[[Any], bool]) -> list[tuple[Any, Int64s]]:
+        """Like `terms`, for the SelectingTerms that may select an item. `bears` must check whether they do."""
+        catalog = self._around.occupancy.catalogs[self.pool.key.kind]
+        return self._counted(catalog.selecting(item.namespace, item.labels), SelectingTerm, bears)
 
     def group(self, namespace: str, name: str) -> Group | None:
         """Return the PodGroup with that name, or None."""
@@ -224,7 +230,7 @@ class View:
     def bears_anywhere(self) -> bool:
         """Whether any placed item of this kind, in any namespace, has affinity terms."""
         kind, overlay = self.pool.key.kind, self._overlay
-        if self._around.occupancy.bearing.get(kind):
+        if self._around.occupancy.catalogs[kind].has_terms:
             return True
         return overlay is not None and any(own.bears for place, own in overlay.everywhere.items() if place[0] == kind)
 
@@ -242,7 +248,7 @@ class View:
         return topology_value(candidate, key, self._around.related)
 
     def facet(self, name: Hashable, compute: Callable[[Sequence[Candidate]], T]) -> T:
-        """Return `compute(candidates)`, cached under `name` until a candidate's labels or status change."""
+        """Return `compute(candidates)`, cached under `name` until a candidate's `traits` change."""
         facets = self.pool.facets
         cached: T | None = facets.get(name)
         if cached is None:
@@ -333,48 +339,33 @@ class View:
         uid = self._around.candidate_uids.get((kind, namespace, name))
         return None if uid is None else self._around.candidates[uid]
 
-    def _matched(self, bears: Callable[[Any], bool], key: tuple[str, Hashable]) -> list[tuple[str, Any]]:
-        occupancy = self._around.occupancy
-        known = occupancy.matched.get(key)
-        if known is None or known[0] != occupancy.term_generation:
-            if len(occupancy.matched) >= _MAX_MATCHED:
-                occupancy.matched.clear()
-            places = occupancy.bearing.get(key[0], {})
-            every = [(name, term) for name, targets in places.items() for term in targets.terms() if bears(term)]
-            known = occupancy.matched[key] = (occupancy.term_generation, every)
-        return known[1]
+    def _counted(
+        self, in_state: Iterable[OwnedTerm], term_type: type, bears: Callable[[Any], bool]
+    ) -> list[tuple[Any, Int64s]]:
+        """Count the terms that satisfy `bears`, among `in_state` and the trial's terms of a type."""
+        wanted = [(namespace, term) for namespace, term in in_state if bears(term)]
+        if self._overlay is not None:
+            for (kind, namespace), targets in self._overlay.everywhere.items():
+                terms = targets.terms() if kind == self.pool.key.kind else ()
+                wanted += [(namespace, term) for term in terms if isinstance(term, term_type) and bears(term)]
+            wanted = list(dict.fromkeys(wanted))
+        counted = ((term, self.having(term, namespace)) for namespace, term in wanted)
+        return [(term, counts) for term, counts in counted if np.count_nonzero(counts)]
 
-    def _added(self, bears: Callable[[Any], bool], known: set[tuple[str, Any]]) -> Iterator[tuple[str, Any]]:
-        """Yield the (namespace, term) pairs that satisfy `bears` and exist only in the trial."""
-        overlay, kind = self._overlay, self.pool.key.kind
+    def _count(self, query: Query, namespaces: tuple[str, ...]) -> Int64s:
+        """Add up the state and a trial's placements, without the trial's removals and the item's own entries."""
+        overlay, places = self._overlay, [(self.pool.key.kind, namespace) for namespace in namespaces]
+        layers: list[_TargetLayer] = [(np.add, self._around.occupancy.targets, self._besides)]
         if overlay is not None:
-            for (of, namespace), targets in overlay.everywhere.items():
-                for term in targets.terms() if of == kind else ():
-                    if (namespace, term) not in known and bears(term):
-                        yield namespace, term
-
-    def _layers(self, place: Place) -> Iterator[tuple[Targets, Mapping[str, Target]]]:
-        """Yield (targets, the item's own entries in them) for a namespace: first the state's, then the trial's."""
-        is_own = place == self._place
-        known = self._around.occupancy.targets.get(place)
-        if known is not None:
-            yield known, self._besides if is_own else _NOWHERE
-        overlay = self._overlay
-        added = None if overlay is None else overlay.everywhere.get(place)
-        if overlay is not None and added is not None:
-            yield added, overlay.besides if is_own else _NOWHERE
-
-    def _count(self, query: Query, namespace: str) -> Int64s:
+            layers += [(np.add, overlay.everywhere, overlay.besides), (np.subtract, overlay.removed, _NOWHERE)]
         counts = np.zeros(len(self.columns), np.int64)
-        for layer, (targets, besides) in enumerate(self._layers((self.pool.key.kind, namespace))):
-            counts += row_counts(self.pool, targets, query, (namespace, layer))
-            for uid, target in besides.items():
+        for layer, (combine, by_place, own) in enumerate(layers):
+            if sources := [by_place[place] for place in places if place in by_place]:
+                combine(counts, row_counts(self.pool, sources, query, (namespaces, layer)), out=counts)
+            for uid, target in own.items():
                 row = self.columns.row_of_uid.get(uid)
-                if row is not None:
+                if row is not None and self._place in places and self._place in by_place:
                     counts[row] -= query.weight(target)
-        removed = None if self._overlay is None else self._overlay.removed.get((self.pool.key.kind, namespace))
-        if removed is not None:
-            counts -= row_counts(self.pool, removed, query, (namespace, "removed"))
         return counts
 
     def _emptied(self, removed: Targets, queries: Sequence[Query]) -> set[str]:

@@ -48,7 +48,7 @@ def test_counts_follow_changes(seed: int, changes: int) -> None:
                 placed.append((random_target(rng), rng.choice(CANDIDATES).uid))
                 targets.add(*placed[-1])
         for query in QUERIES:
-            got = row_counts(pool, targets, query, "slot").tolist()
+            got = row_counts(pool, [targets], query, "slot").tolist()
             want = [sum(query.weight(each) for each, on in placed if on == uid) for uid in pool.columns().uids]
             assert got == want, query
 
@@ -57,5 +57,5 @@ def test_the_cache_is_bounded() -> None:
     """Queries come from users' manifests, so there can be any number of them."""
     pool, targets = Pool(CANDIDATES[0].pool), Targets()
     for term in range(2 * MAX_CACHED):
-        row_counts(pool, targets, Having(term), "slot")
+        row_counts(pool, [targets], Having(term), "slot")
     assert len(pool.derived["row counts"]) == MAX_CACHED

@@ -8,6 +8,7 @@ import numpy as np
 from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.selectors import Selector
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 from berth_server.state.view import View
@@ -144,7 +145,7 @@ def _seen(view: View) -> Any:
         view.used.tolist(),
         [(each.rows.tolist(), each.anywhere) for each in found],
         [view.counts(each, "ns").tolist() for each in queries],
-        {each: counts.tolist() for each, counts in view.terms(lambda _: True, "all")},
+        {each: counts.tolist() for each, counts in view.terms(Selector, lambda _: True)},
     )
 
 

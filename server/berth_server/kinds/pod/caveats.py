@@ -3,7 +3,7 @@
 Berth either does not implement such a constraint, or lacks the permission to list the objects that it depends on.
 """
 
-from typing import Any, Final
+from typing import Final
 
 from berth_server.kinds.pod.devices.caveats import device_blockers, device_caveats
 from berth_server.kinds.pod.model.affinity import PlacedTerm, Term, TermRole
@@ -55,12 +55,7 @@ def _selected_by_others(item: Item, view: View, roles: set[TermRole]) -> bool:
     Only terms whose match depends on the labels of this Pod's namespace are considered.
     """
 
-    def selects(term: Any) -> bool:
-        return (
-            isinstance(term, PlacedTerm)
-            and term.role in roles
-            and _needs_namespaces(term.term)
-            and term.term.selector.matches(item.labels)
-        )
+    def selects(term: PlacedTerm) -> bool:
+        return term.role in roles and _needs_namespaces(term.term) and term.selector.matches(item.labels)
 
-    return bool(view.terms(selects, (NAMESPACE, frozenset(roles), frozenset(item.labels.items()))))
+    return bool(view.terms_selecting(item, selects))

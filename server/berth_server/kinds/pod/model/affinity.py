@@ -10,8 +10,10 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Final
 
+from typing_extensions import override
+
 from berth_server.objects.faults import INVALID_AFFINITY, Faults
-from berth_server.objects.selectors import NOTHING, Operator, Requirement, Selector, compile_selector
+from berth_server.objects.selectors import NOTHING, Operator, Requirement, SelectingTerm, Selector, compile_selector
 
 INVALID_SPREAD: Final = "InvalidTopologySpread"
 HOSTNAME: Final = "kubernetes.io/hostname"
@@ -46,12 +48,23 @@ class TermRole(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class PlacedTerm:
+class PlacedTerm(SelectingTerm):
     """A term of an already placed Pod, which affects Pods that are scheduled later. Stored in `Item.terms`."""
 
     role: TermRole
     term: Term
     weight: int = 0
+
+    @property
+    @override
+    def selector(self) -> Selector:
+        return self.term.selector
+
+    @property
+    @override
+    def only_namespace(self) -> str | None:
+        names = self.term.namespaces
+        return min(names) if len(names) == 1 and self.term.namespace_selector == NOTHING else None
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """Translates a Node's allocatable resources, taints and images to a Candidate."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from math import ceil
 from sys import intern
@@ -45,6 +45,11 @@ class NodeFacts:
     """False if a controller, such as an autoscaler that can grow the Node, has disabled preemption for resizes."""
     conditions: tuple[str, ...] = field(default=(), metadata=OMITTED)
     """The conditions that are not healthy, for explanations. Only their taints affect placement."""
+
+    @property
+    def traits(self) -> "NodeFacts":
+        """The part that belongs to `Candidate.traits`."""
+        return replace(self, images=None)
 
     @property
     def restriction(self) -> str:

@@ -97,7 +97,7 @@ def _other_values(condition: NodeTerm, view: View) -> str:
 
 
 def _ports_in_use(wanted: Sequence[HostPort], view: View, row: int) -> Iterator[str]:
-    used = view.terms(lambda term: isinstance(term, HostPort) and any(map(term.conflicts, wanted)), wanted)
+    used = view.terms(HostPort, lambda port: any(map(port.conflicts, wanted)))
     return (f"{port.port}/{port.protocol}" for port, counts in used if counts[row])
 
 

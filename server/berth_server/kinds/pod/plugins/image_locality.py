@@ -4,6 +4,7 @@ An image that few Nodes have counts less, so that Pods do not pile up on those N
 """
 
 from collections.abc import Hashable, Mapping, Sequence
+from functools import partial
 from typing import ClassVar, Final
 
 import numpy as np
@@ -11,11 +12,10 @@ from typing_extensions import override
 
 from berth_server.framework.contracts import MAX_NODE_SCORE
 from berth_server.framework.fast_paths import IncrementalScore
-from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
-from berth_server.state.pool import Int64s
+from berth_server.state.pool import Int64s, Pool
 from berth_server.state.view import Rows, View
 
 _MIB: Final = 2**20
@@ -37,24 +37,8 @@ class ImageLocality(IncrementalScore):
     def prepare(self, item: Item, view: View) -> Int64s | None:
         """Compute the score of every row, or return None if no Node has any of the images."""
         wanted = needs_of(item).images
-        # Look up only these images. Indexing all images of 5,000 Nodes takes most of a second after every change.
-        sizes = view.facet(("nodes with", wanted), lambda candidates: _images(candidates, wanted))
-        if not sizes:
-            return None
         # Cache the scores, because Pods from one template have the same images.
-        return view.facet(("images", wanted), lambda _: self._scores(sizes, len(wanted), len(view.columns)))
-
-    @staticmethod
-    def _scores(images: Sequence[tuple[Rows, Int64s]], count: int, size: int) -> Int64s:
-        sums = np.zeros(size, np.int64)
-        for rows, scaled in images:
-            sums[rows] += scaled
-        most = _MOST * count
-        # Integer division is slow, so skip the many Nodes that score 0.
-        rows = np.flatnonzero(sums > _LEAST)
-        scores = np.zeros(len(sums), np.int64)
-        scores[rows] = MAX_NODE_SCORE * (np.minimum(sums[rows], most) - _LEAST) // (most - _LEAST)
-        return scores
+        return view.pool.image_facet("scores", wanted, lambda: _scores(view.pool, wanted))
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -81,15 +65,24 @@ class ImageLocality(IncrementalScore):
         return int(prepared[row])
 
 
-def _images(candidates: Sequence[Candidate], wanted: Sequence[str]) -> list[tuple[Rows, Int64s]]:
-    """Return (rows, weighted sizes) for each wanted image that some Node has.
+def _scores(pool: Pool, wanted: Sequence[str]) -> Int64s | None:
+    # Look up only these images: an index of all would be large. Many workloads share one, such as that of a sidecar.
+    images = [pool.image_facet("holders", (name,), partial(_holders, pool.candidates(), name)) for name in wanted]
+    if not any(len(rows) for rows, _ in images):
+        return None
+    sums = np.zeros(len(pool.columns()), np.int64)
+    for rows, scaled in images:
+        sums[rows] += scaled
+    most = _MOST * len(wanted)
+    # Integer division is slow, so skip the many Nodes that score 0.
+    rows = np.flatnonzero(sums > _LEAST)
+    scores = np.zeros(len(sums), np.int64)
+    scores[rows] = MAX_NODE_SCORE * (np.minimum(sums[rows], most) - _LEAST) // (most - _LEAST)
+    return scores
 
-    The rows are the Nodes that have the image. Each size is multiplied by the fraction of all Nodes that have it.
-    """
-    every = [facts_of(candidate).images or {} for candidate in candidates]
-    holders = []
-    for name in wanted:
-        if rows := [row for row, images in enumerate(every) if name in images]:
-            sizes = np.array([float(every[row][name]) for row in rows])
-            holders.append((np.array(rows, np.intp), (sizes * (len(rows) / len(candidates))).astype(np.int64)))
-    return holders
+
+def _holders(nodes: Sequence[Candidate], name: str) -> tuple[Rows, Int64s]:
+    """Return the rows that have an image, and its size on each times the fraction of all Nodes that have it."""
+    rows = [row for row, node in enumerate(nodes) if name in (node.status.images or ())]
+    sizes = np.array([nodes[row].images[name] for row in rows], np.float64)
+    return np.array(rows, np.intp), (sizes * (len(rows) / max(len(nodes), 1))).astype(np.int64)

@@ -11,8 +11,8 @@ The rules are those of kube-scheduler's InterPodAffinity:
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import reduce
-from operator import and_, iadd
-from typing import Any, ClassVar
+from operator import and_
+from typing import ClassVar
 
 import numpy as np
 from typing_extensions import override
@@ -27,7 +27,7 @@ from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import TARGETS
 from berth_server.kinds.pod.related import NAMESPACE, namespace_labels
 from berth_server.objects.item import Item
-from berth_server.objects.selectors import EVERYTHING
+from berth_server.objects.selectors import EVERYTHING, NOTHING
 from berth_server.queue.events import QueueingHints
 from berth_server.state.holds import HeldRow
 from berth_server.state.pool import Int64s
@@ -175,11 +175,7 @@ def _bearing(item: Item, view: View) -> list[tuple[PlacedTerm, Int64s]]:
     """Return the terms of existing Pods that match this Pod. Each comes with the number of its owners on each Node."""
     labels, namespace = item.labels, item.namespace
     around = namespace_labels(view, namespace)
-
-    def bears(term: Any) -> bool:
-        return isinstance(term, PlacedTerm) and term.term.matches(namespace, around, labels)
-
-    return view.terms(bears, (namespace, frozenset(labels.items()), frozenset(around.items())))
+    return view.terms_selecting(item, lambda placed: placed.term.matches(namespace, around, labels))
 
 
 def _repelling_holds(item: Item, view: View) -> dict[str, list[HeldRow]]:
@@ -248,10 +244,10 @@ def _near(terms: tuple[Term, ...], item: Item, view: View) -> np.ndarray[tuple[i
 def _count(terms: tuple[Term, ...], view: View) -> Int64s:
     """Count the Pods on each Node that match all of the terms."""
     selector = reduce(and_, [term.selector for term in terms])
-    covered = [name for name in view.namespaces() if all(_looks_at(term, name, view) for term in terms)]
-    if not covered:
-        return np.zeros(len(view.columns), np.int64)
-    return reduce(iadd, (view.counts(selector, name) for name in covered))
+    first = terms[0]
+    names = first.namespaces if first.namespace_selector == NOTHING else view.namespaces(selector)
+    covered = [name for name in names if all(_looks_at(term, name, view) for term in terms)]
+    return view.counts(selector, *covered)
 
 
 def _looks_at(term: Term, namespace: str, view: View) -> bool:

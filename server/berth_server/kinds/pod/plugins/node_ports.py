@@ -33,11 +33,7 @@ class NodePorts(Flat, Filter, Excluding):
         wanted = needs_of(item).host_ports
         if not wanted:
             return None
-
-        def conflicts(term: Hashable) -> bool:
-            return isinstance(term, HostPort) and any(term.conflicts(port) for port in wanted)
-
-        return conflicting(view, conflicts, wanted)
+        return conflicting(view, HostPort, lambda port: any(map(port.conflicts, wanted)))
 
     @override
     def class_key(self, item: Item) -> Hashable:

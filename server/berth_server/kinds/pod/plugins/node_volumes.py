@@ -170,7 +170,7 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
 def _in_use(view: View, use: ClaimUse) -> Mask:
     """Return the rows that a ReadWriteOncePod claim rules out: all, if a Pod uses it or Berth holds it for one."""
     holds = [(row, owner) for row, owner in view.holds if use in owner.terms]
-    is_taken = view.terms(lambda term: term == use, use) or any(routing_of(owner).is_ours for _, owner in holds)
+    is_taken = view.having(use, use.namespace).any() or any(routing_of(owner).is_ours for _, owner in holds)
     rows = np.full(len(view.columns), bool(is_taken))
     rows[[row for row, _ in holds]] = True
     return rows
@@ -178,11 +178,7 @@ def _in_use(view: View, use: ClaimUse) -> Mask:
 
 def _conflicting(view: View, disks: tuple[InlineDisk, ...]) -> Mask:
     """Return the Nodes on which another Pod uses one of the disks in a way that cannot be shared."""
-
-    def conflicts(term: Hashable) -> bool:
-        return isinstance(term, InlineDisk) and any(map(term.conflicts, disks))
-
-    return conflicting(view, conflicts, disks)
+    return conflicting(view, InlineDisk, lambda disk: any(map(disk.conflicts, disks)))
 
 
 def _reachable(view: View, volume: VolumeFacts) -> Mask:

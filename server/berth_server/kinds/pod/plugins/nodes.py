@@ -5,8 +5,9 @@ distinct value or list is evaluated once. Tolerations are the only Pod field tha
 have the same tolerations.
 """
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -20,6 +21,7 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
 Mask = NDArray[np.bool_]
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,13 +75,13 @@ def selected(view: View, needs: PodNeeds) -> Mask:
     return mask
 
 
-def conflicting(view: View, conflicts: Callable[[Hashable], bool], asker: Hashable) -> Mask:
-    """Return the rows on which a placed Pod or a hold has a conflicting term. See `View.terms` for `asker`."""
+def conflicting(view: View, term_type: type[T], conflicts: Callable[[T], bool]) -> Mask:
+    """Return the rows on which a placed Pod or a hold has a conflicting term of this type."""
     taken = np.zeros(len(view.columns), np.bool_)
-    for _, counts in view.terms(conflicts, asker):
+    for _, counts in view.terms(term_type, conflicts):
         taken |= counts > 0
     for row, other in view.holds:
-        taken[row] |= any(map(conflicts, other.terms))
+        taken[row] |= any(isinstance(term, term_type) and conflicts(term) for term in other.terms)
     return taken
 
 

@@ -1,0 +1,85 @@
+"""Finds the terms and labels of placed items across namespaces, so that a decision reads only what concerns it.
+
+`Targets` counts them within one namespace, and reports here when one appears there or disappears.
+"""
+
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
+from typing import Any
+
+from berth_server.objects.selectors import Operator, SelectingTerm, Selector
+from berth_server.state.selecting import BySelector
+
+OwnedTerm = tuple[str, Any]
+"""The namespace of the items that have a term, and the term."""
+_Label = tuple[str, str]
+
+
+class TargetCatalog:
+    """The distinct terms and labels of the placed items of one kind."""
+
+    __slots__ = ("_by_type", "_namespaces", "_selecting")
+
+    def __init__(self) -> None:
+        self._selecting: dict[str | None, BySelector[OwnedTerm]] = {}
+        """The terms that select items, by `SelectingTerm.only_namespace`."""
+        self._by_type: dict[type, dict[OwnedTerm, None]] = {}
+        """All other terms."""
+        self._namespaces: dict[_Label, list[str]] = {}
+        """Most labels occur in one namespace, and a set would take three times the memory."""
+
+    @property
+    def has_terms(self) -> bool:
+        """Whether any item has a term."""
+        return bool(self._selecting or self._by_type)
+
+    def add_term(self, namespace: str, term: Hashable) -> None:
+        """Add a term that is new in a namespace."""
+        if isinstance(term, SelectingTerm):
+            self._selecting.setdefault(term.only_namespace, BySelector()).add((namespace, term), term.selector)
+        else:
+            self._by_type.setdefault(type(term), {})[namespace, term] = None
+
+    def remove_term(self, namespace: str, term: Hashable) -> None:
+        """Undo `add_term`."""
+        if isinstance(term, SelectingTerm):
+            self._selecting[term.only_namespace].remove((namespace, term))
+            if not self._selecting[term.only_namespace]:
+                del self._selecting[term.only_namespace]
+        else:
+            del self._by_type[type(term)][namespace, term]
+            if not self._by_type[type(term)]:
+                del self._by_type[type(term)]
+
+    def add_label(self, namespace: str, label: _Label) -> None:
+        """Add a label that is new in a namespace."""
+        self._namespaces.setdefault(label, []).append(namespace)
+
+    def remove_label(self, namespace: str, label: _Label) -> None:
+        """Undo `add_label`."""
+        self._namespaces[label].remove(namespace)
+        if not self._namespaces[label]:
+            del self._namespaces[label]
+
+    def of_type(self, term_type: type) -> Iterable[OwnedTerm]:
+        """Return the terms of a type that is no SelectingTerm."""
+        return self._by_type.get(term_type, ())
+
+    def selecting(self, namespace: str, labels: Mapping[str, str]) -> Iterator[OwnedTerm]:
+        """Yield the terms that may select an item with this namespace and these labels."""
+        for scope in (namespace, None):
+            if scope in self._selecting:
+                yield from self._selecting[scope].near(labels)
+
+    def namespaces(self, selector: Selector) -> Collection[str] | None:
+        """Return the namespaces in which the selector may match an item, or None if it requires no label's value."""
+        if selector.requirements is None:
+            return ()
+        sources = [
+            [self._namespaces.get((wanted.key, value), []) for value in wanted.values]
+            for wanted in selector.requirements
+            if wanted.operator is Operator.IN
+        ]
+        if not sources:
+            return None
+        rarest = min(sources, key=lambda lists: sum(map(len, lists)))
+        return {namespace for namespaces in rarest for namespace in namespaces}
