@@ -169,8 +169,9 @@ async def test_a_slow_gang_yields_on_a_changing_cluster(disks, slow, monkeypatch
 
 async def test_a_slow_search_for_victims_yields(monkeypatch) -> None:
     nodes = [node_json(f"n{number}") for number in range(SIZE)]
-    running = [pod_json(f"low{number}", cpu="2", on=f"n{number}") for number in range(SIZE)]
-    harness = await stage(*nodes, *running, budget_json(), pod_json("high", priority=10))
+    # Each Node needs one eviction more than the budget allows, which shows only when the search reads it.
+    running = [pod_json(f"low{number}", on=f"n{number // 2}") for number in range(2 * SIZE)]
+    harness = await stage(*nodes, *running, budget_json(allowed=1), pod_json("high", cpu="2", priority=10))
 
     async def preview(_):
         await harness.inspector.preview_preemption(PreviewRequest(named("high"), ReadOptions()))

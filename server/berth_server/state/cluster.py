@@ -104,6 +104,10 @@ class ClusterState:
         self.item_uids[name] = item.uid
         self.occupancy.place(item, self.reserved_on(item.uid))
         self._follow_nominee(item)
+        if before is not None and (before.phase, before.unready) != (item.phase, item.unready):
+            # Only disruption budgets depend on these, so the row does not count as changed for every other cache.
+            for candidate in filter(None, map(self.candidates.get, self.occupancy.where(item.uid))):
+                self.pools[candidate.pool].health_changed.add(candidate.name)
 
     def remove_item(self, uid: str) -> None:
         """Remove an item and free its capacity. The caller must release the item's reservation first."""

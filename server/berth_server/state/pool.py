@@ -74,6 +74,10 @@ class Pool:
     """Incremented when `facets` is reset or an `image_facet` is dropped. What was computed from them is then void."""
     facets: dict[Hashable, Any] = field(default_factory=dict)
     """A cache for values computed only from `Candidate.traits`. It is reset when any, or the layout, changes."""
+    occupants: Any = None
+    """The index of preemption, once one was planned. It is costly to build, so it outlasts a layout."""
+    health_changed: set[str] = field(default_factory=set)
+    """The candidates, by name, on which an item's phase or readiness has changed since that index last took them."""
     is_contested: bool = False
     """Whether the pool has ever had a standing reservation."""
     _image_facets: dict[tuple[str, tuple[str, ...]], Any] = field(default_factory=dict)
@@ -106,6 +110,7 @@ class Pool:
 
     def remove(self, name: str) -> None:
         """Remove the candidate with that name."""
+        self.health_changed.discard(name)
         if self._rows.pop(name, None) is not None:
             self._columns = None
 

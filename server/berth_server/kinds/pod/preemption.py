@@ -4,8 +4,10 @@ from collections.abc import Collection, Sequence
 from typing import Any, ClassVar, Final
 
 import msgspec
+import numpy as np
 
 from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.model.affinity import TermRole
 from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import ClaimUse, NewClaim, needs_of
@@ -108,6 +110,17 @@ def blocking_keys(placed: Item, pending: Item) -> list[str]:
     keys = [term.topology_key for term in needs_of(placed).affinities.repelled if term.selector.matches(pending.labels)]
     keys += [term.topology_key for term in own.affinities.repelled if term.selector.matches(placed.labels)]
     return keys + [spread.topology_key for spread in own.spreads if spread.selector.matches(placed.labels)]
+
+
+def blocking_nodes(pending: Item, view: View) -> list[str]:
+    """Return the UIDs of the Nodes whose Pods may keep a pending one away by anti-affinity or a spread constraint."""
+    if pending.kind != POD:
+        return []
+    own = needs_of(pending)
+    counts = [owners for _, owners in view.terms_selecting(pending, lambda term: term.role is TermRole.REPELS)]
+    counts += [view.counts(term.selector, *view.namespaces(term.selector)) for term in own.affinities.repelled]
+    counts += [view.counts(spread.selector, pending.namespace) for spread in own.spreads]
+    return [view.columns.uids[row] for row in np.flatnonzero(sum(counts)).tolist()]
 
 
 def _json_of(taint: Taint) -> dict[str, str]:

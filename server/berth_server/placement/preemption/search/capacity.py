@@ -10,8 +10,10 @@ from typing import NamedTuple
 import numpy as np
 
 from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.bounds import least_costs
 from berth_server.placement.preemption.search.index import Floats, Occupants
 from berth_server.placement.preemption.search.units import Unit
+from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 
@@ -84,6 +86,13 @@ class FreeCapacity:
         """Return how much of each resource a row lacks for a member."""
         free = self.free[:, row].tolist()
         return tuple(max(wanted - left, 0.0) if wanted else 0.0 for wanted, left in zip(requests, free, strict=True))
+
+    def least_costs(self, requests: Floats, rows: Rows, levels: Sequence[int]) -> Int64s:
+        """Return a lower bound on the Cost of one more member on each of `rows`. See `bounds.least_costs`."""
+        deficits = np.where(requests[:, None] > 0, requests[:, None] - self.free[:, rows], 0.0)
+        short = np.flatnonzero((deficits > 0).any(axis=1))
+        slots = self._occupants.slots(rows, [self._resources[index] for index in short.tolist()])
+        return least_costs(slots, deficits[short], levels)
 
     def change(self, requests: Floats, row: int, victims: Iterable[Unit], sign: int) -> None:
         """Place a member on a row and evict units for it, or with `sign` -1 undo that."""

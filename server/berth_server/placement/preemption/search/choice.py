@@ -1,9 +1,7 @@
-"""Chooses the victims and the placement of one preemptor: the cheaper of Berth's search and kube-scheduler's answer."""
+"""Chooses the victims and the placement of one preemptor, at no higher cost than kube-scheduler's."""
 
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Sequence
-from math import inf
-from typing import Final
 
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.algorithm.feasibility import is_unresolvable
@@ -12,16 +10,13 @@ from berth_server.objects.item import Item
 from berth_server.placement.preemption.search import upstream
 from berth_server.placement.preemption.search.cost import Solution, cost_of
 from berth_server.placement.preemption.search.index import Occupants, occupants
+from berth_server.placement.preemption.search.item_search import ItemSearch
 from berth_server.placement.preemption.search.problem import Problem, resources_of
 from berth_server.placement.preemption.search.result import BudgetUse, Preemption
 from berth_server.placement.preemption.search.scenario import Scenario, needed
 from berth_server.placement.preemption.search.steps import LayoutChangedError
 from berth_server.placement.preemption.search.units import Unit, Units
 from berth_server.placement.preemption.search.victim_search import VictimSearch
-
-MAX_SAMPLE: Final = 100
-"""On how many candidates kube-scheduler's answer for an item without a group is computed. It is the least that
-kube-scheduler itself samples (minCandidateNodesAbsolute), and Berth takes the most promising instead of any."""
 
 
 class ClusterChangedError(Exception):
@@ -87,15 +82,14 @@ class _Chooser:
 
     async def _for_all(self) -> Solution | None:
         problem = await self._problem(self._members)
+        if self._alone:
+            for_item = ItemSearch(problem)
+            await for_item.run()
+            return await self._polished(problem, for_item)
         search = await self._search(problem)
         if search.exact:
             return search.best
-        if self._alone:
-            theirs = await upstream.for_item(
-                self._scenario, self._members[0], _sample(problem, search.best), simple=problem.simple
-            )
-        else:
-            theirs = await upstream.for_tree(self._scenario, self._tree)
+        theirs = await upstream.for_tree(self._scenario, self._tree)
         solutions = [solution for solution in (search.best, self._allowed(theirs)) if solution is not None]
         search.best = min(solutions, key=lambda solution: solution.cost, default=None)
         return await self._polished(problem, search)
@@ -108,7 +102,7 @@ class _Chooser:
         await search.run()
         return search
 
-    async def _polished(self, problem: Problem, search: VictimSearch) -> Solution | None:
+    async def _polished(self, problem: Problem, search: VictimSearch | ItemSearch) -> Solution | None:
         """Look for another placement that needs only some of the victims of a result that may not be optimal."""
         best = search.best
         if search.exact or best is None or not best.victims:
@@ -131,23 +125,6 @@ def _required(tree: Tree, placeable: Container[str] = ()) -> Iterator[Item]:
     needs.sort(key=lambda some: (bool(some), any(item.uid not in placeable for item in some)))
     for members in needs[: tree.minimum]:
         yield from members
-
-
-def _sample(problem: Problem, best: Solution | None) -> list[str]:
-    """Return the most promising candidates on which one item could cost less than `best`."""
-
-    def rows(priority: int, items: float) -> list[int]:
-        problem.admit(priority, None)
-        ranked, needs = problem.ranked(problem.members[0])
-        cheaper: list[int] = ranked[needs < items][:MAX_SAMPLE].tolist()
-        return cheaper
-
-    if best is None or best.cost.violations:
-        promising = rows(problem.levels[-1], inf)
-    else:
-        lower = [level for level in problem.levels if level < best.cost.priority]
-        promising = [*(rows(lower[-1], inf) if lower else ()), *rows(best.cost.priority, best.cost.items)]
-    return [problem.capacity.columns.uids[row] for row in list(dict.fromkeys(promising))[:MAX_SAMPLE]]
 
 
 async def _indexes(context: PlacementContext, units: Units, members: Sequence[Item]) -> list[Occupants]:

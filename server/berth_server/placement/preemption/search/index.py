@@ -1,13 +1,14 @@
 """An index of what each candidate could free by priority, so that a search can rank thousands of candidates at once.
 
 The index is built by the first preemption in a pool, and later updated only for the candidates that changed. It ignores
-budgets and groups, so it gives only bounds: the search reads the real units of the candidates that it tries.
+groups, and the budgets that still allow an eviction, so it gives only bounds: the search reads the real units of the
+candidates that it tries.
 """
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,7 +17,13 @@ from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.units import Units
 from berth_server.state.cluster import ClusterState
-from berth_server.state.pool import Columns, Pool
+from berth_server.state.pool import Columns, Int64s, Pool
+from berth_server.state.selecting import BySelector
+from berth_server.state.view import Rows
+
+if TYPE_CHECKING:
+    from berth_server.objects.budget import Budget
+    from berth_server.objects.related import RelatedKey
 
 Floats = NDArray[np.float64]
 Pause = Callable[[], Awaitable[object]]
@@ -24,6 +31,52 @@ _EMPTY: Final = np.iinfo(np.int64).max
 """The priority of an unused slot. It is above every real one, so `up_to` never counts it."""
 _ROWS_PER_PAUSE: Final = 16
 """A row can have a hundred items, and the first refresh reads every row, so it must pause often."""
+
+
+class SlotTable(NamedTuple):
+    """The items on some rows. Each array has a line for each slot. An unused slot has a priority above all others."""
+
+    priorities: Int64s
+    protected: NDArray[np.bool_]
+    """Whether a budget that allows no further eviction covers the item."""
+    amounts: list[Floats]
+    """The requests, for each of some resources."""
+
+
+class _SpentBudgets:
+    """The budgets that allow no further eviction."""
+
+    def __init__(self) -> None:
+        self._budgets: dict[RelatedKey, Budget] = {}
+        self._by_namespace: dict[str, BySelector[RelatedKey]] = {}
+
+    def update(self, units: Units, kind: str) -> set[str]:
+        """Catch up with the state. Return the UIDs of the candidates with items whose protection may have changed."""
+        before, now = self._budgets, units.spent_budgets(kind)
+        if before == now:
+            return set()
+        self._budgets = now
+        ended = {key: budget for key, budget in before.items() if now.get(key) != budget}
+        begun = {key: budget for key, budget in now.items() if before.get(key) != budget}
+        for key, budget in ended.items():
+            self._by_namespace[budget.target].remove(key)
+            if not self._by_namespace[budget.target]:
+                del self._by_namespace[budget.target]
+        for key, budget in begun.items():
+            self._by_namespace.setdefault(budget.target, BySelector()).add(key, budget.selector)
+        candidates: set[str] = set()
+        for budget in (*ended.values(), *begun.values()):
+            if targets := units.state.occupancy.targets.get((kind, budget.target)):
+                candidates.update(*targets.selected(budget.selector))
+        return candidates
+
+    def cover(self, item: Item | None) -> bool:
+        """Whether one of them covers an item."""
+        if item is not None and item.namespace in self._by_namespace:
+            for key in self._by_namespace[item.namespace].near(item.labels):
+                if self._budgets[key].covers(item):
+                    return True
+        return False
 
 
 class Occupants:
@@ -48,6 +101,36 @@ class Occupants:
         """Resource -> float64[slots + 1, N]: the sum of the requests in the first k slots."""
         self._largest: dict[str, Floats] = {}
         """Like `_sums`, with the largest request."""
+        self._uids: list[list[str]] = [[] for _ in columns.uids]
+        """The items in the slots of each row."""
+        self._spent = _SpentBudgets()
+        self._protected = np.zeros((0, len(columns)), np.bool_)
+        self._unmarked: set[int] = set()
+        """The rows on which `_protected` may be wrong."""
+
+    def inherit(self, old: Self) -> None:
+        """Start from the index of an earlier layout, so that a new candidate does not cost a read of all items."""
+        row_of = self.columns.row_of_uid
+        moved = {row: row_of[uid] for row, uid in enumerate(old.columns.uids) if uid in row_of}
+        sources, targets = np.array(list(moved), np.intp), np.array(list(moved.values()), np.intp)
+
+        def rearranged(table: NDArray[Any], empty: int = 0) -> NDArray[Any]:
+            new = np.full((len(table), len(self.columns)), empty, table.dtype)
+            new[:, targets] = table[:, sources]
+            return new
+
+        def renumbered(rows: set[int]) -> set[int]:
+            return {moved[row] for row in rows if row in moved}
+
+        self._priority, self._protected = rearranged(old._priority, _EMPTY), rearranged(old._protected)
+        self._sums = {resource: rearranged(table) for resource, table in old._sums.items()}
+        self._largest = {resource: rearranged(table) for resource, table in old._largest.items()}
+        for source, target in moved.items():
+            self._items[target], self._uids[target] = old._items[source], old._uids[source]
+        self.priorities = Counter(self._priority[self._priority != _EMPTY].tolist())
+        self.terminating = {moved[row]: items for row, items in old.terminating.items() if row in moved}
+        self._groups = {key: (priority, renumbered(rows)) for key, (priority, rows) in old._groups.items()}
+        self._evicting, self._spent, self._unmarked = old._evicting, old._spent, renumbered(old._unmarked)
 
     async def refresh(self, units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> None:
         """Catch up with the state, and index `resources` from now on. `pool` must have this index's layout."""
@@ -68,10 +151,22 @@ class Occupants:
             if _priority_of(state, key) != priority:
                 del self._groups[key]
                 self._outdate(rows)
+        self._unmarked.update(row_of[uid] for uid in self._spent.update(units, pool.key.kind) if uid in row_of)
+        self._unmarked.update(self.columns.row_of_name[name] for name in pool.health_changed)
+        pool.health_changed.clear()
         while self._stale:
             self._read(state, self._stale.pop())
             if not len(self._stale) % _ROWS_PER_PAUSE:
                 await pause()
+        while self._unmarked:
+            self._mark(state, self._unmarked.pop())
+            if not len(self._unmarked) % _ROWS_PER_PAUSE:
+                await pause()
+
+    def slots(self, rows: Rows, resources: Sequence[str]) -> SlotTable:
+        """Return the slots of some rows."""
+        amounts = [np.diff(self._sums[resource].take(rows, axis=1), axis=0) for resource in resources]
+        return SlotTable(self._priority.take(rows, axis=1), self._protected.take(rows, axis=1), amounts)
 
     def up_to(self, priority: int, resources: Sequence[str]) -> tuple[Floats, Floats]:
         """Return the sum and the largest of the requests of the items up to `priority`, each as float64[R, N]."""
@@ -103,11 +198,19 @@ class Occupants:
             self._groups.setdefault(key, (_priority_of(state, key), set()))[1].add(row)
         staying = (item for item in items if not item.terminating and item.uid not in self._evicting)
         self._write(row, [(state.groups.priority_of(item), item) for item in staying])
+        self._mark(state, row)
+
+    def _mark(self, state: ClusterState, row: int) -> None:
+        self._unmarked.discard(row)
+        uids = self._uids[row]
+        self._protected[: len(uids), row] = list(map(self._spent.cover, map(state.items.get, uids)))
 
     def _write(self, row: int, slots: list[tuple[int, Item]]) -> None:
         slots.sort(key=lambda slot: slot[0])
+        self._uids[row] = [item.uid for _, item in slots]
         if (more := len(slots) - len(self._priority)) > 0:
             self._priority = np.pad(self._priority, ((0, more), (0, 0)), constant_values=_EMPTY)
+            self._protected = np.pad(self._protected, ((0, more), (0, 0)))
             for table in (self._sums, self._largest):
                 table.update({name: np.pad(values, ((0, more), (0, 0))) for name, values in table.items()})
         column, priorities = self._priority[:, row], [priority for priority, _ in slots]
@@ -126,11 +229,14 @@ class Occupants:
 
 
 async def occupants(units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> Occupants:
-    """Return the up-to-date index of a pool. The pool keeps it until its layout or a capacity changes."""
+    """Return the up-to-date index of a pool."""
     columns = pool.columns()
-    index: Occupants | None = pool.derived.get("occupants")
-    if index is None:
-        index = pool.derived["occupants"] = Occupants(columns)
+    index: Occupants | None = pool.occupants
+    if index is None or index.columns is not columns:
+        old, index = index, Occupants(columns)
+        if old is not None:
+            index.inherit(old)
+        pool.occupants = index
     await index.refresh(units, pool, resources, pause)
     return index
 

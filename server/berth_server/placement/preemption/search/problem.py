@@ -7,12 +7,13 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from berth_server.framework.recheck import Rejected
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Tree
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.capacity import FreeCapacity, whole_items
-from berth_server.placement.preemption.search.cost import NO_PRIORITY
+from berth_server.placement.preemption.search.cost import NO_PRIORITY, broken_gangs
 from berth_server.placement.preemption.search.covers import Cover, Covers
 from berth_server.placement.preemption.search.index import Floats, Occupants
 from berth_server.placement.preemption.search.scenario import Scenario, needed
@@ -25,9 +26,14 @@ from berth_server.placement.preemption.search.steps import (
     steps_of,
 )
 from berth_server.placement.preemption.search.units import Unit
+from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 _START: Final = np.zeros(1, np.intp)
+STEP_WORK: Final = 10
+"""The work of choosing a row or a domain, which takes several array operations."""
+_ROWS_PER_STEP: Final = 1024
+"""How many rows are priced between two pauses."""
 _FILTER_WORK: Final = 10
 """The work of running the filters once. It needs a new view and PreFilter, as much as a step of the search."""
 _MAX_VERIFIED: Final = 8
@@ -144,6 +150,41 @@ class Problem:
         order = np.argsort(price, kind="stable")
         return rows[order], whole_items(price[order])
 
+    async def least_costs(self, member: MemberStep) -> tuple[Rows, Int64s]:
+        """Return the rows that could take the only member, the cheapest first, and lower bounds on their Costs."""
+        self.capacity.admit(self.levels[-1])
+        rows, needs = self.ranked(member)
+        fits = needs == 0
+        if not self.simple and fits.any():
+            cycle = self.scenario.context.cycle(member.item)
+            if cycle.view.columns.epoch != self.capacity.columns.epoch:
+                raise LayoutChangedError
+            fits &= cycle.filter()[rows] == 0
+        bounds, requests = np.zeros((3, len(rows)), np.int64), self.requests_of(member.item)
+        for start in range(0, len(rows), _ROWS_PER_STEP):
+            part = slice(start, start + _ROWS_PER_STEP)
+            bounds[:, part] = self.capacity.least_costs(requests, rows[part], self.levels[1:] or self.levels)
+            await self.scenario.context.pause()
+        # A row that lacks no capacity still needs a victim if a filter rejects it.
+        _, priorities, items = bounds
+        priorities[fits & (items == 0)] = NO_PRIORITY
+        items[~fits & (items == 0)] = 1
+        order = np.lexsort(bounds[::-1])
+        return rows[order], bounds[:, order]
+
+    def harm(self, victims: Collection[Unit]) -> tuple[tuple[float, ...], int]:
+        """Rank victims of equal cost by the harm that they do, the lowest best. Also return the work that this took."""
+        scenario = self.scenario
+        before = scenario.templates_filtered
+        tied, stranded = scenario.immobile(victims)
+        work = STEP_WORK + (scenario.templates_filtered - before) * (1 + len(self.capacity.columns) // 100)
+        ready = sum(not item.unready for unit in victims for item in unit.items)
+        priorities = sum(unit.priority * len(unit.items) for unit in victims)
+        started = min((unit.started for unit in victims), default=inf)
+        # A gang below its minimum wastes its other members. A tied item cannot come back, not even on a new candidate.
+        # A ready item is serving, and a stranded one has to wait. The youngest loses the least work.
+        return (broken_gangs(scenario.units, victims), tied, ready, stranded, priorities, -started), work
+
     async def covers(
         self,
         member: MemberStep,
@@ -198,8 +239,15 @@ class Problem:
 
         # Removing everything can also remove what the member has affinity to, so try the likely blockers alone too.
         likely = {*near, *(unit for unit in local if any(item.terms for item in unit.items))}
-        for units in ({*local, *near}, likely, *(likely - {unit} for unit in local if unit in likely)):
-            if units and await passes((), units):
+        why = None
+        for units in filter(None, ({*local, *near}, likely)):
+            if (why := await scenario.rejection([*victims, *units], placed, member, waived)) is None:
+                return await needed(scenario.units.reprieve_order(units), passes)
+        # If the row needs still more to go, such as a hold, it cannot help to keep a unit that runs only here.
+        needs_more = isinstance(why, Rejected) and why.code in scenario.context.profile_of(member.item).resolvable
+        for kept in local:
+            may_help = kept in likely and (len(kept.items) > 1 or not needs_more)
+            if may_help and (units := likely - {kept}) and await passes((), units):
                 return await needed(scenario.units.reprieve_order(units), passes)
         return None
 

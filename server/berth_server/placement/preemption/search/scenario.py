@@ -11,9 +11,9 @@ from typing import TypeVar
 import numpy as np
 
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.recheck import refilter
+from berth_server.framework.cycle_state import assemble, prepare_some
+from berth_server.framework.recheck import CandidateGone, Rejected, refilter
 from berth_server.groups.algorithm.context import CHUNK, PlacementContext
-from berth_server.groups.model.assembly import seat_of
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.steps import possible_rows
@@ -58,12 +58,18 @@ class Scenario:
         self, victims: Collection[Unit], before: Sequence[Placed], member: Placed, waived: Container[int] = ()
     ) -> bool:
         """Whether a member passes all filters on its candidate, after the members in `before`."""
+        return await self.rejection(victims, before, member, waived) is None
+
+    async def rejection(
+        self, victims: Collection[Unit], before: Sequence[Placed], member: Placed, waived: Container[int]
+    ) -> CandidateGone | Rejected | None:
+        """Return why a member does not pass the filters, or None if it `passes`."""
         await self.context.pause()
         await self.show(victims, before)
         generation = self.units.state.generation
         if self._asked is None or self._asked[0] is not member.item or self._asked[1] != generation:
             self._asked = member.item, generation, self.context.cycle(member.item)
-        return refilter(self._asked[2], member.candidate, waived) is None
+        return refilter(self._asked[2], member.candidate, waived)
 
     async def holds(self, victims: Collection[Unit], placed: Sequence[Placed]) -> bool:
         """Whether all members, placed in order, pass all filters."""
@@ -108,19 +114,17 @@ class Scenario:
     async def blockers(self, item: Item, candidate: str) -> set[Unit]:
         """Return the units that may keep an item off a candidate through topology, wherever they run."""
         key = item.template
-        state, blocking_keys = self.units.state, self.units.rules.blocking_keys
+        state, rules = self.units.state, self.units.rules
         if key not in self._blocking:
             by_domain = self._blocking[key] = {}
             item = self.context.profile_of(item).with_defaults(item, state.view(item))
-            for count, other in enumerate(list(state.items.values()), 1):
-                is_seated = other.holds_capacity or other.uid in state.reserved
-                keys = blocking_keys(other, item) if other.kind == item.kind and is_seated else ()
-                if keys and (unit := self.units.of(other)) is not None:
-                    for label in keys:
-                        domain = self._domain(seat_of(state, other) or "", label)
-                        by_domain.setdefault(label, {}).setdefault(domain, set()).add(unit)
-                if not count % CHUNK:
-                    await self.context.pause()
+            for home in rules.blocking_candidates(item, state.view(item)):
+                for other in filter(None, map(state.items.get, state.occupancy.ledger.items_on(home))):
+                    keys = rules.blocking_keys(other, item)
+                    if keys and (unit := self.units.of(other)) is not None:
+                        for label in keys:
+                            by_domain.setdefault(label, {}).setdefault(self._domain(home, label), set()).add(unit)
+                await self.context.pause()
         by_label = self._blocking[key].items()
         return {unit for label, domains in by_label for unit in domains.get(self._domain(candidate, label), ())}
 
@@ -148,6 +152,9 @@ class Scenario:
         if key not in self._alternatives_of:
             replacement = replacement_of(item)
             cycle = Cycle(self.context.profile_of(item), replacement, self.units.state.view(replacement))
+            # No score is needed, and those of a new template are not cached.
+            filters = [plugin.NAME for plugin in cycle.profile.filters]
+            cycle.cycle_state = assemble(cycle.profile, prepare_some(cycle.profile, replacement, cycle.view, filters))
             masks, uids = (possible_rows(cycle), cycle.filter() == 0), cycle.view.columns.uids
             possible, feasible = ({uids[row] for row in np.flatnonzero(mask)[:2].tolist()} for mask in masks)
             self._alternatives_of[key] = possible, feasible

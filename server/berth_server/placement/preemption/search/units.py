@@ -12,12 +12,13 @@ from math import inf
 from msgspec import Struct
 
 from berth_server.groups.model.assembly import MAX_DEPTH, members_below, seat_of
-from berth_server.objects.budget import BUDGET
+from berth_server.objects.budget import BUDGET, Budget
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservations import Reservation
+from berth_server.state.view import View
 
 _ITEM, _POD_GROUP, _COMPOSITE = range(3)
 
@@ -50,6 +51,8 @@ class VictimRules:
 
     blocking_keys: Callable[[Item, Item], Iterable[str]] = lambda _placed, _pending: ()
     """Returns the label keys across whose domains a placed item may keep a pending one away."""
+    blocking_candidates: Callable[[Item, View], Iterable[str]] = lambda _pending, view: view.columns.uids
+    """Returns the UIDs of the candidates that may have such a placed item."""
     can_evict: Callable[[Item], bool] = lambda _: True
     can_await: Callable[[Item], bool] = lambda _: True
     """Whether a plan may count on the capacity of an item that is leaving."""
@@ -184,9 +187,19 @@ class Units:
             budgets = self._budgets_in[item.kind, item.namespace] = [self.state.related[key] for key in keys]
             for budget in budgets:
                 self.budgets[budget.key] = budget
-                spent = self.rules.in_flight.spent.get((budget.uid, budget.version), 0)
-                self.allowed[budget.key] = max(budget.value.allowed - spent, 0)
+                self.allowed[budget.key] = self._allowed_by(budget)
         return budgets
+
+    def _allowed_by(self, budget: Related) -> int:
+        allowed: int = budget.value.allowed
+        return max(allowed - self.rules.in_flight.spent.get((budget.uid, budget.version), 0), 0)
+
+    def spent_budgets(self, kind: str) -> dict[RelatedKey, Budget]:
+        """Return the budgets that allow no further eviction, in the namespaces that have placed items of a kind."""
+        state = self.state
+        namespaces = (namespace for of, namespace in state.occupancy.targets if of == kind)
+        keys = (key for namespace in namespaces for key in state.references.keys_to(kind, BUDGET, namespace))
+        return {key: budget.value for key in keys if not self._allowed_by(budget := state.related[key])}
 
     def violations(self, units: Iterable[Unit]) -> int:
         """Count the evictions beyond a budget if all of `units` are evicted."""

@@ -1,10 +1,10 @@
-"""kube-scheduler 1.38's choice of victims. Berth keeps it whenever its own search finds nothing cheaper.
+"""kube-scheduler 1.38's choice of victims for a group. Berth keeps it whenever its own search finds nothing cheaper.
 
 It differs in two ways: terminating items count as gone, and every filter is asked again when a unit is spared.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from functools import cmp_to_key
 from heapq import merge
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -29,17 +29,6 @@ if TYPE_CHECKING:
 
 _UNITS_PER_SORT: Final = 2048
 """How many units are sorted in one step. Sorting a whole cluster at once would block the event loop."""
-
-
-async def for_item(scenario: Scenario, item: Item, candidates: Iterable[str], *, simple: bool) -> Solution | None:
-    """On each candidate, remove all units and spare those that can stay. Return the cheapest result."""
-    units, solutions = scenario.units, []
-    for candidate in candidates:
-        placed, local = (Placed(item, candidate),), units.reprieve_order(units.on(candidate))
-        if await scenario.holds(local, placed):
-            victims = await scenario.spare(local, placed, simple=simple)
-            solutions.append(Solution(placed, tuple(victims), cost_of(units, victims)))
-    return min(solutions, key=lambda solution: solution.cost, default=None)
 
 
 async def for_tree(scenario: Scenario, tree: Tree) -> Solution | None:

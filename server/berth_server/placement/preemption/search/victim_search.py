@@ -1,4 +1,4 @@
-"""Searches for the cheapest victims and placement together, by branch and bound over domains, candidates and covers.
+"""Searches for a group's victims and placement together, by branch and bound over domains, candidates and covers.
 
 The search runs once for each priority, from the lowest that could be enough, and admits only the units up to that
 priority. Each run first places the members greedily in the most promising domains, and then tries the alternatives.
@@ -18,9 +18,9 @@ import numpy as np
 
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.related import RelatedKey
-from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost, Solution, broken_gangs, cost_of
+from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost, Solution, cost_of
 from berth_server.placement.preemption.search.covers import Cover
-from berth_server.placement.preemption.search.problem import Problem
+from berth_server.placement.preemption.search.problem import STEP_WORK, Problem
 from berth_server.placement.preemption.search.steps import MemberShape, MemberStep, SearchScope
 from berth_server.placement.preemption.search.units import Unit
 
@@ -44,14 +44,19 @@ MAX_TIE_WORK: Final = 300
 MAX_ALIKE_ROWS: Final = 4
 """How many rows with items of the same templates are tried for a tie. Their victims differ in little but age, so the
 work is better spent on other rows."""
-_STEP_WORK: Final = 10
-"""The work of choosing a row or a domain, which takes several array operations."""
 _VIOLATION_PRICE: Final = 2.0**30
 """The price of an eviction beyond a budget. It exceeds any count of items, so one float orders rows as Cost does."""
 _HOPELESS: Final = Cost(2**62, 0, 0)
 """The bound of a branch that has no solution."""
 _NO_TIE: Final = (inf,)
 _Undo = tuple[int, int, dict[RelatedKey, int]]
+
+
+def some_levels(levels: list[int]) -> list[int]:
+    """Return at most MAX_LEVELS of some ascending priorities, with the first and the last."""
+    if len(levels) <= MAX_LEVELS:
+        return levels
+    return [levels[round(position)] for position in np.linspace(0, len(levels) - 1, MAX_LEVELS)]
 
 
 class VictimSearch:
@@ -84,10 +89,7 @@ class VictimSearch:
         problem, levels = self._problem, self._problem.levels
         # A higher priority only admits more victims, so bisection finds the lowest that could be enough.
         first = bisect_left(levels, True, key=lambda level: problem.admit(level, self._only) < inf)
-        levels = levels[first:]
-        if len(levels) > MAX_LEVELS:
-            levels = [levels[round(position)] for position in np.linspace(0, len(levels) - 1, MAX_LEVELS)]
-        for level in levels:
+        for level in some_levels(levels[first:]):
             if self.best is not None and self.best.cost[:2] < (0, level):
                 return  # victims of a higher priority are worth trying only to save a budget
             # The result is proven optimal only if no lower priority was skipped.
@@ -119,7 +121,7 @@ class VictimSearch:
 
     def _choices(self, step: SearchScope | MemberStep) -> AsyncGenerator[bool, None]:
         """Make each promising choice of a step in turn, yield, and take the choice back."""
-        self._spend(_STEP_WORK + self._problem.ranking_work)
+        self._spend(STEP_WORK + self._problem.ranking_work)
         return self._domains(step) if isinstance(step, SearchScope) else self._candidates(step)
 
     async def _domains(self, scope: SearchScope) -> AsyncGenerator[bool, None]:
@@ -184,7 +186,7 @@ class VictimSearch:
         self._alike[key] += 1
         if self.best is None or max(bound, self._floor) < self.best.cost or self._alike[key] <= MAX_ALIKE_ROWS:
             return False
-        self._tie_work += _STEP_WORK // 2
+        self._tie_work += STEP_WORK // 2
         return True
 
     async def _cheapest(self, member: MemberStep, shape: MemberShape) -> AsyncGenerator[tuple[int, list[Cover]], None]:
@@ -220,7 +222,7 @@ class VictimSearch:
         self._completed += 1
         if not problem.simple:
             # The covers were chosen member by member, and a later member or victim can break an earlier one's affinity.
-            self._spend(_STEP_WORK * len(placed))
+            self._spend(STEP_WORK * len(placed))
             if not await scenario.holds(victims, placed):
                 return
             victims = await scenario.spare(scenario.units.reprieve_order(victims), placed, simple=False)
@@ -236,19 +238,9 @@ class VictimSearch:
                 self.best, self._tie = Solution(placed, tuple(victims), cost), tie
 
     def _tie_breakers(self, victims: Collection[Unit]) -> tuple[float, ...]:
-        """Rank equal costs by the harm that they do. The lowest is best."""
-        scenario = self._problem.scenario
-        before = scenario.templates_filtered
-        tied, stranded = scenario.immobile(victims)
-        self._spend(
-            _STEP_WORK + (scenario.templates_filtered - before) * (1 + len(self._problem.capacity.columns) // 100)
-        )
-        ready = sum(not item.unready for unit in victims for item in unit.items)
-        priorities = sum(unit.priority * len(unit.items) for unit in victims)
-        started = min((unit.started for unit in victims), default=inf)
-        # A gang below its minimum wastes its other members. A tied item cannot come back, not even on a new candidate.
-        # A ready item is serving, and a stranded one has to wait. The youngest loses the least work.
-        return broken_gangs(scenario.units, victims), tied, ready, stranded, priorities, -started
+        harm, work = self._problem.harm(victims)
+        self._spend(work)
+        return harm
 
     def _bound(self, violations: int, items: int, more: float) -> Cost:
         """Return the least cost of a branch that has evicted `items`, and must evict at least `more`."""
@@ -274,8 +266,8 @@ class VictimSearch:
         return bound < self.best.cost or (bound == self.best.cost and bound.items > 0 and self._tie_work < MAX_TIE_WORK)
 
     def _is_out_of_work(self) -> bool:
-        """Whether the run has used up its work. An item without a group keeps looking until it breaks no budget."""
-        alone = len(self._problem.members) == 1
+        """Whether the run has used up its work. The first search for one member goes on until it breaks no budget."""
+        alone = len(self._problem.members) == 1 and self._only is None
         if self._work < self._problem.work_limit or (alone and (self.best is None or self.best.cost.violations)):
             return False
         self.exact &= self.best is not None and self.best.cost <= self._floor

@@ -1,0 +1,60 @@
+"""Prices all candidates for one item at once: the least that the victims on each can cost, by capacity and budgets.
+
+A bound is exact if one resource is short, all items can go singly, and no victims share a budget. Amounts are
+float64[S, N], for S slots on each of N rows.
+"""
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from berth_server.placement.preemption.search.index import Floats, SlotTable
+from berth_server.placement.preemption.search.steps import Mask
+from berth_server.state.pool import Int64s
+
+
+def least_costs(slots: SlotTable, deficits: Floats, levels: Sequence[int]) -> Int64s:
+    """Return a lower bound on each row's Cost, as int64[3, N].
+
+    `deficits` has a line for each of `slots.amounts`. `levels` are the priorities that may go, in ascending order, and
+    the highest must free enough on every row.
+    """
+    priorities, size = np.array(levels), deficits.shape[1]
+    violations = _violations(slots, deficits, slots.priorities <= priorities[-1])
+
+    # A higher priority only admits more victims, so bisection finds the lowest that needs no more violations.
+    low, high = np.zeros(size, np.intp), np.full(size, len(levels) - 1)
+    while (low < high).any():
+        middle = (low + high) // 2
+        is_enough = _violations(slots, deficits, slots.priorities <= priorities[middle]) <= violations
+        low, high = np.where(is_enough, low, middle + 1), np.where(is_enough, middle, high)
+
+    admitted, items = slots.priorities <= priorities[high], violations
+    for amounts, deficit in zip(slots.amounts, deficits, strict=True):
+        usable = amounts * (admitted & ~slots.protected)
+        if violations.any():
+            protected = _descending(amounts * (admitted & slots.protected))
+            usable = np.vstack([usable, protected * (np.arange(len(protected))[:, None] < violations)])
+        items = np.maximum(items, _fewest(usable, deficit))
+    return np.array([violations, priorities[high], items])
+
+
+def _violations(slots: SlotTable, deficits: Floats, admitted: Mask) -> Int64s:
+    """Count the protected items that must go even if all other admitted ones do. See `_fewest` if that is too few."""
+    violations = np.zeros(deficits.shape[1], np.int64)
+    for amounts, deficit in zip(slots.amounts, deficits, strict=True):
+        rest = deficit - (amounts * (admitted & ~slots.protected)).sum(axis=0)
+        rows = np.flatnonzero(rest > 0)
+        protected = (amounts * (admitted & slots.protected))[:, rows]
+        violations[rows] = np.maximum(violations[rows], _fewest(protected, rest[rows]))
+    return violations
+
+
+def _fewest(amounts: Floats, deficit: Floats) -> Int64s:
+    """Count the largest amounts that reach each row's deficit. The count exceeds S if all together do not."""
+    counts: Int64s = (_descending(amounts).cumsum(axis=0) < deficit).sum(axis=0) + (deficit > 0)
+    return counts
+
+
+def _descending(amounts: Floats) -> Floats:
+    return np.sort(amounts, axis=0)[::-1]

@@ -1,0 +1,218 @@
+"""Chooses the candidate and the victims for an item without a group.
+
+Arithmetic gives every candidate a lower bound on its cost. The search reads the units of only those that can still win,
+the most promising first, and asks the filters only about victims that would be the best so far. On each of them it
+either reaches the bound or also tries kube-scheduler's victims, so it is never worse there.
+"""
+
+from collections import Counter
+from collections.abc import Hashable, Sequence
+from math import inf
+from operator import ge, itemgetter, sub
+from typing import Final
+
+import numpy as np
+
+from berth_server.groups.model.outcome import Placed
+from berth_server.placement.preemption.search.cost import Cost, Solution, cost_of
+from berth_server.placement.preemption.search.covers import Covers, worth
+from berth_server.placement.preemption.search.problem import STEP_WORK, Problem
+from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.victim_search import (
+    MAX_ALIKE_ROWS,
+    MAX_TIE_WORK,
+    ROWS_PER_BATCH,
+    some_levels,
+)
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows
+
+MAX_SEARCHED: Final = 20
+"""On how many rows all covers are compared once a solution is known. If more can still win, the bounds mislead."""
+MAX_SAMPLE: Final = 100
+"""On how many further rows kube-scheduler's victims are then tried. It is its own minCandidateNodesAbsolute."""
+
+
+class ItemSearch:
+    """One search for a problem with one step. Afterwards `best` has the result, and `exact` says if it is optimal."""
+
+    def __init__(self, problem: Problem) -> None:
+        self.best: Solution | None = None
+        self.exact = False
+        self._problem = problem
+        self._scenario = problem.scenario
+        self._units = problem.scenario.units
+        (self._member,) = problem.members
+        self._harm: tuple[float, ...] | None = None
+        """That of `best`. It takes runs of the filters, so it is computed at the first tie."""
+        self._tie_work = self._searched = 0
+
+    async def run(self) -> None:
+        """Search. Raises LayoutChangedError and PluginError."""
+        rows, bounds = await self._problem.least_costs(self._member)
+        alike: Counter[Hashable] = Counter()
+        for position, row in enumerate(rows.tolist()):
+            bound = Cost(*bounds[:, position].tolist())
+            if not self._can_win(bound):
+                break
+            alike[likeness := self._problem.likeness(row)] += 1
+            if self._is_cheaper(bound):
+                if self._searched >= MAX_SEARCHED and not self._may_save_budgets(bound):
+                    await self._sample(rows[position:], bounds[:, position:])
+                    break
+            elif alike[likeness] > MAX_ALIKE_ROWS:
+                self._tie_work += STEP_WORK // 2
+                continue
+            await self._search(row, bound)
+            self._searched += self.best is not None
+        self.exact = self.best is not None and self.best.cost <= tuple(bounds[:, 0].tolist())
+
+    async def _sample(self, rows: Rows, bounds: Int64s) -> None:
+        """Try kube-scheduler's victims on rows that can win. Take them from all ranks, as its random sample does."""
+        costs = map(Cost._make, bounds.T.tolist())
+        left = [(row, bound) for row, bound in zip(rows.tolist(), costs, strict=True) if self._is_cheaper(bound)]
+        stride, solved = len(left) // MAX_SAMPLE + 1, 0
+        for position in np.argsort(np.arange(len(left)) % stride, kind="stable").tolist():
+            row, bound = left[position]
+            if solved < MAX_SAMPLE and self._is_cheaper(bound):
+                solved += await self._reprieve(row)
+
+    async def _search(self, row: int, bound: Cost) -> None:
+        """Try the covers of a row, one priority at a time."""
+        problem, here = self._problem, self._placed_on(row)
+        local = self._units.on(here.candidate)
+        is_blocked = await self._is_blocked(here)
+        blockers = await self._scenario.blockers(here.item, here.candidate) if is_blocked else ()
+        priorities = {unit.priority for unit in (*local, *blockers) if unit.priority > bound.priority}
+        for level in some_levels([bound.priority, *sorted(priorities)]):
+            at_level = max(bound, Cost(bound.violations, level, min(bound.items, 1)))
+            if not self._can_win(at_level):
+                break
+            await self._scenario.context.pause()
+            if is_blocked:
+                covers, _, work = await problem.covers(self._member, row, level, None, (), ())
+                await self._offer_all(here, covers)
+            else:
+                work = await self._free_capacity(row, [unit for unit in local if unit.priority <= level], at_level)
+            if self._searched >= ROWS_PER_BATCH:  # ties among the first rows are compared however full these are
+                self._tie_work += work
+        if self._is_cheaper(bound):
+            await self._reprieve(row)
+
+    async def _free_capacity(self, row: int, units: list[Unit], bound: Cost) -> int:
+        """Try the covers among some units, on a row that lacks only capacity. Return the work that this took."""
+        here, capacity = self._placed_on(row), self._problem.capacity
+        # The largest units usually reach the bound, and then only covers of that size are of interest.
+        largest = self._spare(row, self._smallest_first(row, units))
+        if largest is None:
+            return 1 + len(units)
+        await self._offer(here, largest, cost_of(self._units, largest))
+        if self._searched >= MAX_SEARCHED:
+            return 1 + len(units)
+        most = self.best.cost.items if self.best is not None and self.best.cost[:2] <= bound[:2] else inf
+        covers = Covers(self._deficit(row), [(unit, capacity.freed_by(unit)[row]) for unit in reversed(units)], most)
+        await self._offer_all(here, covers.minimal)
+        return 1 + len(units) + covers.steps
+
+    async def _reprieve(self, row: int) -> bool:
+        """Try kube-scheduler's victims: remove all units, and spare those that can stay. Return whether any help."""
+        scenario, here = self._scenario, self._placed_on(row)
+        await scenario.context.pause()
+        local = self._units.reprieve_order(self._units.on(here.candidate))
+        victims = self._spare(row, local)
+        if victims is None:
+            return False
+        if not await self._is_blocked(here):
+            # Capacity alone decides here, unless a filter objects to the absence of these very victims.
+            await self._offer(here, victims, cost := cost_of(self._units, victims))
+            if not (self._can_win(cost) and self._is_cheaper(cost)):
+                return True
+        if not await scenario.holds(local, (here,)):
+            return False
+        victims = await scenario.spare(local, (here,), simple=False)
+        await self._offer(here, victims, cost_of(self._units, victims))
+        return True
+
+    def _spare(self, row: int, units: Sequence[Unit]) -> list[Unit] | None:
+        """Spare each unit, in order, that the capacity allows. Return the others, or None if all free too little."""
+        capacity = self._problem.capacity
+        freed = [capacity.freed_by(unit)[row] for unit in units]
+        slack = [sum(amounts) - short for short, *amounts in zip(self._deficit(row), *freed, strict=True)]
+        if min(slack, default=0) < 0:
+            return None
+        victims = []
+        for unit, amounts in zip(units, freed, strict=True):
+            if all(map(ge, slack, amounts)):
+                slack = list(map(sub, slack, amounts))
+            else:
+                victims.append(unit)
+        return victims
+
+    def _smallest_first(self, row: int, units: Sequence[Unit]) -> list[Unit]:
+        """Sort units so that `_spare` spares most: first of those that break a budget, and then of the others."""
+        capacity, deficit = self._problem.capacity, self._deficit(row)
+        # Among equals, spare those with a budget: a later preemptor may need what it allows.
+        ascending = sorted(
+            units, key=lambda unit: (worth(unit, capacity.freed_by(unit)[row], deficit), not unit.budgets)
+        )
+        marks = self._units.marks(reversed(ascending))
+        return sorted(ascending, key=lambda unit: not marks[unit])
+
+    async def _offer_all(self, here: Placed, covers: Sequence[Sequence[Unit]]) -> None:
+        priced = [(cover, cost_of(self._units, cover)) for cover in covers]
+        for cover, cost in sorted(priced, key=itemgetter(1)):
+            await self._offer(here, cover, cost)
+
+    async def _offer(self, here: Placed, victims: Sequence[Unit], cost: Cost) -> None:
+        """Make a solution the best one if it is better, and the filters agree."""
+        if not self._can_win(cost):
+            return
+        scenario, harm = self._scenario, None
+        if self.best is not None and cost == self.best.cost:
+            if set(victims) == set(self.best.victims):
+                return
+            await scenario.context.pause()
+            self._harm = self._harm or self._harm_of(self.best.victims)
+            if (harm := self._harm_of(victims)) >= self._harm:
+                return
+        if not self._problem.simple:
+            self._tie_work += STEP_WORK
+            if not await scenario.holds(victims, (here,)):
+                return
+            victims = await scenario.spare(self._units.reprieve_order(victims), (here,), simple=False)
+            cost = cost_of(self._units, victims)
+        if self._is_cheaper(cost):
+            harm, self._tie_work = None, 0
+        self.best, self._harm = Solution((here,), tuple(victims), cost), harm
+
+    def _harm_of(self, victims: Sequence[Unit]) -> tuple[float, ...]:
+        harm, work = self._problem.harm(victims)
+        self._tie_work += work
+        return harm
+
+    async def _is_blocked(self, here: Placed) -> bool:
+        """Whether something other than capacity keeps the item off a candidate."""
+        waived = self._problem.shapes[here.item.uid].capacity_codes
+        return not self._problem.simple and not await self._scenario.passes((), (), here, waived)
+
+    def _is_cheaper(self, cost: Cost) -> bool:
+        return self.best is None or cost < self.best.cost
+
+    def _can_win(self, cost: Cost) -> bool:
+        """Whether a cost is allowed, and beats the best solution or is still worth a tie."""
+        if cost.violations and self._units.rules.hard_budgets:
+            return False
+        if self.best is None or cost < self.best.cost:
+            return True
+        return cost == self.best.cost and cost.items > 0 and self._tie_work < MAX_TIE_WORK
+
+    def _may_save_budgets(self, bound: Cost) -> bool:
+        """Like kube-scheduler, the search does not settle for breaking a budget while some row may break none."""
+        return self.best is not None and self.best.cost.violations > 0 and not bound.violations
+
+    def _deficit(self, row: int) -> tuple[float, ...]:
+        capacity = self._problem.capacity
+        return capacity.deficit(capacity.amounts(self._member.item), row)
+
+    def _placed_on(self, row: int) -> Placed:
+        return Placed(self._member.item, self._problem.capacity.columns.uids[row])
