@@ -335,6 +335,10 @@ test-newest: venv ## The first case of each unit test on the newest of them
 bench: venv ## Measure, and print the table with goals
 	@$(BIN)/python -m benchmarks
 
+.PHONY: bench-lived-in
+bench-lived-in: apiserver ## Compare Berth with kube-scheduler on lived-in clusters, and look for cliffs
+	@$(BIN)/python -m benchmarks.lived_in
+
 .PHONY: bench-peers
 bench-peers: apiserver ## Compare Berth with kube-scheduler, both as shipped, and redraw the README's chart
 	@$(BIN)/python -m benchmarks.peers --chart docs/images/peers.svg

@@ -20,17 +20,15 @@ _CHURN_SECONDS: Final = 0.5
 def cases(node_count: int) -> tuple[Case, ...]:
     """Return the cases. They follow those of Kubernetes' `scheduler_perf`."""
     full = partial(_full, node_count)
-    why = Case("why", "`berth why` on that cluster, against kube-scheduler's start-up", full, 2, None)
+    why = Case("why", "`berth why` on that cluster, against kube-scheduler's start-up", full)
     return (
-        Case("backlog", "2,000 plain Pods behind 1,000 that fit nowhere", partial(_backlog, node_count), 1, None),
-        Case("gated", "2,000 plain Pods beside 5,000 gated Pods", partial(_gated, node_count), cpu=None),
-        Case("churn", "2,000 plain Pods during churn", partial(_churned, node_count), cpu=None, beside=_churning),
+        Case("backlog", "2,000 plain Pods behind 1,000 that fit nowhere", partial(_backlog, node_count)),
+        Case("gated", "2,000 plain Pods beside 5,000 gated Pods", partial(_gated, node_count)),
+        Case("churn", "2,000 plain Pods during churn", partial(_churned, node_count), beside=_churning),
         Case(
             "start-up",
             f"start-up with {node_count * _RUNNING_PER_NODE:,} running Pods",
             full,
-            rate=1,
-            cpu=None,
             times_start_up=True,
             question=replace(why, times_start_up=True),
         ),

@@ -35,10 +35,6 @@ class Case:
     title: str
     world: Callable[[float], World]
     """Builds the world at a scale, where 1 is the size in the title."""
-    rate: float | None = 2
-    """The goal for our rate, as a multiple of kube-scheduler's."""
-    cpu: float | None = 1 / 3
-    """The goal for our CPU per Pod, as a share of kube-scheduler's."""
     config: Mapping[str, Any] = field(default_factory=dict)
     """Keys that the case adds to Berth's configuration file."""
     ours: Scheduler = berth

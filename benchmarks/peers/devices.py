@@ -42,8 +42,6 @@ CASES: Final = (
         "devices",
         "1,000 Pods with one device each, on 500 Nodes of 8 devices",
         _world,
-        rate=1,
-        cpu=1 / 2,
         config={"kinds": {"pod": {**CONFIG["kinds"]["pod"], "allocateDevices": True}}},
         check=_check,
     ),

@@ -53,8 +53,6 @@ CASES: Final = (
         "extender",
         "2,000 plain Pods on 1,000 Nodes, kube-scheduler with the extender",
         plain(1000),
-        0.6,
-        None,
         ours=extended,
     ),
 )

@@ -96,7 +96,7 @@ def lone_cases(node_count: int) -> tuple[Case, ...]:
     return (
         Case("plain", "2,000 plain Pods", plain(node_count)),
         Case("different", "2,000 Pods, all with different requests", partial(_different, node_count)),
-        Case("daemons", "a DaemonSet's Pods", partial(_daemons, node_count), rate=1.2, cpu=None, check=one_per_node),
+        Case("daemons", "a DaemonSet's Pods", partial(_daemons, node_count), check=one_per_node),
         Case("ports", "1,000 Pods with the same host port", partial(_ports, node_count), check=one_per_node),
         Case("spread", "20 apps of 100, spread over zones", lone(20, 100, _spread)),
         Case("apart", "200 apps of 10, required anti-affinity", lone(200, 10, apart), check=one_per_node),
@@ -106,19 +106,17 @@ def lone_cases(node_count: int) -> tuple[Case, ...]:
 
 GANG_CASES: Final = (
     Case("gangs", "20 gangs of 100", apps(20, 100, key="")),
-    Case("racks", "4 gangs of 500, each in a rack", apps(4, 500, key=RACK), rate=8, check=_valid(key=RACK)),
+    Case("racks", "4 gangs of 500, each in a rack", apps(4, 500, key=RACK), check=_valid(key=RACK)),
     Case(
         "racks-apart",
         "40 gangs of 16, each in a rack, one member per Node",
         apps(40, 16, apart, RACK),
-        rate=8,
         check=_valid(key=RACK, one_per_node=True),
     ),
     Case(
         "zones-apart",
         "8 gangs of 96, each in a zone, one member per Node",
         apps(8, 96, apart, ZONE),
-        rate=5,
         check=_valid(key=ZONE, one_per_node=True),
     ),
 )

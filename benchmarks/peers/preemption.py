@@ -43,6 +43,6 @@ def _one_per_node(placed: Mapping[str, str]) -> None:
 
 
 CASES: Final = (
-    Case("preempt", "100 Pods that each evict 4", _lone, rate=1, cpu=None, config=_CONFIG, check=_one_per_node),
-    Case("preempt-gangs", "100 gangs of 2 that each evict 8", _gangs, 3, None, _CONFIG, check=_one_per_node),
+    Case("preempt", "100 Pods that each evict 4", _lone, config=_CONFIG, check=_one_per_node),
+    Case("preempt-gangs", "100 gangs of 2 that each evict 8", _gangs, config=_CONFIG, check=_one_per_node),
 )

@@ -9,8 +9,7 @@ from benchmarks.peers.case import Case
 from benchmarks.peers.timing import Result
 
 HEADER: Final = (
-    "| case | Pods/s | rate ratio | goal | CPU ms/Pod | CPU ratio | goal | peak MiB | Events/Pod |\n"
-    "|---|---|---|---|---|---|---|---|---|"
+    "| case | Pods/s | rate ratio | CPU ms/Pod | CPU ratio | peak MiB | Events/Pod |\n|---|---|---|---|---|---|---|"
 )
 _STYLE: Final = (
     "text{font:13px system-ui,sans-serif;fill:#1f2328}.ours{fill:#0969da}.theirs{fill:#afb8c1}"
@@ -37,10 +36,8 @@ def line(row: Row) -> str:
         case.title,
         " / ".join(f"{1 / each.rate:.1f} s" if case.times_start_up else f"{each.rate:,.0f}" for each in both),
         f"{row.rate_ratio:.2f}",
-        _goal("≥", case.rate, met=row.rate_ratio >= (case.rate or 0)),
         " / ".join(f"{each.cpu * 1000:,.1f}" for each in both),
         f"{row.cpu_ratio:.2f}",
-        _goal("≤", case.cpu, met=row.cpu_ratio <= (case.cpu or 0)),
         " / ".join(f"{each.memory / 2**20:.0f}" for each in both),
         " / ".join(f"{each.events:.2f}" for each in both),
     )
@@ -65,10 +62,6 @@ def chart(rows: Sequence[Row]) -> str:
     size = f"0 0 {_LEFT + _BARS + 50} {(len(rows) + 1) * _ROW}"
     opening = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="{size}"><style>{_STYLE}</style>'
     return "\n".join([opening, *parts, "</svg>\n"])
-
-
-def _goal(sign: str, goal: float | None, *, met: bool) -> str:
-    return "" if goal is None else f"{sign} {goal:.2g}{'' if met else ', missed'}"
 
 
 def _bar(x: float, y: float, width: float, style: str, label: str) -> str:

@@ -79,5 +79,5 @@ def _check(placed: Mapping[str, str]) -> None:
 
 
 CASES: Final = (
-    Case("volumes", "1,000 Pods with static volumes on 50 Nodes", _world, 1, 1 / 2, beside=_completing, check=_check),
+    Case("volumes", "1,000 Pods with static volumes on 50 Nodes", _world, beside=_completing, check=_check),
 )

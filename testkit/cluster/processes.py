@@ -164,6 +164,12 @@ class Cluster:
         while batch := list(islice(puts, 50)):
             self._etcd_call("kv/txn", {"success": [{"request_put": each} for each in batch]})
 
+    def stored_keys(self, resource: str) -> set[str]:
+        """Return the keys below /registry of all objects of a resource."""
+        key, end = (base64.b64encode(f"/registry/{resource}{last}".encode()).decode() for last in "/0")
+        found = self._etcd_call("kv/range", {"key": key, "range_end": end, "keys_only": True})
+        return {base64.b64decode(entry["key"]).decode().removeprefix("/registry/") for entry in found.get("kvs", ())}
+
     def history(self, resource: str, since: int) -> Iterator[tuple[str, int, dict[str, Any]]]:
         """Yield (type, version, object) for every change of a custom resource after `since`, read from etcd.
 

@@ -14,7 +14,7 @@ def load(cluster: Cluster, objects: Iterable[Json]) -> None:
     """Store many objects. This restarts the API server, so call it before a scheduler runs."""
     # Objects of one transaction share a revision, and a running API server's watches can lose some of them.
     cluster.apiserver.kill()
-    cluster.preload((_key(thing), thing) for thing in objects)
+    cluster.preload((key_of(thing), thing) for thing in objects)
     cluster.apiserver.start()
     cluster.wait_ready(600)  # it decodes every object first
 
@@ -22,7 +22,7 @@ def load(cluster: Cluster, objects: Iterable[Json]) -> None:
 def add(cluster: Cluster, objects: Iterable[Json]) -> None:
     """Store objects one by one, so that every watch shows them."""
     for thing in objects:
-        cluster.preload([(_key(thing), thing)])
+        cluster.preload([(key_of(thing), thing)])
 
 
 def collection(thing: Json) -> str:
@@ -32,7 +32,7 @@ def collection(thing: Json) -> str:
     return f"{root}/namespaces/{namespace}/{_plural(thing)}" if namespace else f"{root}/{_plural(thing)}"
 
 
-def _key(thing: Json) -> str:
+def key_of(thing: Json) -> str:
     prefix = _PREFIXES.get(thing["kind"]) or _plural(thing)
     return "/".join(filter(None, (prefix, thing["metadata"].get("namespace"), thing["metadata"]["name"])))
 
