@@ -12,7 +12,7 @@ from berth_server.groups.model.objects import CompositePodGroup, PodGroup, group
 from berth_server.groups.model.tree import Leaf
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
-from berth_server.kinds.pod.preemption import blocking_keys, blocking_nodes
+from berth_server.kinds.pod.preemption import BLOCKING_FILTERS, blocking_keys, blocking_nodes
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
@@ -62,6 +62,6 @@ class World:
         units = Units(
             self.state,
             priority,
-            VictimRules(blocking_keys, blocking_nodes, **rules),
+            VictimRules(blocking_keys, blocking_nodes, BLOCKING_FILTERS, **rules),
         )
         return await choose(self.context(), units, tree, alone=kind == "Pod")

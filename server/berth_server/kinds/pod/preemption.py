@@ -13,6 +13,8 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import ClaimUse, NewClaim, needs_of
 from berth_server.kinds.pod.model.taints import NO_SCHEDULE, PREEMPTING, Taint, tolerated
 from berth_server.kinds.pod.plugins import PLUGINS
+from berth_server.kinds.pod.plugins.inter_pod_affinity import InterPodAffinity
+from berth_server.kinds.pod.plugins.pod_topology_spread import PodTopologySpread
 from berth_server.kinds.pod.related import NAMESPACE, TERMINATING
 from berth_server.objects.budget import BUDGET, Budget
 from berth_server.objects.candidate import Candidate
@@ -27,6 +29,8 @@ from berth_server.state.cluster import ClusterState
 from berth_server.state.view import View
 from berth_server.state.view_sources import Departed
 
+BLOCKING_FILTERS: Final = frozenset({InterPodAffinity.NAME, PodTopologySpread.NAME})
+"""The filters that `blocking_keys` describes."""
 _RESOLVABLE: Final = frozenset(reason for plugin in PLUGINS for reason in getattr(plugin, "RESOLVABLE", ()))
 
 

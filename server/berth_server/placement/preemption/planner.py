@@ -18,7 +18,7 @@ from berth_server.groups.model.assembly import ReadyTree, root_of
 from berth_server.groups.model.outcome import Outcome, Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.kinds.pod.model.node import facts_of
-from berth_server.kinds.pod.preemption import blocking_keys, blocking_nodes, is_doomed
+from berth_server.kinds.pod.preemption import BLOCKING_FILTERS, blocking_keys, blocking_nodes, is_doomed
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import POD_GROUP, Group
@@ -297,6 +297,7 @@ class PreemptionPlanner:
         return VictimRules(
             blocking_keys=blocking_keys,
             blocking_candidates=blocking_nodes,
+            blocking_filters=BLOCKING_FILTERS,
             can_evict=can_evict,
             can_await=can_await,
             hard_budgets=config.hard_budgets,

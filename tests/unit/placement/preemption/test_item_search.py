@@ -7,6 +7,7 @@ from random import Random
 import numpy as np
 import pytest
 
+from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Placed
 from berth_server.placement.preemption.search.bounds import least_costs
 from berth_server.placement.preemption.search.cost import cost_of
@@ -103,6 +104,34 @@ async def test_cheap_nodes_are_found_behind_many_that_only_seem_cheaper(budgets,
     for at in range(cheap_nodes):
         objects += [node_json(f"b{at}"), *(pod_json(f"{name}{at}", on=f"b{at}") for name in "xy")]
     assert (await World(objects).choose("Pod", "ns", "job")).cost == (0, 0, 2)
+
+
+ZONE_TERM = TERM | {"topologyKey": "zone"}
+PORT = {"containers": [{"name": "main", "ports": [{"containerPort": 80, "hostPort": 80}]}]}
+SPREAD = {
+    "topologySpreadConstraints": [ZONE_TERM | {"maxSkew": 1, "minDomains": 2, "whenUnsatisfiable": "DoNotSchedule"}]
+}
+
+
+@pytest.mark.parametrize(
+    ("rules", "want_cycles"),
+    [
+        pytest.param(APART, 1, id="anti-affinity"),
+        pytest.param(SPREAD, 1, id="spread"),
+        pytest.param(PORT, 11, id="port"),
+    ],
+)
+async def test_nodes_that_no_eviction_opens_cost_one_cycle_at_most(monkeypatch, rules, want_cycles):
+    objects, cycles, cycle = [pod_json("job", priority=9, **rules)], [], PlacementContext.cycle
+    for node in map("n{}".format, range(10)):
+        objects += [
+            node_json(node, cpu="8", labels={"zone": "z"}),
+            pod_json(node, on=node, priority=9, labels={"app": "a"}, **PORT),
+        ]
+        objects += [pod_json(f"{node}-{priority}", on=node, priority=priority) for priority in range(3)]
+    monkeypatch.setattr(PlacementContext, "cycle", lambda *arguments: cycles.append(1) or cycle(*arguments))
+    assert await World(objects).choose("Pod", "ns", "job") is None
+    assert len(cycles) == want_cycles
 
 
 def change(rng, state):

@@ -66,8 +66,9 @@ def crowded(view: View, wanted: dict[Slot, bool]) -> Mask:
 
     # 2. Find the rows on which that may be too much.
     released, row_of = _terms_of_removed(view), view.columns.row_of_name
-    differs = (added > 0) | (placed.left_out_by_row(VOLUME_TERMS) > 0) | (view.departed is not None)
-    differs[[row_of[node] for node in (*released, *taken.nodes_using(wanted)) if node in row_of]] = True
+    differs = (added > 0) | (placed.left_out_by_row(VOLUME_TERMS) > 0)
+    detaching = [] if view.departed is None else taken.nodes_with_unused()
+    differs[[row_of[node] for node in (*released, *detaching, *taken.nodes_using(wanted)) if node in row_of]] = True
 
     # 3. Count those exactly.
     for row, terms in placed.on(np.flatnonzero(exceeds & differs).tolist()).items():

@@ -17,6 +17,8 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 
 VOLUME_TERMS: Final = (ClaimUse, NewClaim, InlineDisk)
+_UNUSED: Final = "unused"
+"""The key in `TakenSlots._nodes` for a volume that is attached, but that no Pod uses."""
 
 
 class _Count(NamedTuple):
@@ -67,6 +69,10 @@ class TakenSlots:
     def nodes_using(self, slots: Iterable[Slot]) -> list[str]:
         """Return the Nodes on which a Pod uses one of these volumes, as of the last `by_row`."""
         return [node for slot in slots for node in self._nodes.get(slot, ())]
+
+    def nodes_with_unused(self) -> list[str]:
+        """Return the Nodes with an attached volume that none of their Pods uses, as of the last `by_row`."""
+        return list(self._nodes.get(_UNUSED, ()))
 
     def refresh(self, current_view: Callable[[], View]) -> Iterator[None]:
         """Count the Nodes that have changed, and yield after each. The cluster may change at each yield."""
@@ -124,8 +130,10 @@ def index_volumes(current_view: Callable[[], View]) -> Iterator[None]:
 
 def _count(view: View, node: str, terms: list[Hashable]) -> _Count:
     used = slots_of(view, terms).keys()
-    by_driver = Counter(slot.driver for slot in used | set(attached_slots(view, node)))
-    return _Count(terms, by_driver, (*used, *set(_objects_read(view, node, terms))))
+    taken = used | set(attached_slots(view, node))
+    unused = [_UNUSED] if len(taken) > len(used) else []
+    by_driver = Counter(slot.driver for slot in taken)
+    return _Count(terms, by_driver, (*used, *unused, *set(_objects_read(view, node, terms))))
 
 
 def _objects_read(view: View, node: str, terms: Iterable[Hashable]) -> Iterator[tuple[str, str, str]]:

@@ -43,12 +43,15 @@ class ItemSearch:
         self._scenario = problem.scenario
         self._units = problem.scenario.units
         (self._member,) = problem.members
+        shape = problem.shapes[self._member.item.uid]
+        self._is_blocked = np.logical_or.reduce(~np.isin(shape.verdicts, [0, *shape.capacity_codes]))
+        """For each row, whether something other than capacity rejects the item."""
         self._harm: tuple[float, ...] | None = None
         """That of `best`. It takes runs of the filters, so it is computed at the first tie."""
         self._tie_work = self._searched = 0
 
     async def run(self) -> None:
-        """Search. Raises LayoutChangedError and PluginError."""
+        """Search. Raises PluginError."""
         rows, bounds = await self._problem.least_costs(self._member)
         alike: Counter[Hashable] = Counter()
         for position, row in enumerate(rows.tolist()):
@@ -64,7 +67,6 @@ class ItemSearch:
                 self._tie_work += STEP_WORK // 2
                 continue
             await self._search(row, bound)
-            self._searched += self.best is not None
         self.exact = self.best is not None and self.best.cost <= tuple(bounds[:, 0].tolist())
 
     async def _sample(self, rows: Rows, bounds: Int64s) -> None:
@@ -80,8 +82,12 @@ class ItemSearch:
     async def _search(self, row: int, bound: Cost) -> None:
         """Try the covers of a row, one priority at a time."""
         problem, here = self._problem, self._placed_on(row)
+        await self._scenario.context.pause()
+        is_blocked = self._is_blocked[row]
+        if is_blocked and await problem.is_hopeless(here, row):
+            self._tie_work += STEP_WORK // 2
+            return
         local = self._units.on(here.candidate)
-        is_blocked = await self._is_blocked(here)
         blockers = await self._scenario.blockers(here.item, here.candidate) if is_blocked else ()
         priorities = {unit.priority for unit in (*local, *blockers) if unit.priority > bound.priority}
         for level in some_levels([bound.priority, *sorted(priorities)]):
@@ -98,6 +104,7 @@ class ItemSearch:
                 self._tie_work += work
         if self._is_cheaper(bound):
             await self._reprieve(row)
+        self._searched += self.best is not None
 
     async def _free_capacity(self, row: int, units: list[Unit], bound: Cost) -> int:
         """Try the covers among some units, on a row that lacks only capacity. Return the work that this took."""
@@ -122,11 +129,13 @@ class ItemSearch:
         victims = self._spare(row, local)
         if victims is None:
             return False
-        if not await self._is_blocked(here):
+        if not self._is_blocked[row]:
             # Capacity alone decides here, unless a filter objects to the absence of these very victims.
             await self._offer(here, victims, cost := cost_of(self._units, victims))
             if not (self._can_win(cost) and self._is_cheaper(cost)):
                 return True
+        elif await self._problem.is_hopeless(here, row):
+            return False
         if not await scenario.holds(local, (here,)):
             return False
         victims = await scenario.spare(local, (here,), simple=False)
@@ -189,11 +198,6 @@ class ItemSearch:
         harm, work = self._problem.harm(victims)
         self._tie_work += work
         return harm
-
-    async def _is_blocked(self, here: Placed) -> bool:
-        """Whether something other than capacity keeps the item off a candidate."""
-        waived = self._problem.shapes[here.item.uid].capacity_codes
-        return not self._problem.simple and not await self._scenario.passes((), (), here, waived)
 
     def _is_cheaper(self, cost: Cost) -> bool:
         return self.best is None or cost < self.best.cost

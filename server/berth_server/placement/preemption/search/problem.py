@@ -153,13 +153,8 @@ class Problem:
     async def least_costs(self, member: MemberStep) -> tuple[Rows, Int64s]:
         """Return the rows that could take the only member, the cheapest first, and lower bounds on their Costs."""
         self.capacity.admit(self.levels[-1])
-        rows, needs = self.ranked(member)
-        fits = needs == 0
-        if not self.simple and fits.any():
-            cycle = self.scenario.context.cycle(member.item)
-            if cycle.view.columns.epoch != self.capacity.columns.epoch:
-                raise LayoutChangedError
-            fits &= cycle.filter()[rows] == 0
+        rows, _ = self.ranked(member)
+        fits = ~self.shapes[member.item.uid].verdicts[:, rows].any(axis=0)
         bounds, requests = np.zeros((3, len(rows)), np.int64), self.requests_of(member.item)
         for start in range(0, len(rows), _ROWS_PER_STEP):
             part = slice(start, start + _ROWS_PER_STEP)
@@ -244,12 +239,28 @@ class Problem:
             if (why := await scenario.rejection([*victims, *units], placed, member, waived)) is None:
                 return await needed(scenario.units.reprieve_order(units), passes)
         # If the row needs still more to go, such as a hold, it cannot help to keep a unit that runs only here.
-        needs_more = isinstance(why, Rejected) and why.code in scenario.context.profile_of(member.item).resolvable
+        needs_more = self._needs_more(member, why)
         for kept in local:
             may_help = kept in likely and (len(kept.items) > 1 or not needs_more)
             if may_help and (units := likely - {kept}) and await passes((), units):
                 return await needed(scenario.units.reprieve_order(units), passes)
         return None
+
+    async def is_hopeless(self, member: Placed, row: int) -> bool:
+        """Whether no eviction can lift what keeps the only member off a row. It takes one cycle at most."""
+        scenario, shape = self.scenario, self.shapes[member.item.uid]
+        if await scenario.blockers(member.item, member.candidate):
+            return False
+        reasons = scenario.context.profile_of(member.item).reasons
+        rejecting = {reasons[code - 1][0] for code in shape.verdicts[:, row].tolist() if code}
+        if rejecting & scenario.units.rules.blocking_filters or not (local := scenario.units.on(member.candidate)):
+            return True
+        if any(len(unit.items) > 1 for unit in local):
+            return False  # without its members elsewhere, a spread constraint may be harder to meet here
+        return self._needs_more(member, await scenario.rejection(local, (), member, shape.capacity_codes))
+
+    def _needs_more(self, member: Placed, why: object) -> bool:
+        return isinstance(why, Rejected) and why.code in self.scenario.context.profile_of(member.item).resolvable
 
     def _for_capacity(self, row: int, deficit: tuple[float, ...], units: list[Unit]) -> RowCovers:
         key = (row, deficit, *units)

@@ -28,6 +28,8 @@ class MemberShape:
     """Whether only capacity depends on the other items."""
     capacity_codes: frozenset[int]
     """The rejection codes of the filters that read only the row itself."""
+    verdicts: NDArray[np.uint8]
+    """`Cycle.verdicts` before anything is evicted."""
 
 
 @dataclass(slots=True, eq=False)
@@ -112,22 +114,27 @@ async def shapes_of(context: PlacementContext, members: Sequence[Item], columns:
 
 def possible_rows(cycle: Cycle, *, has_siblings: bool = False) -> Mask:
     """Return, for each row, whether every rejection there could end: by evictions, or by placing a sibling first."""
+    return _possible(cycle, cycle.verdicts(), has_siblings=has_siblings)
+
+
+def _possible(cycle: Cycle, verdicts: NDArray[np.uint8], *, has_siblings: bool) -> Mask:
     profile, hints = cycle.profile, cycle.profile.hints
     can_end = [
         code in profile.resolvable
         or (has_siblings and any(hint.kind is ChangeKind.TARGET_ADDED for hint in hints[reason]))
         for code, (_, reason) in enumerate(profile.reasons, 1)
     ]
-    possible: Mask = np.logical_and.reduce(np.array([True, *can_end])[cycle.verdicts()])
+    possible: Mask = np.logical_and.reduce(np.array([True, *can_end])[verdicts])
     return possible
 
 
 def _shape(cycle: Cycle, *, has_siblings: bool) -> MemberShape:
     profile, item = cycle.profile, cycle.item
-    possible = possible_rows(cycle, has_siblings=has_siblings)
+    verdicts = cycle.verdicts()
+    possible = _possible(cycle, verdicts, has_siblings=has_siblings)
     local = {plugin.NAME for plugin in profile.filters if plugin.ROW_LOCAL}
     codes = frozenset(code for code, (plugin, _) in enumerate(profile.reasons, 1) if plugin in local)
     simple = cycle.cycle_state.row_local and not item.terms
     if simple and any(resource not in cycle.view.columns.resources for resource, _ in profile.checked_requests(item)):
         possible[:] = False
-    return MemberShape(possible, simple, codes)
+    return MemberShape(possible, simple, codes, verdicts)

@@ -53,6 +53,8 @@ class VictimRules:
     """Returns the label keys across whose domains a placed item may keep a pending one away."""
     blocking_candidates: Callable[[Item, View], Iterable[str]] = lambda _pending, view: view.columns.uids
     """Returns the UIDs of the candidates that may have such a placed item."""
+    blocking_filters: AbstractSet[str] = frozenset()
+    """The names of the filters whose rejections end only if such an item goes."""
     can_evict: Callable[[Item], bool] = lambda _: True
     can_await: Callable[[Item], bool] = lambda _: True
     """Whether a plan may count on the capacity of an item that is leaving."""
