@@ -176,3 +176,12 @@ async def test_the_index_follows_nodes_pods_and_budgets(seed):
             ]
             assert sorted(slot for slot in slots if slot[0] < 9) == sorted(want)
             assert len(index.terminating.get(row, ())) == len([*state.occupancy.ledger.items_on(node)]) - len(want)
+
+
+async def test_the_index_forgets_a_missing_group_with_its_last_member():
+    world = World([node_json(), member_pod("a", "gone", on="n1"), member_pod("b", "gone", on="n1")])
+    state, (pool,) = world.state, world.state.pools.values()
+    for want, leaves in ((1, "ns/a"), (1, "ns/b"), (0, "")):
+        index = await occupants(Units(state, 9, VictimRules()), pool, ["cpu"], world.context().pause)
+        assert len(vars(index)["_groups"]) == want
+        state.remove_item(leaves)

@@ -158,6 +158,7 @@ class Occupants:
             self._read(state, self._stale.pop())
             if not len(self._stale) % _ROWS_PER_PAUSE:
                 await pause()
+        self._forget_missing_groups()
         while self._unmarked:
             self._mark(state, self._unmarked.pop())
             if not len(self._unmarked) % _ROWS_PER_PAUSE:
@@ -184,6 +185,12 @@ class Occupants:
         for row in rows:
             self._items[row] = []
             self._stale.add(row)
+
+    def _forget_missing_groups(self) -> None:
+        """Drop each missing PodGroup whose members have gone. No change of its priority will ever do that."""
+        for key, (priority, rows) in list(self._groups.items()):
+            if priority is None and all((one.namespace, one.group) != key for row in rows for one in self._items[row]):
+                del self._groups[key]
 
     def _read(self, state: ClusterState, row: int) -> None:
         uids = state.occupancy.ledger.items_on(self.columns.uids[row])
