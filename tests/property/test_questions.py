@@ -99,7 +99,7 @@ def others():
         "a victim with a volume": ([pod_json("b", **user)], {"PersistentVolume"}),
         "a victim in a group with a Run": (
             [pod_group(disruptionMode={"all": {}}), member_pod("b", on="n"), runtime, member_run("r", on=runtime)],
-            {"Run", "Job"},
+            {"Run"},
         ),
     }
 

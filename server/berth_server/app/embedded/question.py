@@ -55,8 +55,10 @@ class Question:
         asked = [state.items[uid] for uid in uids if uid is not None]
         if not deferred or len(asked) < len(uids) or any(pod.group or pod.declaration for pod in asked):
             return list(deferred)
-        # A group that is evicted as a whole may have Runs as members, and its Jobs say which Pods belong to it.
-        needed = set((*_RUNS, JOBS.kind) if len(state.groups) else ())
+        # A group that is evicted as a whole may have Runs as members. Jobs say which Pods a declared gang has.
+        needed = set(_RUNS if len(state.groups) else ())
+        if any(group.source for group in state.groups):
+            needed.add(JOBS.kind)
         for pod in _evaluated(asked, state):
             needs = needs_of(pod)
             if needs.claims or needs.disks or needs.claim_templates:
