@@ -247,8 +247,16 @@ class Pods:
             for each, seat in reserved
             if each is not item and seat_of(self, each) != seat
         ]
-        verdict = pod_rules.judge(World(list(candidates), [*items, *assumed], {"ns": {}, "other": {}}), item)
+        verdict = pod_rules.judge(
+            World(list(candidates), [*map(_unrecorded, items), *assumed], {"ns": {}, "other": {}}), item
+        )
         return Choice(verdict.feasible, verdict.best)
+
+
+def _unrecorded(pod: Json) -> Json:
+    """A caller's reservation counts while it exists. The nomination that records it is removed only afterwards."""
+    is_record = any(condition.get("reason") == "Reserved" for condition in pod["status"].get("conditions") or ())
+    return merge_patch(pod, {"status": {"nominatedNodeName": None}}) if is_record else pod
 
 
 KINDS: Final[Mapping[str, Kind]] = {"runs": Runs(), "huge runs": Runs(huge=True), "pods": Pods()}
