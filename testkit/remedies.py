@@ -20,6 +20,9 @@ def applied(remedy: pb.Remedy, objects: list[Json], namespace: str = "ns") -> li
         template = thing if thing["kind"] == "Pod" else thing.get("spec", {}).get("template")
         if template and not template["spec"].get("nodeName"):
             _edit(template["spec"], remedy)
+        if remedy.max_unavailable and thing["kind"] == "Deployment":
+            rolling = thing["spec"].setdefault("strategy", {}).setdefault("rollingUpdate", {})
+            rolling["maxUnavailable"] = remedy.max_unavailable
     for name in remedy.nodes:
         _recover(named["Node", name], is_repair=remedy.kind == pb.REMEDY_KIND_REPAIR)
     if remedy.like:
@@ -39,7 +42,8 @@ def _edit(spec: Json, remedy: pb.Remedy) -> None:
     for added in remedy.tolerations:
         toleration = {"key": added.key, "operator": added.operator, "value": added.value, "effect": added.effect}
         spec["tolerations"] = [*spec.get("tolerations", ()), toleration]
-    resources = spec["containers"][0]["resources"]
+    # The answer names an init container only if that has the largest request.
+    resources = (spec.get("initContainers") or spec["containers"])[0]["resources"]
     for resource, units in remedy.requests.items():
         for amounts in (amounts for amounts in resources.values() if resource in amounts):
             amounts[resource] = f"{units}m" if resource == "cpu" else str(units)

@@ -1,6 +1,8 @@
 """Formats resource amounts, for the server's messages, the command line and the page alike."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from fractions import Fraction
+from math import ceil, floor
 from typing import Final
 
 _UNITS: Final = (
@@ -9,7 +11,7 @@ _UNITS: Final = (
 )
 _SMALLEST_SCALED: Final = 10**6
 """Smaller amounts are usually counts, and nobody writes 1Ki GPUs or 1k Pods."""
-_GIB: Final = 2**30
+_MAX_DIGITS: Final = 4
 
 
 def amount(value: int) -> str:
@@ -28,13 +30,35 @@ def of_item(kind: str, resource: str, value: int) -> str:
 
 
 def rounded(kind: str, resource: str, value: int) -> str:
-    """Format an amount for an overview: above 1Gi, it is rounded to a tenth of a Gi."""
-    return f"{value / _GIB:.1f}Gi" if value > _GIB and value % _GIB else of_item(kind, resource, value)
+    """Format what a candidate has. It is rounded down and a request is rounded up, so a shortage always shows."""
+    if value < 0:
+        return f"-{needed(kind, resource, -value)}"
+    return _scaled(value, floor) if _is_large(kind, resource, value) else of_item(kind, resource, value)
+
+
+def needed(kind: str, resource: str, value: int) -> str:
+    """Format a request. Its author knows it by its number, so only a long one is rounded."""
+    exact = of_item(kind, resource, value)
+    is_long = sum(map(str.isdigit, exact)) > _MAX_DIGITS
+    return _scaled(value, ceil) if is_long and _is_large(kind, resource, value) else exact
+
+
+def _is_large(kind: str, resource: str, value: int) -> bool:
+    return value >= _SMALLEST_SCALED and (kind, resource) != ("Pod", "cpu")
+
+
+def _scaled(value: int, to_integer: Callable[[Fraction], int]) -> str:
+    """Write an amount in its largest binary unit. A decimal shows that it is not a whole number of them."""
+    unit, suffix = max((unit, suffix) for suffix, unit in _UNITS if suffix.endswith("i") and unit <= value)
+    if not value % unit:
+        return f"{value // unit}{suffix}"
+    whole, tenths = divmod(to_integer(Fraction(10 * value, unit)), 10)
+    return f"{whole}.{tenths}{suffix}"
 
 
 def listed(amounts: Mapping[str, int], kind: str = "Run") -> str:
     """Format several amounts, sorted by name: `gpu=2, memory=16Gi`."""
-    return ", ".join(f"{name}={of_item(kind, name, amounts[name])}" for name in sorted(amounts))
+    return ", ".join(f"{name}={needed(kind, name, amounts[name])}" for name in sorted(amounts))
 
 
 def requested(requests: Mapping[str, int], kind: str) -> str:
@@ -43,8 +67,8 @@ def requested(requests: Mapping[str, int], kind: str) -> str:
 
 
 def shortage(kind: str, resource: str, needs: int, free: int) -> str:
-    """Format what an item of `kind` lacks: `memory: needs 64Gi, free 16Gi`."""
-    return f"{resource}: needs {of_item(kind, resource, needs)}, free {of_item(kind, resource, free)}"
+    """Format what an item of `kind` lacks: `memory: needs 64Gi, 16Gi free`."""
+    return f"{resource}: needs {needed(kind, resource, needs)}, {rounded(kind, resource, free)} free"
 
 
 def is_extended(resource: str) -> bool:

@@ -2059,7 +2059,7 @@ type ExplainResponse struct {
 	Matrix *Matrix `protobuf:"bytes,9,opt,name=matrix,proto3" json:"matrix,omitempty"`
 	// Set only if the item waits for capacity and declared maximum run times bound the wait.
 	ExpectedStart *ExpectedStart `protobuf:"bytes,10,opt,name=expected_start,json=expectedStart,proto3" json:"expected_start,omitempty"`
-	// The candidate that comes nearest to fitting when all filters are counted. Set only if nothing fits.
+	// The candidate that comes nearest to fitting, which `cause` describes too. Set only if nothing fits.
 	Nearest *NearestCandidate `protobuf:"bytes,20,opt,name=nearest,proto3" json:"nearest,omitempty"`
 	// Sentences that qualify the answer, such as the item's scheduling gates or a kind of object that a dump lacks.
 	Notes []string `protobuf:"bytes,21,rep,name=notes,proto3" json:"notes,omitempty"`

@@ -233,8 +233,12 @@ type RemedyKind int32
 
 const (
 	RemedyKind_REMEDY_KIND_UNSPECIFIED RemedyKind = 0
-	// Wait until the Pods in `awaited` are gone.
+	// Wait until the Pods in `awaited` are gone or, if `count` is 0, until the controller has replaced its Pods.
 	RemedyKind_REMEDY_KIND_WAIT RemedyKind = 1
+	// Delete `delete_pods`, so that their controller creates them from its current template.
+	RemedyKind_REMEDY_KIND_DELETE RemedyKind = 9
+	// Set the Deployment's `max_unavailable`.
+	RemedyKind_REMEDY_KIND_STRATEGY RemedyKind = 10
 	// Create or correct `claim`.
 	RemedyKind_REMEDY_KIND_CLAIM RemedyKind = 2
 	// Correct a label in the node selector or the required node affinity.
@@ -254,19 +258,23 @@ const (
 // Enum value maps for RemedyKind.
 var (
 	RemedyKind_name = map[int32]string{
-		0: "REMEDY_KIND_UNSPECIFIED",
-		1: "REMEDY_KIND_WAIT",
-		2: "REMEDY_KIND_CLAIM",
-		3: "REMEDY_KIND_SELECTOR",
-		4: "REMEDY_KIND_UNCORDON",
-		5: "REMEDY_KIND_REPAIR",
-		6: "REMEDY_KIND_ADD",
-		7: "REMEDY_KIND_TOLERATION",
-		8: "REMEDY_KIND_REQUESTS",
+		0:  "REMEDY_KIND_UNSPECIFIED",
+		1:  "REMEDY_KIND_WAIT",
+		9:  "REMEDY_KIND_DELETE",
+		10: "REMEDY_KIND_STRATEGY",
+		2:  "REMEDY_KIND_CLAIM",
+		3:  "REMEDY_KIND_SELECTOR",
+		4:  "REMEDY_KIND_UNCORDON",
+		5:  "REMEDY_KIND_REPAIR",
+		6:  "REMEDY_KIND_ADD",
+		7:  "REMEDY_KIND_TOLERATION",
+		8:  "REMEDY_KIND_REQUESTS",
 	}
 	RemedyKind_value = map[string]int32{
 		"REMEDY_KIND_UNSPECIFIED": 0,
 		"REMEDY_KIND_WAIT":        1,
+		"REMEDY_KIND_DELETE":      9,
+		"REMEDY_KIND_STRATEGY":    10,
 		"REMEDY_KIND_CLAIM":       2,
 		"REMEDY_KIND_SELECTOR":    3,
 		"REMEDY_KIND_UNCORDON":    4,
@@ -1034,7 +1042,7 @@ type ReasonCount struct {
 	Plugin string                 `protobuf:"bytes,1,opt,name=plugin,proto3" json:"plugin,omitempty"`
 	Reason string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	Count  int32                  `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
-	// What the rejected candidate that is closest to fitting lacks, such as `memory: needs 64Gi, free 16Gi`.
+	// What the rejected candidate that is closest to fitting lacks, such as `memory: needs 64Gi, 16Gi free`.
 	NearestMiss string        `protobuf:"bytes,4,opt,name=nearest_miss,json=nearestMiss,proto3" json:"nearest_miss,omitempty"`
 	Nearest     *CandidateRef `protobuf:"bytes,5,opt,name=nearest,proto3" json:"nearest,omitempty"`
 	// `nearest_miss` as numbers.
@@ -1492,7 +1500,7 @@ type Cause struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One word. It is the reason of a filter, of the kubelet or of a controller, or one that the docs list.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
-	// A clause about the subject, such as `it needs 3 cpu, more than is free on the 4 Nodes`.
+	// A clause about the subject, such as `it needs 3 cpu, more than is free on any of the 4 Nodes`.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	// Sentences with the evidence, such as a Node's condition or the number of Pods in each zone.
 	Facts []string `protobuf:"bytes,3,rep,name=facts,proto3" json:"facts,omitempty"`
@@ -1765,7 +1773,7 @@ func (x *ClaimFix) GetStorageClass() string {
 type Remedy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  RemedyKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=berth.v1.RemedyKind" json:"kind,omitempty"`
-	// The change, worded to follow "It would fit with". It names no other Pod.
+	// The change, worded to follow "It would fit with". It names no Pod of another workload.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	// YAML to add to the manifest, if any.
 	Snippet string `protobuf:"bytes,3,opt,name=snippet,proto3" json:"snippet,omitempty"`
@@ -1783,9 +1791,17 @@ type Remedy struct {
 	Count int32     `protobuf:"varint,11,opt,name=count,proto3" json:"count,omitempty"`
 	Claim *ClaimFix `protobuf:"bytes,12,opt,name=claim,proto3" json:"claim,omitempty"`
 	// Only the Pods of the namespaces in which the caller may list Pods.
-	Awaited       []*ObjectKey `protobuf:"bytes,13,rep,name=awaited,proto3" json:"awaited,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Awaited []*ObjectKey `protobuf:"bytes,13,rep,name=awaited,proto3" json:"awaited,omitempty"`
+	// The `Kind/name` of the controller whose Pods `items` counts. Empty for a group, and in a simulation.
+	Workload string `protobuf:"bytes,14,opt,name=workload,proto3" json:"workload,omitempty"`
+	// Sentences with what else must be done, so that the controller acts on the change. Any kind may have them.
+	Steps []string `protobuf:"bytes,15,rep,name=steps,proto3" json:"steps,omitempty"`
+	// The Pods to delete after the change, as the remedy or as one of its steps.
+	DeletePods []string `protobuf:"bytes,16,rep,name=delete_pods,json=deletePods,proto3" json:"delete_pods,omitempty"`
+	// The value for the Deployment's `strategy.rollingUpdate.maxUnavailable`, as the remedy or as one of its steps.
+	MaxUnavailable int32 `protobuf:"varint,17,opt,name=max_unavailable,json=maxUnavailable,proto3" json:"max_unavailable,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Remedy) Reset() {
@@ -1907,6 +1923,34 @@ func (x *Remedy) GetAwaited() []*ObjectKey {
 		return x.Awaited
 	}
 	return nil
+}
+
+func (x *Remedy) GetWorkload() string {
+	if x != nil {
+		return x.Workload
+	}
+	return ""
+}
+
+func (x *Remedy) GetSteps() []string {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *Remedy) GetDeletePods() []string {
+	if x != nil {
+		return x.DeletePods
+	}
+	return nil
+}
+
+func (x *Remedy) GetMaxUnavailable() int32 {
+	if x != nil {
+		return x.MaxUnavailable
+	}
+	return 0
 }
 
 var File_berth_v1_resources_proto protoreflect.FileDescriptor
@@ -2032,7 +2076,7 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\tnew_value\x18\x04 \x01(\tR\bnewValue\"C\n" +
 	"\bClaimFix\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
-	"\rstorage_class\x18\x02 \x01(\tR\fstorageClass\"\x97\x04\n" +
+	"\rstorage_class\x18\x02 \x01(\tR\fstorageClass\"\x93\x05\n" +
 	"\x06Remedy\x12(\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x14.berth.v1.RemedyKindR\x04kind\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x18\n" +
@@ -2047,7 +2091,12 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	" \x01(\tR\x04like\x12\x14\n" +
 	"\x05count\x18\v \x01(\x05R\x05count\x12(\n" +
 	"\x05claim\x18\f \x01(\v2\x12.berth.v1.ClaimFixR\x05claim\x12-\n" +
-	"\aawaited\x18\r \x03(\v2\x13.berth.v1.ObjectKeyR\aawaited\x1a;\n" +
+	"\aawaited\x18\r \x03(\v2\x13.berth.v1.ObjectKeyR\aawaited\x12\x1a\n" +
+	"\bworkload\x18\x0e \x01(\tR\bworkload\x12\x14\n" +
+	"\x05steps\x18\x0f \x03(\tR\x05steps\x12\x1f\n" +
+	"\vdelete_pods\x18\x10 \x03(\tR\n" +
+	"deletePods\x12'\n" +
+	"\x0fmax_unavailable\x18\x11 \x01(\x05R\x0emaxUnavailable\x1a;\n" +
 	"\rRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01*\xf3\x01\n" +
@@ -2073,11 +2122,14 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\x14VERDICT_CODE_INVALID\x10\x06\x12\x1b\n" +
 	"\x17VERDICT_CODE_INELIGIBLE\x10\a\x12\x17\n" +
 	"\x13VERDICT_CODE_FAILED\x10\b\x12\x1b\n" +
-	"\x17VERDICT_CODE_WITH_GROUP\x10\t*\xed\x01\n" +
+	"\x17VERDICT_CODE_WITH_GROUP\x10\t*\x9f\x02\n" +
 	"\n" +
 	"RemedyKind\x12\x1b\n" +
 	"\x17REMEDY_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
-	"\x10REMEDY_KIND_WAIT\x10\x01\x12\x15\n" +
+	"\x10REMEDY_KIND_WAIT\x10\x01\x12\x16\n" +
+	"\x12REMEDY_KIND_DELETE\x10\t\x12\x18\n" +
+	"\x14REMEDY_KIND_STRATEGY\x10\n" +
+	"\x12\x15\n" +
 	"\x11REMEDY_KIND_CLAIM\x10\x02\x12\x18\n" +
 	"\x14REMEDY_KIND_SELECTOR\x10\x03\x12\x18\n" +
 	"\x14REMEDY_KIND_UNCORDON\x10\x04\x12\x16\n" +

@@ -130,14 +130,14 @@ class FakeService:
     async def filter(self, question: requests.FilterRequest) -> results.FilterResult:
         """Return one feasible and one rejected candidate."""
         await self._meet(question)
-        full = results.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, free 1")
+        full = results.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, 1 free")
         rows = [results.FilterRow(make_pod(1)), results.FilterRow(make_pod(2), [full])]
         return results.FilterResult(make_snapshot(), POOL, make_diagnosis(), rows, "more")
 
     async def score(self, question: requests.ScoreRequest) -> results.ScoreResult:
         """Return one scored and one rejected candidate."""
         await self._meet(question)
-        full = results.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, free 1")
+        full = results.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, 1 free")
         rows = [make_scored(1), results.ScoredCandidate(make_pod(2), rejection=full)]
         return results.ScoreResult(make_snapshot(), POOL, make_diagnosis(), make_pod(1), rows, ["nobody"])
 
@@ -223,7 +223,7 @@ class FakeService:
     async def explain(self, question: explanation.ExplainRequest) -> explanation.ExplainResult:
         """Explain a pending Run, with one rejected and one scored candidate."""
         await self._meet(question)
-        full = results.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, free 1")
+        full = results.Rejection("RuntimePodAvailability", "InsufficientCapacity", "gpu: needs 2, 1 free")
         rows = [
             explanation.MatrixRow(make_scored(1)),
             explanation.MatrixRow(results.ScoredCandidate(make_pod(2)), [full]),

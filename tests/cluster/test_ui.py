@@ -34,6 +34,6 @@ async def test_a_snapshot_is_shown(bare_cluster):
     cluster, waiting, item, groups, decisions = await asyncio.to_thread(pages, bare_cluster.kubeconfig(), *paths)
     assert all(each in cluster for each in (">Reload<", ">r7<", ">NotReady<"))
     assert "insufficient cpu" in waiting
-    assert "cpu: needs 3, free 2" in item
+    assert "cpu: needs 3, 2 free" in item
     assert "No groups" in groups or "Groups are off" in groups
     assert "Only a running Berth server" in decisions

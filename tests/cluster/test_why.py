@@ -1,10 +1,13 @@
 """Everyday reasons for which Pods wait, with kube-scheduler and the controllers.
 
-The first line of `berth why` names the cause. Once the first remedy is applied, kube-scheduler binds every Pod.
+The first line of `berth why` names the cause. Once the first remedy is applied, the whole workload runs.
 """
 
 import json
+from contextlib import suppress
+from random import Random
 from typing import NamedTuple
+from urllib.error import HTTPError
 
 import pytest
 from google.protobuf.json_format import ParseDict
@@ -14,6 +17,7 @@ from testkit.cluster.controllers import controlling
 from testkit.cluster.gates import scheduling_flags, workload_flags
 from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.processes import running
+from testkit.lived_in import nodes as lived_in
 from testkit.pods import class_json, node_json, pod_json
 from testkit.remedies import CONTROL_PLANE, CORDON, REQUIRED, applied
 from testkit.volumes import COMPLETED, HOSTNAME, SELECTED_NODE, STATIC, free_volume, mounts, waiting_claim
@@ -26,6 +30,8 @@ APP = {"app": "web"}
 OF_APP = {"labelSelector": {"matchLabels": APP}}
 APART = {"podAntiAffinity": {REQUIRED: [OF_APP | {"topologyKey": HOSTNAME}]}}
 GPU_TAINT = {"key": GPU, "value": "present", "effect": "NoSchedule"}
+GROUP = {"eks.amazonaws.com/nodegroup": "general", "node.kubernetes.io/instance-type": "m5.xlarge"}
+MUTABLE = ("Node", "Deployment", "StatefulSet", "ReplicaSet")
 PICKY = "picky-scheduler"
 """A profile of kube-scheduler with a rule that Berth cannot see."""
 
@@ -35,6 +41,14 @@ def node(name="w1", cpu="4", *, has=None, condition=None, **spec):
     whole["status"]["allocatable"] |= has or {}
     whole["status"] |= {"conditions": [condition]} if condition else {}
     return whole
+
+
+def cloud_node(number, *, labels=None, has=None, **spec):
+    """A Node of the lived-in cluster, in a node group."""
+    whole = lived_in.Node(number, cpu=3920, memory=14617).objects(Random(number))[0]
+    whole["metadata"]["labels"] |= GROUP | (labels or {})
+    whole["status"]["allocatable"] |= has or {}
+    return whole | {"spec": spec}
 
 
 def unhealthy(taint, **condition):
@@ -49,8 +63,11 @@ def pod(name="p", cpu="1", *, needs=None, port=0, scheduler="default-scheduler",
     return whole
 
 
-def workload(kind, count, cpu="1", **more):
-    template = {"metadata": {"labels": APP}, "spec": pod(cpu=cpu)["spec"]}
+def workload(kind, count, cpu="1", *, of_pod=None, **more):
+    template = {
+        "metadata": {"labels": APP},
+        "spec": pod(cpu=cpu, terminationGracePeriodSeconds=0, **of_pod or {})["spec"],
+    }
     if kind == "Job":
         template["spec"]["restartPolicy"] = "Never"
         version, spec = "batch/v1", {"parallelism": count}
@@ -96,6 +113,8 @@ class Case(NamedTuple):
     subject: str = "pod/p"
     is_tried: bool = True
     """Whether kube-scheduler writes a condition on the Pods that it does not bind."""
+    release: dict | None = None
+    """A new version of the last object, which is applied once its Pods have settled."""
 
 
 LOCAL = [class_json(provisioner=STATIC), free_volume("local", on=["w1"])]
@@ -201,7 +220,7 @@ CASES = {
     ),
     "replicas": Case(
         [node(), workload("Deployment", 7, "2")],
-        "Pods Pending: insufficient cpu (and 1 other cause)",
+        "5 of 7 Pods Pending: insufficient cpu",
         "ADD",
         "3 more",
         "deploy/web",
@@ -224,6 +243,85 @@ CASES = {
         [node(), workload("Job", 2, suspend=True)], "lacks 2 of 2 Pods: it is suspended", subject="job/web"
     ),
 }
+CLOUD = [cloud_node(1), cloud_node(2)]
+FIRST = CLOUD[0]["metadata"]["name"]
+ALONE = {"affinity": APART}
+UNINITIALIZED = {"key": "node.cloudprovider.kubernetes.io/uninitialized", "value": "true", "effect": "NoSchedule"}
+WINDOWS = cloud_node(3, labels={"kubernetes.io/os": "windows"}, taints=[{"key": "os", "effect": "NoSchedule"}])
+MIGRATE = {"name": "migrate", "image": "main:1", "resources": {"requests": {"memory": "16Gi"}}}
+DEFAULTS = simple("LimitRange", "defaults", spec={"limits": [{"type": "Container", "default": {"memory": "8Gi"}}]})
+RETAINED = free_volume("kept", claimRef={"namespace": "gone", "name": "data", "uid": "earlier"})
+CASES |= {
+    "deadlocked-rollout": Case(
+        [*CLOUD, workload("Deployment", 2, of_pod=ALONE)],
+        "anti-affinity",
+        "STRATEGY",
+        "maxUnavailable at 1",
+        "deploy/web",
+        release=workload("Deployment", 2, "2", of_pod=ALONE),
+    ),
+    "fixed-template": Case(
+        [*CLOUD, workload("StatefulSet", 2, "100")],
+        "an earlier template",
+        "DELETE",
+        "delete pod/web-0",
+        "sts/web",
+        release=workload("StatefulSet", 2),
+    ),
+    "half-fixed-template": Case(
+        [CLOUD[0], workload("StatefulSet", 2, "100")],
+        "an earlier template",
+        "ADD",
+        "Then delete pod/web-0",
+        "sts/web",
+        release=workload("StatefulSet", 2, "3"),
+    ),
+    "template-to-fix": Case(
+        [*CLOUD, workload("StatefulSet", 3, "100")], "insufficient cpu", "REQUESTS", "at most 1960m", "sts/web"
+    ),
+    "later-replicas": Case(
+        [CLOUD[0], workload("StatefulSet", 3, of_pod=ALONE)],
+        "anti-affinity",
+        "ADD",
+        "2 more Nodes in node group general (m5.xlarge)",
+        "sts/web",
+    ),
+    "replica-set": Case(
+        [*CLOUD, workload("ReplicaSet", 2, "100")], "2 of 2 Pods Pending", "REQUESTS", "Then delete", "rs/web"
+    ),
+    "missing-daemons": Case(
+        [*CLOUD, QUOTA, workload("DaemonSet", None, "2")],
+        "daemonset/web lacks 1 of 2 Pods",
+        want_fact="leaves out 1 of 3 Nodes, because it does not tolerate their taints",
+        subject="ds/web",
+    ),
+    "no-cloud-controller": Case(
+        [*(cloud_node(number, taints=[UNINITIALIZED]) for number in (1, 2)), pod()],
+        "temporarily tainted",
+        want_fact="Every Node of group general has this defect",
+    ),
+    "only-windows": Case([WINDOWS, pod()], "an operating system or architecture", want_fact="runs windows"),
+    "port-holder": Case(
+        [CLOUD[0], pod("gateway", port=80, on=FIRST), pod(port=80)], "host port", "ADD", "/gateway has the port"
+    ),
+    "pod-limit": Case(
+        [cloud_node(1, has={"pods": "1"}), pod("old", on=FIRST), pod()], "no room", "ADD", "its limit of 1 Pod"
+    ),
+    "released-volume": Case(
+        [*CLOUD, LOCAL[0], RETAINED, claim(), pod(volumes=mounts("data"))],
+        "no free volume",
+        want_fact="kept is Released",
+    ),
+    "init-container": Case(
+        [*CLOUD, pod(initContainers=[MIGRATE])], "more than any of", "REQUESTS", "init container migrate requests 16Gi"
+    ),
+    "limit-range": Case(
+        [DEFAULTS, CLOUD[0], pod("old", needs={"memory": "11001M"}, on=FIRST), pod()],
+        "it needs 8Gi memory",
+        "ADD",
+        "LimitRange defaults sets a default request of 8Gi memory",
+    ),
+}
 
 
 @pytest.fixture(scope="module")
@@ -234,7 +332,7 @@ def cluster(binaries, tmp_path_factory):
     profiles = [{"schedulerName": "default-scheduler"}, {"schedulerName": PICKY, "pluginConfig": [picky]}]
     with (
         running(binaries, folder, folder / "none", flags=flags) as cluster,
-        controlling(cluster, "deployment", "replicaset", "job", "persistentvolume-binder"),
+        controlling(cluster, "deployment", "replicaset", "statefulset", "daemonset", "job", "persistentvolume-binder"),
         scheduling(binaries.scheduler, cluster, folder, flags=workload_flags()[1:], profiles=profiles),
     ):
         yield cluster
@@ -249,15 +347,15 @@ class Stage:
         cluster.call("POST", "/api/v1/namespaces", {"metadata": {"name": namespace}})
 
     def change_to(self, objects):
-        """Update the Nodes that differ. Other objects cannot be changed in every field, so they are created again."""
+        """Update the Nodes and controllers that differ. Other objects have fixed fields, so they are created again."""
         before = {self._path(thing): thing for thing in self.objects}
         after = {self._path(thing): thing for thing in objects}
         for path, thing in reversed(before.items()):
-            if path not in after or (after[path] != thing and thing["kind"] != "Node"):
+            if path not in after or (after[path] != thing and thing["kind"] not in MUTABLE):
                 self.cluster.call("DELETE", path, {"gracePeriodSeconds": 0, "propagationPolicy": "Background"})
         for path, thing in after.items():
-            if thing["kind"] == "Node" and before.get(path, thing) != thing:
-                self.cluster.call("PUT", path, self.cluster.call("GET", path) | {"spec": thing["spec"]})
+            if thing["kind"] in MUTABLE and before.get(path, thing) != thing:
+                self._put(path, self.cluster.call("GET", path) | {"spec": thing["spec"]})
             elif before.get(path) != thing:
                 self._create(path, thing)
         self.objects = objects
@@ -269,11 +367,69 @@ class Stage:
         self.cluster.call("DELETE", f"/api/v1/namespaces/{self.namespace}/pods?gracePeriodSeconds=0")
 
     def wait_until(self, is_true):
-        self.cluster.apiserver.wait_until(is_true)
+        self.cluster.apiserver.wait_until(lambda: self.start_pods() or is_true())
+
+    def pods(self):
+        return self.cluster.call("GET", f"/api/v1/namespaces/{self.namespace}/pods")["items"]
 
     def unbound(self):
-        pods = self.cluster.call("GET", f"/api/v1/namespaces/{self.namespace}/pods")["items"]
-        return [pod for pod in pods if not pod["spec"].get("nodeName")]
+        return [pod for pod in self.pods() if not pod["spec"].get("nodeName")]
+
+    def start_pods(self):
+        """Act as the kubelet of the Pods of controllers."""
+        ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+        for pod in self.pods():
+            if (
+                pod["metadata"].get("ownerReferences")
+                and pod["spec"].get("nodeName")
+                and pod["status"]["phase"] == "Pending"
+            ):
+                with suppress(HTTPError):  # it has changed, so the next round sees it again
+                    self.cluster.call(
+                        "PUT", f"{self.pod_path(pod['metadata']['name'])}/status", pod | {"status": ready}
+                    )
+
+    def pod_path(self, name):
+        return f"/api/v1/namespaces/{self.namespace}/pods/{name}"
+
+    def is_running(self):
+        """Whether no Pod waits, and each controller has all its Pods ready from its current template."""
+        for thing in (thing for thing in self.objects if thing.get("spec", {}).get("replicas")):
+            now = self.cluster.call("GET", self._path(thing))
+            counts = ["replicas", "readyReplicas", *["updatedReplicas"] * (thing["kind"] != "ReplicaSet")]
+            want = dict.fromkeys(counts, now["spec"]["replicas"]) | {
+                "observedGeneration": now["metadata"]["generation"]
+            }
+            if not want.items() <= now["status"].items():
+                return False
+        return not self.unbound()
+
+    def play(self, case):
+        """Create the objects of a case, and wait until its Pods are stuck."""
+        self.change_to([node("control", "64", taints=[CONTROL_PLANE]), *case.objects])
+        if case.release:
+            self.wait_until(lambda: self.is_running() or any(pod["status"].get("conditions") for pod in self.unbound()))
+            self.change_to([*self.objects[:-1], case.release])
+        # A controller or a provisioning scheduler takes several steps.
+        self.wait_until(lambda: all(map(self.why(case.subject).__contains__, (case.want_cause, case.want_fact))))
+        if case.is_tried:
+            self.wait_until(lambda: all(pod["status"].get("conditions") for pod in self.unbound()))
+
+    def apply(self, remedy):
+        self.change_to(applied(remedy, self.objects))
+        for name in remedy.delete_pods:
+            self.wait_until(self._is_observed)
+            self.cluster.call("DELETE", self.pod_path(name))
+
+    def _is_observed(self):
+        controllers = [
+            self.cluster.call("GET", self._path(thing)) for thing in self.objects if thing["kind"] in MUTABLE[1:]
+        ]
+        return all(now["status"].get("observedGeneration") == now["metadata"]["generation"] for now in controllers)
+
+    def _put(self, path, thing):
+        del thing["metadata"]["resourceVersion"]  # its controller may write the status meanwhile
+        self.cluster.call("PUT", path, thing)
 
     def why(self, *arguments):
         return berth(
@@ -299,12 +455,7 @@ class Stage:
 def test_the_first_line_is_the_cause_and_the_first_remedy_works(cluster, name, request):
     case, stage = CASES[name], Stage(cluster, name)
     request.addfinalizer(stage.clear)
-    stage.change_to([node("control", "64", taints=[CONTROL_PLANE]), *case.objects])
-    if case.subject != "pod/p" or not case.is_tried:
-        # A controller or a provisioning scheduler takes several steps.
-        stage.wait_until(lambda: case.want_cause in stage.why(case.subject))
-    if case.is_tried:
-        stage.wait_until(lambda: all(pod["status"].get("conditions") for pod in stage.unbound()))
+    stage.play(case)
 
     text = stage.why(case.subject)
     assert case.want_cause in text.partition("\n")[0], text
@@ -317,5 +468,5 @@ def test_the_first_line_is_the_cause_and_the_first_remedy_works(cluster, name, r
     )
     if remedies:
         assert stage.unbound()
-        stage.change_to(applied(ParseDict(remedies[0], pb.Remedy()), stage.objects))
-        stage.wait_until(lambda: not stage.unbound())
+        stage.apply(ParseDict(remedies[0], pb.Remedy()))
+        stage.wait_until(stage.is_running)

@@ -138,6 +138,6 @@ def test_the_report_is_styled_under_its_own_policy(browser, tmp_path):
         run_berth("explain", "pod/forecast", "-n", "shop", "--cluster", str(QUICKSTART), "--html").stdout_bytes
     )
     browser.driver.get(report.as_uri())
-    assert "cpu: needs 32, free 2" in browser.text(".rejects")
+    assert "cpu: needs 32, 2 free" in browser.text(".rejects")
     assert browser.driver.find_element(By.CLASS_NAME, "why").value_of_css_property("display") == "flex"
     assert browser.errors() == []

@@ -106,7 +106,11 @@ def largest_changes(objects):
             for new_value in ["ssd", "hdd"] if key == "disk" else [value]:
                 yield pb.Remedy(selector={"key": key, "value": value, "new_key": "disk", "new_value": new_value})
     yield pb.Remedy(kind=pb.REMEDY_KIND_REPAIR, nodes=list(nodes))
-    yield from (pb.Remedy(like=name, count=len(pods)) for name in nodes)
+    # A new Node would have the defect that all others have.
+    if len(nodes) == 1 or not any(
+        all(taint in node["spec"]["taints"] for node in nodes.values()) for taint in UNHEALTHY
+    ):
+        yield from (pb.Remedy(like=name, count=len(pods)) for name in nodes)
     yield pb.Remedy(tolerations=[taint | {"operator": "Equal"} for taint in DEDICATED])
     yield pb.Remedy(requests={"cpu": 1})
 

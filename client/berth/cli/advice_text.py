@@ -18,10 +18,15 @@ def cause(lead: str, why: "pb.Cause") -> Iterator[str]:
     yield from indented(why.facts)
 
 
-def remedies(proven: Sequence["pb.Remedy"], namespace: str = "", subject: str = "") -> Iterator[str]:
+def remedies(
+    proven: Sequence["pb.Remedy"], namespace: str = "", subject: str = "", *, names_workload: bool = False
+) -> Iterator[str]:
     """Yield a sentence for each remedy. Pods of `namespace` are named without it. `subject` replaces the count."""
     for number, remedy in enumerate(proven):
         pods = subject or {1: "It", 2: "Both Pods"}.get(remedy.items, f"All {remedy.items} Pods")
+        if names_workload and remedy.workload and remedy.items > 1:
+            kind, _, name = remedy.workload.partition("/")
+            pods = f"The {remedy.items} Pods of {kind.lower()}/{name}"
         place = f" on {remedy.candidate}" if remedy.candidate not in ("", *remedy.nodes) else ""
         lead = f"Or{place}" if number else f"{pods} would fit{place}"
         if remedy.awaited:  # the caller may see none of them, and then the message only counts them
@@ -31,6 +36,7 @@ def remedies(proven: Sequence["pb.Remedy"], namespace: str = "", subject: str = 
             yield from indented([Line(remedy.snippet, "snippet")])
         else:
             yield Line(f"{lead} with {remedy.message}.", "remedy")
+        yield from indented(remedy.steps)
 
 
 def _awaited(remedy: "pb.Remedy", namespace: str) -> str:

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
-from berth.amounts import listed, of_item
+from berth.amounts import listed, rounded
 from berth.cli.table import Table
 from berth.durations import span
 
@@ -79,7 +79,7 @@ def group_state(row: "inspection_pb.GroupSummary") -> str:
 def use(row: "inspection_pb.CandidateSummary") -> str:
     """Format the use and capacity of every resource: `gpu 3/4, memory 24Gi/64Gi`."""
     return ", ".join(
-        f"{name} {of_item(row.kind, name, use_of.used)}/{of_item(row.kind, name, use_of.capacity)}"
+        f"{name} {rounded(row.kind, name, use_of.used)}/{rounded(row.kind, name, use_of.capacity)}"
         for name, use_of in sorted(row.resources.items())
     )
 

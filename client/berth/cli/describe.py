@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from berth.amounts import listed, of_item
+from berth.amounts import listed, rounded
 from berth.cli import options
 from berth.cli.columns import age, group_state
 from berth.cli.failures import CliError, ServerError
@@ -154,7 +154,7 @@ async def _candidate(client: "Client", namespace: str, kind: str, name: str) -> 
 
 def _resources(row: "inspection_pb.CandidateSummary") -> Table:
     rows = [
-        [name, *(of_item(row.kind, name, amount) for amount in (use.capacity, use.used, use.capacity - use.used))]
+        [name, *(rounded(row.kind, name, amount) for amount in (use.capacity, use.used, use.capacity - use.used))]
         for name, use in sorted(row.resources.items())
     ]
     return Table(("RESOURCE", "CAPACITY", "USED", "FREE"), rows)

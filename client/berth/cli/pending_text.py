@@ -109,6 +109,9 @@ def _of_pod(cause: "pb.PendingCause") -> Iterator[str]:
         yield f"{example.cause.message[:1].upper()}{example.cause.message[1:]}."
     yield from example.cause.facts
     is_member = example.plan.unschedulable.group or example.plan.fits.group
-    yield from advice_text.remedies(example.remedies, key.namespace, "Its group" if is_member else "")
+    # The heading counts the Pods of the cause, and a remedy those of one workload.
+    differs = len(cause.workloads) > 1 or any(remedy.items != cause.count for remedy in example.remedies[:1])
+    subject = "Its group" if is_member else ""
+    yield from advice_text.remedies(example.remedies, key.namespace, subject, names_workload=differs)
     if example.remedies_incomplete and not example.remedies:
         yield f"For remedies, see `berth why pod/{key.name} -n {key.namespace}`."

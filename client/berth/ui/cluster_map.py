@@ -6,6 +6,7 @@ It calls no server.
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from os.path import commonprefix
 from typing import Final
 
 from berth.amounts import rounded
@@ -19,6 +20,8 @@ MAX_ROWS: Final = 400
 MAX_TILES: Final = 6000
 MAX_DOMAINS: Final = 300
 _MAX_SLOTS: Final = 16
+_NAME_WIDTH: Final = 16
+"""About what a tile has room for."""
 _HOSTNAME: Final = "kubernetes.io/hostname"
 
 
@@ -37,6 +40,8 @@ class Tile:
     unavailable: str = ""
     placed: int = 0
     change: str = ""
+    taints: Sequence[str] = ()
+    """Those that keep Pods away."""
 
     @property
     def free(self) -> int:
@@ -145,6 +150,19 @@ class Map:
             return f"{value // 100 / 10:.1f}".removesuffix(".0")
         return rounded(self.kind, self.resource, value)
 
+    def short_names(self) -> dict[str, str]:
+        """Return the text for each name. Generated names differ at their end, or just before their domain."""
+        names = {tile.name for tile in self.whole.tiles}
+        for shorten in (_end_of_host, _end, _start_and_end):
+            short = {name: shorten(name) if len(name) > _NAME_WIDTH else name for name in names}
+            if len(set(short.values())) == len(names):
+                return short
+        # They differ only in the middle.
+        shared = len(commonprefix([name for name in names if len(name) > _NAME_WIDTH]))  # noqa: RUF071 - no paths
+        return {
+            name: f"…{name[shared:]}" if shared and len(name) > max(_NAME_WIDTH, shared) else name for name in names
+        }
+
     def mark(self, placed: Mapping[str, int]) -> None:
         """Record how many items would go to each candidate, by its name."""
         for tile in self.whole.tiles:
@@ -177,9 +195,22 @@ def map_of(inventory: Inventory, resource: str = "", by: str = "", *, search: st
         reserved = total - used + min(kept[uid], max(capacity - total, 0))
         unavailable = candidate.restriction if candidate.available else candidate.reason or "Unavailable"
         tile = Tile(candidate.candidate.name, candidate.namespace, capacity, used, reserved, unavailable)
+        tile.taints = [taint for taint in candidate.taints if not taint.endswith(":PreferNoSchedule")]
         domains[inventory.value(candidate, by)].append(tile)
     ordered = sorted(domains, key=lambda value: (value is None, value))
     return Map(inventory.kind, resource, by, [Domain(value, domains[value]) for value in ordered])
+
+
+def _end_of_host(name: str) -> str:
+    return _end(name.partition(".")[0])
+
+
+def _end(name: str) -> str:
+    return name if len(name) <= _NAME_WIDTH + 1 else f"…{name[1 - _NAME_WIDTH :]}"
+
+
+def _start_and_end(name: str) -> str:
+    return f"{name[: _NAME_WIDTH // 2]}…{name[1 - _NAME_WIDTH // 2 :]}"
 
 
 def _reserved(reservations: Iterable[pb.Reservation], resource: str) -> tuple[Counter[str], Counter[str]]:

@@ -1165,7 +1165,7 @@ class ExplainResponse(_message.Message):
 
     @_builtins.property
     def nearest(self) -> Global___NearestCandidate:
-        """The candidate that comes nearest to fitting when all filters are counted. Set only if nothing fits."""
+        """The candidate that comes nearest to fitting, which `cause` describes too. Set only if nothing fits."""
 
     @_builtins.property
     def notes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:

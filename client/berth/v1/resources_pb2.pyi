@@ -144,7 +144,11 @@ class _RemedyKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_RemedyKind
     DESCRIPTOR: _descriptor.EnumDescriptor
     REMEDY_KIND_UNSPECIFIED: _RemedyKind.ValueType  # 0
     REMEDY_KIND_WAIT: _RemedyKind.ValueType  # 1
-    """Wait until the Pods in `awaited` are gone."""
+    """Wait until the Pods in `awaited` are gone or, if `count` is 0, until the controller has replaced its Pods."""
+    REMEDY_KIND_DELETE: _RemedyKind.ValueType  # 9
+    """Delete `delete_pods`, so that their controller creates them from its current template."""
+    REMEDY_KIND_STRATEGY: _RemedyKind.ValueType  # 10
+    """Set the Deployment's `max_unavailable`."""
     REMEDY_KIND_CLAIM: _RemedyKind.ValueType  # 2
     """Create or correct `claim`."""
     REMEDY_KIND_SELECTOR: _RemedyKind.ValueType  # 3
@@ -165,7 +169,11 @@ class RemedyKind(_RemedyKind, metaclass=_RemedyKindEnumTypeWrapper):
 
 REMEDY_KIND_UNSPECIFIED: RemedyKind.ValueType  # 0
 REMEDY_KIND_WAIT: RemedyKind.ValueType  # 1
-"""Wait until the Pods in `awaited` are gone."""
+"""Wait until the Pods in `awaited` are gone or, if `count` is 0, until the controller has replaced its Pods."""
+REMEDY_KIND_DELETE: RemedyKind.ValueType  # 9
+"""Delete `delete_pods`, so that their controller creates them from its current template."""
+REMEDY_KIND_STRATEGY: RemedyKind.ValueType  # 10
+"""Set the Deployment's `max_unavailable`."""
 REMEDY_KIND_CLAIM: RemedyKind.ValueType  # 2
 """Create or correct `claim`."""
 REMEDY_KIND_SELECTOR: RemedyKind.ValueType  # 3
@@ -533,7 +541,7 @@ class ReasonCount(_message.Message):
     reason: _builtins.str
     count: _builtins.int
     nearest_miss: _builtins.str
-    """What the rejected candidate that is closest to fitting lacks, such as `memory: needs 64Gi, free 16Gi`."""
+    """What the rejected candidate that is closest to fitting lacks, such as `memory: needs 64Gi, 16Gi free`."""
     missing_kind: _builtins.str
     """The kind of object that does not exist, if `reason` does not say it: a ResourceClaimTemplate or a StorageClass."""
     @_builtins.property
@@ -773,7 +781,7 @@ class Cause(_message.Message):
     reason: _builtins.str
     """One word. It is the reason of a filter, of the kubelet or of a controller, or one that the docs list."""
     message: _builtins.str
-    """A clause about the subject, such as `it needs 3 cpu, more than is free on the 4 Nodes`."""
+    """A clause about the subject, such as `it needs 3 cpu, more than is free on any of the 4 Nodes`."""
     missing_kind: _builtins.str
     """The kind of object that does not exist, if that is the cause."""
     @_builtins.property
@@ -925,9 +933,13 @@ class Remedy(_message.Message):
     COUNT_FIELD_NUMBER: _builtins.int
     CLAIM_FIELD_NUMBER: _builtins.int
     AWAITED_FIELD_NUMBER: _builtins.int
+    WORKLOAD_FIELD_NUMBER: _builtins.int
+    STEPS_FIELD_NUMBER: _builtins.int
+    DELETE_PODS_FIELD_NUMBER: _builtins.int
+    MAX_UNAVAILABLE_FIELD_NUMBER: _builtins.int
     kind: Global___RemedyKind.ValueType
     message: _builtins.str
-    """The change, worded to follow "It would fit with". It names no other Pod."""
+    """The change, worded to follow "It would fit with". It names no Pod of another workload."""
     snippet: _builtins.str
     """YAML to add to the manifest, if any."""
     items: _builtins.int
@@ -937,6 +949,10 @@ class Remedy(_message.Message):
     like: _builtins.str
     count: _builtins.int
     """The number of Nodes to add, or of Pods to wait for."""
+    workload: _builtins.str
+    """The `Kind/name` of the controller whose Pods `items` counts. Empty for a group, and in a simulation."""
+    max_unavailable: _builtins.int
+    """The value for the Deployment's `strategy.rollingUpdate.maxUnavailable`, as the remedy or as one of its steps."""
     @_builtins.property
     def tolerations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Toleration]: ...
     @_builtins.property
@@ -952,6 +968,14 @@ class Remedy(_message.Message):
     @_builtins.property
     def awaited(self) -> _containers.RepeatedCompositeFieldContainer[Global___ObjectKey]:
         """Only the Pods of the namespaces in which the caller may list Pods."""
+
+    @_builtins.property
+    def steps(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Sentences with what else must be done, so that the controller acts on the change. Any kind may have them."""
+
+    @_builtins.property
+    def delete_pods(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The Pods to delete after the change, as the remedy or as one of its steps."""
 
     def __init__(
         self,
@@ -969,10 +993,14 @@ class Remedy(_message.Message):
         count: _builtins.int = ...,
         claim: Global___ClaimFix | None = ...,
         awaited: _abc.Iterable[Global___ObjectKey] | None = ...,
+        workload: _builtins.str = ...,
+        steps: _abc.Iterable[_builtins.str] | None = ...,
+        delete_pods: _abc.Iterable[_builtins.str] | None = ...,
+        max_unavailable: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["claim", b"claim", "selector", b"selector"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaited", b"awaited", "candidate", b"candidate", "claim", b"claim", "count", b"count", "items", b"items", "kind", b"kind", "like", b"like", "message", b"message", "nodes", b"nodes", "requests", b"requests", "selector", b"selector", "snippet", b"snippet", "tolerations", b"tolerations"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaited", b"awaited", "candidate", b"candidate", "claim", b"claim", "count", b"count", "delete_pods", b"delete_pods", "items", b"items", "kind", b"kind", "like", b"like", "max_unavailable", b"max_unavailable", "message", b"message", "nodes", b"nodes", "requests", b"requests", "selector", b"selector", "snippet", b"snippet", "steps", b"steps", "tolerations", b"tolerations", "workload", b"workload"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

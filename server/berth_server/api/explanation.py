@@ -64,7 +64,7 @@ class Matrix:
 
 @dataclass(frozen=True, slots=True)
 class NearestCandidate:
-    """The candidate that the fewest filters reject, with one entry for each of these filters."""
+    """The candidate that shows the cause, with one entry for each filter that rejects it."""
 
     candidate: CandidateRef
     reasons: Sequence[ReasonCount]

@@ -27,7 +27,7 @@ from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequir
 from berth_server.kinds.pod.model.pod import Routing
 from berth_server.kinds.pod.model.pod_selectors import Controller
 from berth_server.kinds.pod.model.reports import Stall
-from berth_server.kinds.pod.model.requests import Asked
+from berth_server.kinds.pod.model.requests import Asked, RequestSource
 from berth_server.kinds.pod.model.spec import ClaimUse, HostPort, NewClaim, PodNeeds
 from berth_server.kinds.pod.model.taints import Taint, Toleration
 from berth_server.kinds.pod.simulation.admission.policies import Policy
@@ -103,6 +103,7 @@ RECORDS: Final = Registry(
     # Pods
     Record("PodSpec", PodNeeds),
     Record("PodRequests", Asked),
+    Record("RequestSource", RequestSource),
     Record("PodEligibility", Routing),
     Record("PodStall", Stall),
     Record("PodAffinity", Affinities),

@@ -18,9 +18,19 @@ from berth_server.api.ports import LEASE_SECONDS, Inspection, Service
 from berth_server.api.server_info import ServerInfo
 from berth_server.auth import rights
 from berth_server.auth.access import Authorizer
-from berth_server.auth.redaction import awaiting, cause, counts, decided, explained, namespaces_of, previewed, simulated
+from berth_server.auth.redaction import (
+    awaiting,
+    cause,
+    counts,
+    decided,
+    explained,
+    mentioning,
+    namespaces_of,
+    previewed,
+    simulated,
+)
 from berth_server.objects.access import Right
-from berth_server.objects.advice import Remedy
+from berth_server.objects.advice import Cause, Remedy
 from berth_server.objects.candidate import PoolKey
 
 Rows = TypeVar("Rows", results.FilterResult, results.ScoreResult)
@@ -225,6 +235,7 @@ class AuthorizingInspection(Inspection):
         return await self._of_preview(await self._inspection.preview_preemption(request))
 
     async def _of_step(self, step: simulation.StepResult) -> simulation.StepResult:
+        step = replace(step, cause=await self._of_cause(step.cause))
         return step if step.preemption is None else replace(step, preemption=await self._of_preview(step.preemption))
 
     async def _of_preview(self, answer: preemption.PreviewResult) -> preemption.PreviewResult:
@@ -233,7 +244,11 @@ class AuthorizingInspection(Inspection):
         return answer if visible == named else previewed(answer, visible)
 
     async def _of_item(self, answer: explanation.ExplainResult) -> explanation.ExplainResult:
+        answer = replace(answer, cause=await self._of_cause(answer.cause))
         return replace(answer, remedies=await self._of_remedies(answer.remedies)) if answer.remedies else answer
+
+    async def _of_cause(self, why: Cause | None) -> Cause | None:
+        return why and mentioning(why, await self._listable({mention.namespace for mention in why.mentions}))
 
     async def _of_remedies(self, remedies: Sequence[Remedy]) -> list[Remedy]:
         named = {item.namespace for remedy in remedies for item in remedy.awaited}

@@ -41,6 +41,14 @@ def awaiting(remedies: Sequence[Remedy], visible: Container[str]) -> list[Remedy
     ]
 
 
+def mentioning(why: Cause, visible: Container[str]) -> Cause:
+    """Return a cause that names other items only in the `visible` namespaces."""
+    facts = why.facts
+    for hidden in (mention for mention in why.mentions if mention.namespace not in visible):
+        facts = [fact.replace(f"{hidden.title} ", "A Pod that you may not list ") for fact in facts]
+    return replace(why, facts=facts, mentions=())
+
+
 def cause(found: PendingCause) -> PendingCause:
     """Return a cause whose summary has no labels, taints or amounts of candidates."""
     summary = ", ".join(found.reasons) if found.unschedulable else found.summary

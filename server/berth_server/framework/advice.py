@@ -9,7 +9,8 @@ from berth_server.framework.cycle import Cycle
 from berth_server.objects.advice import Cause, Remedy
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
-from berth_server.objects.related import Related, RelatedKey
+from berth_server.objects.related import Related
+from berth_server.state.cluster import ClusterState
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,9 +41,9 @@ class Shortage:
     cycle: Cycle
     verdicts: Codes
     """The result of `Cycle.verdicts`."""
-    related: Mapping[RelatedKey, Related]
-    missing: int
-    """The number of items that are not placed."""
+    state: ClusterState
+    missing: int = 1
+    """The number of items that have yet to be placed."""
     placed: Mapping[str, int] = field(default_factory=dict)
     """The copies of the item that the cycle's view has already, by the name of their candidate."""
     domain: tuple[str, str] | None = None
@@ -52,10 +53,17 @@ class Shortage:
 class KindAdvice(Protocol):
     """Explains waits. Like the rest of a kind, it does no I/O."""
 
+    proposes: bool = False
+    """Whether it has `ladders`. If not, answers have no `cause` either, and `would_fit_if` has unproven hints."""
+
     def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
-        """Return why an item fits on no row of a pool that has some, and the row that shows it best."""
+        """Return why an item fits on no row of a pool that has some, and the row that comes nearest."""
         ...
+
+    def with_evidence(self, cause: Cause, shortage: Shortage, row: int) -> Cause:
+        """Add to the result of `obstacle` the facts that take a search, or that differ within a class of items."""
+        return cause
 
     def ladders(self, shortage: Shortage) -> Iterable[Ladder]:
         """Return the changes that may help, the more promising of each kind first. They outlive the cycle."""
-        ...
+        return ()

@@ -59,9 +59,7 @@ class Messages:
     causes: Mapping[ChangeKind, str] = field(default_factory=dict)
     """The activation metric's label value for each type of change that is not in `wakeups`."""
     remedies: Mapping[str, str] = field(default_factory=dict)
-    """The remedy to suggest for each reason. Remedies for capacity are computed from the missing amounts."""
-    selectors: frozenset[str] = frozenset()
-    """The reasons that mean that the item does not select the candidate. Such a candidate is the worst in a tie."""
+    """The hint for each reason. Hints about capacity are computed from the missing amounts."""
     scheduled: str = "assigned to {candidate}"
     """The text of the Event `Scheduled`. It may also contain the item's `{namespace}` and `{name}`."""
     culprit: Callable[[Item, View, Rows, str], Nearest | None] = lambda *_: None
@@ -214,7 +212,6 @@ class Kind:
     writes: KindWrites
     messages: Messages
     simulation: KindSimulation
-    advice: KindAdvice | None = None
-    """Without it, explanations have only the rejections of the filters and `Messages.remedies`."""
+    advice: KindAdvice
     schedulers: frozenset[str] = frozenset()
     """The values of `Item.scheduler` that mean this server."""

@@ -1,7 +1,7 @@
 """Suggests, without simulating them, changes that would let one more Run, or the next copy in a simulation, fit.
 
-Remedies come from the candidates that are rejected for exactly one reason, if there are any. They are worded to follow
-"It would fit with". They never name other items, which may belong to another tenant.
+Hints are worded to follow "It would fit with".
+They never name other items, which may belong to another tenant.
 
 A row is the index of a candidate in the item's pool, and a code is the number of a rejection reason.
 """
@@ -11,7 +11,7 @@ from typing import Final
 
 import numpy as np
 
-from berth.amounts import of_item
+from berth.amounts import needed, of_item
 from berth_server.framework.contracts import Lack
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
@@ -42,18 +42,18 @@ def held_for_nominees(state: ClusterState, cycle: Cycle) -> str:
 def _for_rejections(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
     verdicts = cycle.verdicts()
     against = np.count_nonzero(verdicts, axis=0)
-    if against.min() > 1:
-        # Take the candidate with the fewest rejections, and combine the remedies for all of them.
-        row = int(against.argmin())
-        phrases = [
-            next(_for_reason(state, kind, cycle, np.array([row]), int(code)), "") for code in verdicts[:, row] if code
-        ]
+    # Any Runtime Pod of the pool is meant for a Run, but of the Nodes only the one that shows the cause surely is.
+    rows = np.flatnonzero(against == 1)
+    if kind.advice.proposes or not len(rows):
+        _, row = kind.advice.obstacle(cycle, verdicts)
+        rows = np.array([row])
+    if against[rows[0]] > 1:
+        phrases = [next(_for_reason(state, kind, cycle, rows, int(code)), "") for code in verdicts[:, rows[0]] if code]
         return [" and ".join(dict.fromkeys(phrases))] if all(phrases) else []
-    alone = np.flatnonzero(against == 1)
-    codes = verdicts[:, alone].max(axis=0)
+    codes = verdicts[:, rows].max(axis=0)
     counts = np.bincount(codes)
     order = sorted(np.flatnonzero(counts).tolist(), key=lambda code: (-counts[code], code))
-    every = (phrase for code in order for phrase in _for_reason(state, kind, cycle, alone[codes == code], code))
+    every = (phrase for code in order for phrase in _for_reason(state, kind, cycle, rows[codes == code], code))
     return list(dict.fromkeys(every))
 
 
@@ -93,7 +93,7 @@ def _for_lacks(state: ClusterState, kind: Kind, cycle: Cycle, row: int, lacks: S
     # Freeing resources helps only if the request is within the candidate's total capacity.
     if all(lack.needs <= capacity.get(lack.resource, 0) for lack in lacks):
         missing = [(lack.resource, lack.needs - lack.free) for lack in lacks]
-        more = " and ".join(f"{of_item(kind.name, resource, units)} more {resource}" for resource, units in missing)
+        more = " and ".join(f"{needed(kind.name, resource, units)} more {resource}" for resource, units in missing)
         one_is_enough = any(_frees(dict(requests), missing) for requests in state.occupancy.ledger.charges(uid))
         yield f"{more} free on {name}" + (f" (one {cycle.item.kind} there uses that much)" if one_is_enough else "")
         another = f"{another.partition(' of ')[0]} like {name}"  # the name implies the pool

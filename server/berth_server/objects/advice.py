@@ -1,7 +1,7 @@
 """What an explanation says, as plain values: why something waits, and which changes would end the wait."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final, NamedTuple
 
@@ -9,6 +9,13 @@ from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 REFUSED: Final = "FailedCreate"
 """The reason of a controller whose items the API server refuses."""
+
+
+class Mention(NamedTuple):
+    """Another item that a cause names, which not every caller may know of."""
+
+    namespace: str
+    title: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,12 +35,18 @@ class Cause:
     """`message` for a caller who may not list candidates, who then gets no facts. None if nothing needs hiding."""
     missing_kind: str = ""
     """The kind of object that does not exist, if the reason does not say it."""
+    detail: str = ""
+    """A phrase that replaces `summary` if all items of the cause have it."""
+    mentions: Sequence[Mention] = ()
+    """The items whose titles begin some of the facts."""
 
 
 class RemedyKind(Enum):
     """The kinds of remedies, from the least to the most harmful. `resources.proto` describes each."""
 
     WAIT = "Wait"
+    DELETE = "Delete"
+    STRATEGY = "Strategy"
     CLAIM = "Claim"
     SELECTOR = "Selector"
     UNCORDON = "Uncordon"
@@ -79,11 +92,11 @@ class Awaited(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Remedy:
-    """A change with which a whole request fits. Only the fields of its kind are set."""
+    """A change with which a whole request fits. Only the fields of its kind, and of its steps, are set."""
 
     kind: RemedyKind
     message: str
-    """Worded to follow "It would fit with". It names no other item."""
+    """Worded to follow "It would fit with". It names no item of another workload."""
     snippet: str = ""
     """YAML for the manifest."""
     candidate: str = ""
@@ -99,6 +112,17 @@ class Remedy:
     """The number of candidates to add, or of items to wait for."""
     claim: ClaimFix | None = None
     awaited: Sequence[Awaited] = ()
+    workload: str = ""
+    """The `Kind/name` of the controller whose items would be placed."""
+    steps: Sequence[str] = ()
+    """Sentences with what else must be done, so that the controller acts on the change."""
+    delete_pods: Sequence[str] = ()
+    max_unavailable: int = 0
+
+    def placing(self, candidates: Sequence[str]) -> "Remedy":
+        """Return the remedy as one that puts an item on each of the named candidates."""
+        is_named = len(candidates) == 1 and not self.added
+        return replace(self, items=len(candidates), candidate=candidates[0] if is_named else "")
 
     @property
     def added(self) -> int:
@@ -107,8 +131,9 @@ class Remedy:
 
     @property
     def phrase(self) -> str:
-        """The message with its snippet."""
-        return f"{self.message}: {self.snippet}" if self.snippet else self.message
+        """The message with its snippet and its steps."""
+        change = f"{self.message}: {self.snippet}" if self.snippet else self.message
+        return f"{change}. {' '.join(self.steps)}" if self.steps else change
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,8 +13,13 @@ from berth_server.auth import rights
 from berth_server.auth.authorizing import AuthorizingInspection
 from berth_server.rpc.codec.responses import encoded
 from testkit.pods import named, node_json, pod_json, stage
+from testkit.remedies import REQUIRED
 
 LEAVING = pod_json("secret-pod", namespace="other", cpu="2", on="secret-node", terminating=True)
+EVERYBODY = {"labelSelector": {}, "namespaceSelector": {}, "topologyKey": "kubernetes.io/hostname"}
+REPELLING = pod_json(
+    "secret-pod", namespace="other", on="secret-node", affinity={"podAntiAffinity": {REQUIRED: [EVERYBODY]}}
+)
 
 
 class Granting:
@@ -36,8 +41,9 @@ class Granting:
         pytest.param([rights.CANDIDATES, rights.ITEMS.within("other")], True, True, id="nodes-and-pods"),
     ],
 )
-async def test_names_need_the_right_to_list_them(granted, want_node, want_pod):
-    harness = await stage(node_json("secret-node"), LEAVING, pod_json("p"))
+@pytest.mark.parametrize("other", [LEAVING, REPELLING], ids=["awaited", "in-the-way"])
+async def test_names_need_the_right_to_list_them(other, granted, want_node, want_pod):
+    harness = await stage(node_json("secret-node"), other, pod_json("p"))
     inspection = AuthorizingInspection(harness.inspector, Granting(*granted))
     step = Step("steps[0]", HypotheticalItem("Pod", json.dumps(pod_json("q")).encode(), "ns"))
     for answer in (

@@ -95,6 +95,12 @@ def test_a_remedy_is_for_all_replicas(tmp_path, subject):
     assert "terminating" not in text
 
 
+def test_a_remedy_names_its_workload_among_several(tmp_path):
+    text = Cluster(tmp_path, *FULL, *map(replica, "ab"), pod_json("c")).ask("why").stdout
+    assert "3 Pods Pending" in text
+    assert "The 2 Pods of job/web would fit with 1 more Node like n1." in text
+
+
 def test_a_manifest_gets_a_remedy_for_all_replicas(tmp_path):
     template = {"metadata": {"labels": {"app": "web"}}, "spec": pod_json()["spec"]}
     manifest = controller("Deployment", {"replicas": 9, "template": template}, {})
@@ -188,6 +194,11 @@ def test_a_bound_pod_shows_what_it_waits_for(tmp_path, pod, want):
             id="not-created",
         ),
         pytest.param(controller("StatefulSet", {"replicas": 3}, {"replicas": 1}), "", id="one-after-another"),
+        pytest.param(
+            controller("DaemonSet", {}, {"desiredNumberScheduled": 3, "currentNumberScheduled": 1}),
+            "daemonset/web lacks 2 of 3 Pods: they have not been created.",
+            id="daemons",
+        ),
         pytest.param(controller("ReplicaSet", {"replicas": 2}, {"replicas": 2}), "", id="complete"),
         pytest.param(controller("Job", {}, {"startTime": "t", "succeeded": 1}), "", id="succeeded"),
         pytest.param(controller("Job", {}, {"startTime": "t", "failed": 1}), "", id="backing-off"),

@@ -58,7 +58,7 @@ def test_the_page_is_self_contained(cluster: Cluster) -> None:
     """The page has every cell and the rejection details, and loads no external resources."""
     page = cluster.ask("explain", "train", "--html").stdout
     assert page.count("<td") == 3 * 5 + 2 * 2 + 2 * 3
-    assert "InsufficientCapacity<small>gpu: needs 2, free 1</small>" in page
+    assert "InsufficientCapacity<small>gpu: needs 2, 1 free</small>" in page
     assert "p2 <mark>chosen</mark>" in page
     assert not re.search(r"src=|href=|url\(|@import|<script", page)
 

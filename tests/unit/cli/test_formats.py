@@ -10,9 +10,9 @@ from berth.cli.table import some
     ("kind", "resource", "value", "want"),
     [
         pytest.param("Pod", "cpu", 3920, "3920m", id="cpu-in-thousandths"),
-        pytest.param("Run", "tokens", 123_456_789, "123456789", id="exact-below-a-gibi"),
+        pytest.param("Run", "tokens", 123_456_789, "117.7Mi", id="below-a-gibi"),
         pytest.param("Run", "memory", 16 * 2**30, "16Gi", id="whole-gibis"),
-        pytest.param("Pod", "memory", 16_237_532 * 2**10, "15.5Gi", id="rounded"),
+        pytest.param("Pod", "memory", 16_237_532 * 2**10, "15.4Gi", id="rounded"),
     ],
 )
 def test_only_large_amounts_are_rounded(kind: str, resource: str, value: int, want: str) -> None:

@@ -49,7 +49,7 @@ def test_a_file_with_several_trees_and_items(cluster: Cluster) -> None:
         "  on p1",
         "Pod ns/big: does not fit",
         "  No candidate fits: 1 considered",
-        "    1  InsufficientCPU  cpu: needs 3, free 2 (n1)",
+        "    1  InsufficientCPU  cpu: needs 3, 2 free (n1)",
         "",
         "KIND                NAME      PLACED   FITS",
         "CompositePodGroup   ns/top    1/1      yes",

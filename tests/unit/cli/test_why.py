@@ -49,7 +49,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             "train",
             [
                 "No runtime pod fits: 1 considered",
-                "  1  InsufficientCapacity  gpu: needs 2, free 1 (p1)",
+                "  1  InsufficientCapacity  gpu: needs 2, 1 free (p1)",
                 "It would fit with any one of:",
                 "  - 1 more gpu free on p1 (one Run there uses that much)",
                 "  - another Runtime Pod like p1",
@@ -62,7 +62,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             "train",
             [
                 "No runtime pod fits: 1 considered",
-                "  1  InsufficientCapacity  gpu: needs 9, free 4 (p2)",
+                "  1  InsufficientCapacity  gpu: needs 9, 4 free (p2)",
                 "It would fit with:",
                 "  - another Runtime Pod of runtime py with gpu=9",
                 waiting(),
@@ -92,7 +92,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             "train",
             [
                 "No runtime pod fits: 2 considered",
-                "  1  InsufficientCapacity    gpu: needs 2, free 1 (p1)",
+                "  1  InsufficientCapacity    gpu: needs 2, 1 free (p1)",
                 "  1  UnsatisfiedRunAffinity  target app=loader is on p1 only",
                 "It would fit with any one of:",
                 "  - 1 more gpu free on p1 (one Run there uses that much)",
@@ -126,7 +126,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             "train",
             [
                 "No runtime pod fits: 2 considered",
-                "  2  InsufficientCapacity  gpu: needs 2, free 1 on 2 runtime pods (p1)",
+                "  2  InsufficientCapacity  gpu: needs 2, 1 free on 2 runtime pods (p1)",
                 "It would fit with any one of:",
                 "  - 1 more gpu free on p1 (one Run there uses that much)",
                 "  - another Runtime Pod like p1",
@@ -260,7 +260,7 @@ def test_a_manifest_that_does_not_exist(tmp_path: Path) -> None:
     result = cluster.ask("why", "-f", "-", "--exit-code", text=text)
     assert result.stdout.splitlines() == [
         "No runtime pod fits: 1 considered",
-        "  1  InsufficientCapacity  gpu: needs 8, free 4 (p2)",
+        "  1  InsufficientCapacity  gpu: needs 8, 4 free (p2)",
         "It would fit with:",
         "  - another Runtime Pod of runtime py with gpu=8",
     ]

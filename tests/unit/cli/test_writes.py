@@ -123,7 +123,7 @@ async def test_filter_and_score(terminal: Terminal) -> None:
     assert none.exit_code == 3
     assert none.stdout.splitlines() == [
         "No candidate fits: 2 considered",
-        "  2  InsufficientCapacity  gpu: needs 9, free 4 (p2)",
+        "  2  InsufficientCapacity  gpu: needs 9, 4 free (p2)",
     ]
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth.amounts import amount
+from berth.amounts import amount, shortage
 
 
 @pytest.mark.parametrize(
@@ -23,3 +23,18 @@ from berth.amounts import amount
 def test_amounts_are_exact(value: int, want_text: str) -> None:
     """A suffix is used only if it divides the value evenly."""
     assert amount(value) == want_text
+
+
+@pytest.mark.parametrize(
+    ("needs", "free", "want"),
+    [
+        pytest.param(6 * 2**30, 4_325_990_336, "needs 6Gi, 4.0Gi free", id="uneven"),
+        pytest.param(2**32, 2**32 - 1, "needs 4Gi, 3.9Gi free", id="a-byte-less-is-free"),
+        pytest.param(2**32 + 1, 2**32, "needs 4.1Gi, 4Gi free", id="a-byte-more-is-needed"),
+        pytest.param(15 * 2**30, 16 * 10**9, "needs 15Gi, 14.9Gi free", id="decimal-would-look-larger"),
+        pytest.param(1500 * 2**20, 0, "needs 1500Mi, 0 free", id="as-written"),
+        pytest.param(2**20, -(2**30) - 1, "needs 1Mi, -1.1Gi free", id="overcommitted"),
+    ],
+)
+def test_rounding_never_hides_a_shortage(needs, free, want):
+    assert shortage("Pod", "memory", needs, free) == f"memory: {want}"

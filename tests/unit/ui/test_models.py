@@ -122,3 +122,24 @@ async def test_labels_are_read_again_for_a_new_node_after_a_pause():
     server.now += 201
     assert list((await labels.node_labels(server.source, ["a"])).of) == ["a"]
     assert list((await labels.node_labels(server.source, ["b"])).of) == ["a", "b"]
+
+
+@pytest.mark.parametrize(
+    ("pattern", "want"),
+    [
+        pytest.param("worker-{}", "worker-1", id="short"),
+        pytest.param("ip-10-120-134-20{}.eu-west-1.compute.internal", "ip-10-120-134-201", id="domain"),
+        pytest.param("gke-production-default-pool-5f6d7c8b-x9z{}", "…l-5f6d7c8b-x9z1", id="end"),
+        pytest.param("pool{}-of-the-production-cluster", "pool1-of…cluster", id="start"),
+        pytest.param("production-rack{}-of-the-main-cluster", "…1-of-the-main-cluster", id="middle"),
+    ],
+)
+def test_a_tile_keeps_the_part_of_its_name_that_differs(pattern, want):
+    names = map_of(Inventory("Pod", [node(pattern.format(number)) for number in (1, 2)])).short_names()
+    assert names[pattern.format(1)] == want
+
+
+def test_a_tile_has_the_taints_that_keep_pods_away():
+    tainted = node("n")
+    tainted.taints.extend(["a=b:NoSchedule", "spot:PreferNoSchedule", "c:NoExecute"])
+    assert map_of(Inventory("Pod", [tainted])).whole.tiles[0].taints == ["a=b:NoSchedule", "c:NoExecute"]

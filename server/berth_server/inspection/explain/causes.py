@@ -1,27 +1,23 @@
 """Finds the cause for which an item is pending, in a form that is equal for items with the same cause.
 
-It evaluates the item itself, so it works for the items of every scheduler. The queue is asked only if the item fits.
+It starts from an evaluation, so it works for the items of every scheduler. The queue is asked only if the item fits.
 """
 
-import re
 from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Final
 
 import numpy as np
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.requests import ExistingItem, PlanGroupRequest, ReadOptions
-from berth_server.api.results import ReasonCount
 from berth_server.api.verdict import FITS, Verdict, VerdictCode
+from berth_server.framework.advice import Shortage
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
 from berth_server.framework.kind import Kind
-from berth_server.inspection.explain.nearest import nearest_candidate
 from berth_server.inspection.explain.reason import FitReason
-from berth_server.inspection.explain.reserved import in_the_way_of_group, reserved_for_others
-from berth_server.inspection.hints import held_for_nominees
+from berth_server.inspection.explain.reserved import in_the_way_of_group, kept_for_others
 from berth_server.inspection.remedies.search import nearest_domain
 from berth_server.kinds.pod.advice import stalls
 from berth_server.kinds.pod.model.objects import POD
@@ -35,39 +31,43 @@ from berth_server.placement.groups.verdict import left_out
 from berth_server.placement.service import PlacementService
 from berth_server.queue.wait import FAILED, REJECTED, Wait
 
-_WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
-
 
 @dataclass(frozen=True, slots=True)
 class WaitCause:
-    """Why an item is pending. Two causes are equal if one change is likely to fix both.
+    """Why an item is pending.
 
     Attributes:
         reasons: Words from a fixed list.
         summary: A phrase that is true of all items with this cause.
         unschedulable: Whether the item does not fit, alone or with its group.
-        detail: A more exact phrase, which may be true of this item only. Empty if `summary` says it all.
         message: The numbers of rejected candidates. Set whenever `summary` may describe candidates.
         verdict: The verdict on this item, or on its group.
-        cause: The cause with its facts, if the item's kind has advice. None if the item only waits for the queue.
+        cause: The cause with its facts. None if the item only waits for the queue.
         domain: See `Shortage.domain`.
         is_lasting: Whether the item would fit nowhere even if all other items were gone.
+        is_surplus: Whether its group fits without it.
+        nearest: The row of the candidate that shows the cause, in the view that it was found on.
     """
 
     reasons: tuple[str, ...]
     summary: str
     unschedulable: bool = False
-    detail: str = field(default="", compare=False)
-    message: str = field(default="", compare=False)
-    verdict: Verdict = field(default=FITS, compare=False)
-    cause: Cause | None = field(default=None, compare=False)
-    domain: tuple[str, str] | None = field(default=None, compare=False)
-    is_lasting: bool = field(default=False, compare=False)
+    message: str = ""
+    verdict: Verdict = FITS
+    cause: Cause | None = None
+    domain: tuple[str, str] | None = None
+    is_lasting: bool = False
+    is_surplus: bool = False
+    nearest: int | None = None
 
     @property
     def key(self) -> Hashable:
-        """What the items of one cause share. What else rejects the candidate that shows a `cause` does not count."""
-        return self if self.cause is None else (self.cause.reason, self.summary, self.unschedulable)
+        """What the items share that one change is likely to help. What else rejects `nearest` does not count."""
+        return self.cause.reason if self.cause else self.reasons, self.summary, self.unschedulable
+
+    def with_facts(self, *facts: str) -> "WaitCause":
+        """Add facts to the `cause`, if there is one."""
+        return replace(self, cause=self.cause and replace(self.cause, facts=[*self.cause.facts, *facts]))
 
     def worded(self, clause: str, *facts: str, public: str | None = None) -> "WaitCause":
         """Add a `cause` with the first of the reasons."""
@@ -91,36 +91,54 @@ class CauseFinder:
         reader: Reader,
         service: PlacementService,
         read: ReadOptions,
-        now: int,
         wait_of: Callable[[Item], Wait | None],
     ) -> None:
         self._wait_of = wait_of
         self._reader = reader
         self._service = service
         self._read = read
-        self._now = now
         self._classes: dict[Hashable, WaitCause | None] = {}
         self._groups: dict[tuple[str, str], _GroupAnswer | None] = {}
 
-    async def of(self, item: Item, *, is_stored: bool = True) -> WaitCause:
-        """Return the cause of an item that is pending. A manifest, which is not stored, waits only if it cannot fit."""
+    async def prepare(self, item: Item) -> None:
+        """Do what takes long for an item of the cluster, so that its cause can then be found without an await."""
+        reader = self._reader
+        if reader.kind(item).eligibility.settled(item) or item.uid in reader.state.reserved:
+            return
+        await reader.warm_up(item)
+        key = item.namespace, item.group or ""
+        if item.group and key not in self._groups and not self._evaluation(item).is_blind:
+            self._groups[key] = await self._of_group(item)
+
+    async def of(self, item: Item) -> WaitCause:
+        """Return the cause of a pending item of the cluster, with only the facts that are true of its whole class."""
+        await self.prepare(item)
         evaluation = self._evaluation(item)
-        kind = evaluation.kind
-        if obstacle := evaluation.obstacle():
-            wait = replace(_settled(evaluation), verdict=obstacle)
-            has_advice = kind.advice is not None and is_stored
-            return wait if has_advice else replace(wait, cause=None)
-        if await self._reader.warm_up(item):
-            evaluation = self._evaluation(item)
-        wait = await self._of_member(item) if item.group and is_stored else self._alone(evaluation)
-        has_advice = kind.advice is not None and (is_stored or (wait.unschedulable and not item.group))
+        return _settled(evaluation) or self._of_pending(evaluation, self._of_class(evaluation))
+
+    def in_full(self, evaluation: Evaluation, *, is_stored: bool) -> WaitCause:
+        """Return a cause with all its facts. A manifest, which is not stored, has one only if it cannot fit alone."""
+        item, settled = evaluation.item, _settled(evaluation)
+        if settled and evaluation.kind.eligibility.settled(item):
+            return settled if is_stored else replace(settled, cause=None)
+        rejected = self._rejected(evaluation, with_evidence=True)
+        wait = settled or self._of_pending(evaluation, rejected, is_stored=is_stored)
+        if not is_stored and (settled or item.group or not rejected):
+            wait = replace(wait, cause=None)
+        return replace(wait, nearest=rejected.nearest if rejected else None)
+
+    def _of_pending(self, evaluation: Evaluation, rejected: WaitCause | None, *, is_stored: bool = True) -> WaitCause:
+        item, kind = evaluation.item, evaluation.kind
+        if group := self._groups.get((item.namespace, item.group or "")):
+            wait = self._of_member(evaluation, rejected, group)
+        else:
+            wait = rejected or self._waiting(evaluation)
         # A gate or a delay comes first, but the item must still fit afterwards.
         if postponed := self._postponed(kind, item, wait):
-            wait = replace(postponed, verdict=wait.verdict)
-        elif is_stored and wait.unschedulable and wait.cause and (silent := _unserved(kind, item)):
-            facts = [*wait.cause.facts, f"Besides, {silent.message}."]
-            wait = replace(wait, cause=replace(wait.cause, facts=facts))
-        return wait if has_advice else replace(wait, cause=None)
+            return replace(postponed, verdict=wait.verdict)
+        if is_stored and wait.unschedulable and (silent := _unserved(kind, item)):
+            return wait.with_facts(f"Besides, {silent.message}.")
+        return wait
 
     def _evaluation(self, item: Item) -> Evaluation:
         return Evaluation(self._reader, self._reader.new_cycle(item, self._read.profile))
@@ -139,10 +157,7 @@ class CauseFinder:
         wait = WaitCause((IneligibleReason.SCHEDULING_GATED.value,), summary)
         return wait.worded(f"it is {summary}", *facts, public=f"it is {summary}")
 
-    def _alone(self, evaluation: Evaluation) -> WaitCause:
-        return self._rejected(evaluation) or self._waiting(evaluation)
-
-    def _rejected(self, evaluation: Evaluation) -> WaitCause | None:
+    def _of_class(self, evaluation: Evaluation) -> WaitCause | None:
         item = evaluation.item
         engine = self._reader.engine(self._read.profile, item.kind)
         scored = [plugin.class_key(item) for plugin in engine.profile_of(item).custom.values()]
@@ -154,15 +169,32 @@ class CauseFinder:
         )
         if key not in self._classes:
             try:
-                self._classes[key] = self._with_reserved(evaluation, _no_fit(self._reader, evaluation, self._now))
+                self._classes[key] = self._rejected(evaluation)
             except CustomPluginError as error:
                 self._classes[key] = _failed(error)
         return self._classes[key]
 
-    def _with_reserved(self, evaluation: Evaluation, wait: WaitCause | None) -> WaitCause | None:
-        if wait and (cause := reserved_for_others(self._reader, self._service.reservations, evaluation.cycle)):
-            return replace(wait, summary=cause.summary, detail="", cause=cause)
-        return wait
+    def _rejected(self, evaluation: Evaluation, *, with_evidence: bool = False) -> WaitCause | None:
+        """Return why the item fits nowhere by itself, or None if it fits. Raises CustomPluginError."""
+        kind, cycle, verdict = evaluation.kind, evaluation.cycle, evaluation.by_filters()
+        if not verdict.is_negative:
+            if cycle.profile.custom:
+                _ = evaluation.ranked  # an item that fits waits too if a plugin fails to score it
+            return None
+        wait = WaitCause((), "", unschedulable=True, message=verdict.message, verdict=verdict)
+        if not len(cycle.view.columns):
+            summary = f"needs {kind.messages.describe(cycle.item.pool)}, and there is none"
+            return replace(wait, reasons=(kind.messages.none,), summary=summary).worded(f"it {summary}")
+        verdicts = cycle.verdicts()
+        cause, row = kind.advice.obstacle(cycle, verdicts)
+        if with_evidence:
+            cause = kind.advice.with_evidence(cause, Shortage(cycle, verdicts, self._reader.state), row)
+        cause = kept_for_others(self._reader, self._service.reservations, cycle) or cause
+        reasons = tuple(cycle.profile.reasons[code - 1][1] for code in verdicts[:, row].tolist() if code)
+        passes = np.zeros(len(cycle.profile.reasons) + 1, np.bool_)
+        passes[[0, *cycle.profile.resolvable]] = True
+        is_lasting = not passes[verdicts].all(axis=0).any()
+        return replace(wait, reasons=reasons, summary=cause.summary, cause=cause, is_lasting=is_lasting, nearest=row)
 
     def _waiting(self, evaluation: Evaluation) -> WaitCause:
         """Return the cause of an item that fits."""
@@ -192,43 +224,39 @@ class CauseFinder:
             return WaitCause((FitReason.PENDING_EVALUATION.value, wait.reason.value), f"fits, but {text}")
         return WaitCause((FitReason.PENDING_EVALUATION.value,), "fits, and is waiting in the queue")
 
-    async def _of_member(self, item: Item) -> WaitCause:
+    def _of_member(self, evaluation: Evaluation, rejected: WaitCause | None, group: _GroupAnswer) -> WaitCause:
         """The group's evaluation decides. If the member does not fit even alone, that is the more exact cause."""
-        group = None if self._evaluation(item).is_blind else await self._of_group(item)
-        evaluation = self._evaluation(item)
-        if group is None:
-            return self._alone(evaluation)
+        item = evaluation.item
         if surplus := group.left_out.get((item.kind, item.name)):
             summary = f"group {item.namespace}/{item.group} fits, but without this member"
             cause = WaitCause((surplus.reason,), summary, unschedulable=True, message=surplus.message)
             cause = cause.worded(f"its {summary}")
-            return replace(self._rejected(evaluation) or cause, verdict=surplus)
-        cause = self._waiting(evaluation) if group.cause is None else self._rejected(evaluation) or group.cause
+            return replace(rejected or cause, verdict=surplus, is_surplus=True)
+        cause = self._waiting(evaluation) if group.cause is None else rejected or group.cause
         return replace(cause, verdict=group.verdict, domain=group.cause.domain if group.cause else None)
 
     async def _of_group(self, item: Item) -> _GroupAnswer | None:
-        key = item.namespace, item.group or ""
-        if key not in self._groups:
-            request = PlanGroupRequest(ExistingItem(item.kind, item.namespace, item.name), self._read)
-            try:
-                plan = await self._service.plan_group(request)
-                wait = _group_cause(key, plan)
-                if wait and wait.cause:
-                    facts = await in_the_way_of_group(
-                        self._reader, self._service.reservations, item, self._read.profile
-                    )
-                    wait = replace(wait, cause=replace(wait.cause, facts=(*wait.cause.facts, *facts)))
-                self._groups[key] = _GroupAnswer(wait, plan.verdict, left_out(plan))
-            except CustomPluginError as error:
-                cause = _failed(error)
-                self._groups[key] = _GroupAnswer(cause, cause.verdict)
-            except PlacementError:  # the server does not watch groups, or the member was deleted meanwhile
-                self._groups[key] = None
-        return self._groups[key]
+        request = PlanGroupRequest(ExistingItem(item.kind, item.namespace, item.name), self._read)
+        try:
+            plan = await self._service.plan_group(request)
+            if wait := _group_cause((item.namespace, item.group or ""), plan):
+                facts = await in_the_way_of_group(self._reader, self._service.reservations, item, self._read.profile)
+                wait = wait.with_facts(*facts)
+        except CustomPluginError as error:
+            wait = _failed(error)
+            return _GroupAnswer(wait, wait.verdict)
+        except PlacementError:  # the server does not watch groups, or the member was deleted meanwhile
+            return None
+        return _GroupAnswer(wait, plan.verdict, left_out(plan))
 
 
-def _settled(evaluation: Evaluation) -> WaitCause:
-    """Return the cause of an item whose verdict does not depend on the candidates."""
+def _settled(evaluation: Evaluation) -> WaitCause | None:
+    """Return the cause if the item's verdict does not depend on the candidates."""
+    verdict = evaluation.obstacle()
+    return None if verdict is None else replace(_own_cause(evaluation), verdict=verdict)
+
+
+def _own_cause(evaluation: Evaluation) -> WaitCause:
     item, kind = evaluation.item, evaluation.kind
     match kind.eligibility.settled(item):
         case AlreadyAssigned():
@@ -269,50 +297,3 @@ def _group_cause(key: tuple[str, str], plan: PlanGroupResult) -> WaitCause | Non
     wait = WaitCause(reasons, f"{group}: {problem}", unschedulable=True, message=message, domain=nearest_domain(plan))
     lead = f"its {group} {'does not fit' if miss else 'is not placed'}"
     return wait.worded(f"{lead}: {problem.removesuffix('.')}", public=f"{lead} ({reasons[1]})")
-
-
-def _no_fit(reader: Reader, evaluation: Evaluation, now: int) -> WaitCause | None:
-    kind, cycle, verdict = evaluation.kind, evaluation.cycle, evaluation.by_filters()
-    if not verdict.is_negative:
-        if cycle.profile.custom:
-            _ = evaluation.ranked  # an item that fits waits too if a plugin fails to score it
-        return None
-    rejected = WaitCause((), "", unschedulable=True, message=verdict.message, verdict=verdict)
-    if not len(cycle.view.columns):
-        summary = f"needs {kind.messages.describe(cycle.item.pool)}, and there is none"
-        return replace(rejected, reasons=(kind.messages.none,), summary=summary).worded(f"it {summary}")
-    if kind.advice is not None:
-        verdicts = cycle.verdicts()
-        cause, row = kind.advice.obstacle(cycle, verdicts)
-        reasons = tuple(cycle.profile.reasons[code - 1][1] for code in verdicts[:, row].tolist() if code)
-        if held := held_for_nominees(reader.state, cycle):
-            summary = f"the place is held for a nominated {kind.name}"
-            clause = f"it would fit on {held}, but {summary}"
-            cause = Cause("HeldForNominee", clause, summary=summary, public=summary)
-        passes = np.zeros(len(cycle.profile.reasons) + 1, np.bool_)
-        passes[[0, *cycle.profile.resolvable]] = True
-        is_lasting = not passes[verdicts].all(axis=0).any()
-        return replace(rejected, reasons=reasons, summary=cause.summary, cause=cause, is_lasting=is_lasting)
-    nearest = nearest_candidate(kind, cycle, now)
-    assert nearest is not None
-    # The result of a row-local filter comes from the candidate's own labels or taints, which many items run into.
-    row_local = {plugin.NAME for plugin in cycle.profile.filters if plugin.ROW_LOCAL}
-    custom = {
-        reason.reason: f"{reason.reason} (plugin {reason.plugin})"
-        for reason in nearest.reasons
-        if reason.plugin in cycle.profile.custom
-    }
-    shared = [
-        custom.get(reason.reason) or _phrase(kind, reason, exact=reason.plugin in row_local)
-        for reason in nearest.reasons
-    ]
-    own = [custom.get(reason.reason) or _phrase(kind, reason, exact=True) for reason in nearest.reasons]
-    reasons = tuple(reason.reason for reason in nearest.reasons)
-    return replace(rejected, reasons=reasons, summary="; ".join(shared), detail="; ".join(own))
-
-
-def _phrase(kind: Kind, reason: ReasonCount, *, exact: bool) -> str:
-    if reason.lacks:
-        return f"insufficient {' and '.join(lack.resource for lack in reason.lacks)}"
-    general = kind.messages.phrases.get(reason.reason) or _WORD_START.sub(" ", reason.reason).lower()
-    return (exact and reason.reason not in kind.messages.unavailable and reason.nearest_miss) or general

@@ -10,21 +10,21 @@ from datetime import datetime
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.api.explanation import ExplainRequest, ExplainResult, Matrix, MatrixRow, QueuePlace
+from berth_server.api.explanation import ExplainRequest, ExplainResult, Matrix, MatrixRow, NearestCandidate, QueuePlace
 from berth_server.api.requests import ExistingItem
 from berth_server.api.results import Fits, ScoredCandidate, Unschedulable
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import IneligibleReason, Member
+from berth_server.framework.kind import Kind
 from berth_server.groups.model.assembly import refusal_of, root_of
+from berth_server.inspection.explain.causes import CauseFinder, WaitCause
 from berth_server.inspection.explain.expected_start import expected_start
-from berth_server.inspection.explain.nearest import nearest_candidate
-from berth_server.inspection.explain.reason import reason_of, wait_of
-from berth_server.inspection.explain.reserved import reserved_for_others
+from berth_server.inspection.explain.reason import ItemStatus, reason_of, wait_of
+from berth_server.inspection.explain.reserved import RESERVED_FOR_ANOTHER
 from berth_server.inspection.hints import hints
 from berth_server.inspection.standing import standing_notes
-from berth_server.kinds.pod.controllers.census import is_left_outdated
 from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.group import POD_GROUP, Group
@@ -36,7 +36,8 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.dry_run import answered, dry_run
 from berth_server.placement.cycle.evaluation import RESERVED, Evaluation
-from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, caller_wait, is_left_to_caller
+from berth_server.placement.cycle.left_to_callers import caller_wait, is_left_to_caller
+from berth_server.placement.cycle.nearest_miss import with_nearest_miss
 from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at
 from berth_server.placement.queueing.pending_rows import shown_row
 from berth_server.queue.pending import PendingQueue
@@ -62,12 +63,13 @@ class Explainer:
         self._health = health
         self._as_of = None if as_of is None else micros(format_time(as_of))
 
-    async def explain(self, request: ExplainRequest) -> tuple[Item, ExplainResult]:
-        """Return the item with its explanation, to which an `Advisor` adds the cause and the remedies."""
+    async def explain(self, request: ExplainRequest, causes: CauseFinder) -> tuple[Item, WaitCause, ExplainResult]:
+        """Return the item with its cause and its explanation, all from one evaluation. An `Advisor` adds remedies."""
         read, place = request.read, None
         item = await self._reader.locate_for_cycle(request.item, read)
         is_known = isinstance(request.item, ExistingItem)
         if isinstance(request.item, ExistingItem):
+            await causes.prepare(item)
             place = await self._place(item)
             # The state may have changed during the await, so look the item up again.
             item = self._reader.find(request.item)
@@ -75,30 +77,23 @@ class Explainer:
         now = self.now()
         evaluation = Evaluation(self._reader, cycle)
         plan = dry_run(self._reader, self._reservations, evaluation, now=now)
-        ineligibility, brake = (
-            (self._reader.ineligibility(item), self._health.reason_for(item)) if is_known else (None, None)
-        )
-        blocked = evaluation.if_unjudged() is not None
-        reason, message = reason_of(kind, item, plan, ineligibility, place, brake, blocked=blocked)
+        wait = causes.in_full(evaluation, is_stored=is_known)
+        status = ItemStatus(is_unjudged=evaluation.if_unjudged() is not None)
+        if is_known:
+            ineligibility, brake = self._reader.ineligibility(item), self._health.reason_for(item)
+            status = replace(status, ineligibility=ineligibility, place=place, brake=brake, wait=self.wait_of(item))
+        reason, message = reason_of(kind, item, plan, status)
         group = self._reader.state.groups.named(POD_GROUP, item.namespace, item.group or "")
-        if isinstance(ineligibility, Member) and group is not None and group.refusal:
+        if isinstance(status.ineligibility, Member) and group is not None and group.refusal:
             reason, message = IneligibleReason.NOT_JUDGED.value, f"{refusal_of(group)}."
+        if wait.cause is None and is_known and (isinstance(plan.result, Fits) or plan.verdict.reason == RESERVED):
+            word, predicate = wait_of(item, plan, status)
+            wait = replace(wait, cause=Cause(word, f"it {predicate}"))
         is_foreign = reason == IneligibleReason.OTHER_SCHEDULER.value
         is_judged = isinstance(plan.result, Fits | Unschedulable)
         is_rejected = isinstance(plan.result, Unschedulable)
-        cause = None
-        if kind.advice and is_known and (isinstance(plan.result, Fits) or plan.verdict.reason == RESERVED):
-            word, predicate = wait_of(item, plan, ineligibility, place, brake, blocked=blocked)
-            cause = Cause(word, f"it {predicate}")
-        would_go = isinstance(plan.result, Fits) and not (
-            plan.result.reservation or blocked or item.gates or is_foreign
-        )
-        if is_known and would_go and (wait := self.wait_of(item)) and is_left_to_caller(wait):
-            reason, message = WAITING_FOR_CALLER, f"{item.title} fits, but {wait.message}."
-            cause = cause and Cause(reason, f"it fits, but {wait.message}")
-        notes = [] if is_foreign else list(self._notes(cycle, now, is_rejected=is_rejected))
-        if is_rejected and is_left_outdated(item, self._reader.state):
-            notes.append("It has an earlier template, and its StatefulSet does not replace it: delete the Pod.")
+        # Capacity for one member does not place its group.
+        gets_hints = is_rejected and not kind.advice.proposes and not item.group
         answer = ExplainResult(
             reason=reason,
             message=message,
@@ -107,23 +102,20 @@ class Explainer:
             phase=(item.phase or "Pending") if is_known else "",
             created_at=instant(item.arrival) if is_known and item.arrival else None,
             queue=place,
-            would_fit_if=hints(self._reader.state, kind, cycle) if is_rejected and kind.advice is None else (),
+            would_fit_if=hints(self._reader.state, kind, cycle) if gets_hints else (),
             matrix=matrix(cycle, request.matrix_rows) if is_judged and request.matrix_rows else None,
-            nearest=nearest_candidate(kind, cycle, now) if is_rejected else None,
-            notes=notes,
-            cause=cause,
+            nearest=_nearest(kind, cycle, wait.nearest, now) if is_rejected else None,
+            notes=[] if is_foreign else list(self._notes(item, wait.cause, now, is_rejected=is_rejected)),
         )
-        if plan.result != Unschedulable() or ineligibility is not None or blocked:
-            return item, answer
-        return item, replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_known))
+        if plan.result == Unschedulable() and status.ineligibility is None and not status.is_unjudged:
+            answer = replace(answer, expected_start=await expected_start(self._reader, cycle, now, queued=is_known))
+        return item, wait, answer
 
-    def _notes(self, cycle: Cycle, now: int, *, is_rejected: bool) -> Iterator[str]:
-        item, reader = cycle.item, self._reader
-        yield from standing_notes(reader.state, item, now)
+    def _notes(self, item: Item, cause: Cause | None, now: int, *, is_rejected: bool) -> Iterator[str]:
+        yield from standing_notes(self._reader.state, item, now)
         if is_rejected and (wait := self.wait_of(item)) and is_left_to_caller(wait):
             yield f"{item.title} {wait.message}."
-        # With advice, this is the item's cause.
-        if is_rejected and not reader.kind(item).advice and reserved_for_others(reader, self._reservations, cycle):
+        if cause and cause.reason == RESERVED_FOR_ANOTHER and not self._reader.kind(item).advice.proposes:
             yield "It would fit but for the reservations of others: see `berth get reservations`."
 
     def failed(self, item: Item, error: CustomPluginError) -> ExplainResult:
@@ -184,6 +176,14 @@ class Explainer:
         waits = isinstance(self._reader.ineligibility(item), Member) and item.uid not in self._reader.state.reserved
         root = root_of(self._reader.state, group) if group is not None and waits else None
         return root.uid if isinstance(root, Group) else item.uid
+
+
+def _nearest(kind: Kind, cycle: Cycle, row: int | None, now: int) -> NearestCandidate | None:
+    if row is None:
+        return None
+    codes = filter(None, cycle.verdicts()[:, row].tolist())
+    reasons = [with_nearest_miss(kind, cycle, np.array([row]), code, now) for code in codes]
+    return NearestCandidate(candidate_at(cycle, row), reasons)
 
 
 def matrix(cycle: Cycle, limit: int) -> Matrix:

@@ -14,17 +14,17 @@ from berth_server.api.explanation import (
     PendingCause,
     PendingWorkload,
 )
-from berth_server.api.requests import ExistingItem, ItemRef, ReadOptions
+from berth_server.api.requests import ExistingItem, ReadOptions
 from berth_server.api.results import PendingItem, PendingState
-from berth_server.api.verdict import VerdictCode, worst
+from berth_server.api.verdict import worst
 from berth_server.framework.contracts import CustomPluginError
+from berth_server.inspection.explain.advisor import Advisor
 from berth_server.inspection.explain.causes import CauseFinder, WaitCause
 from berth_server.inspection.explain.explainer import Explainer
 from berth_server.inspection.explain.stalled import stalled
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.pending import RemedyFinder
 from berth_server.inspection.simulate.simulator import Simulator
-from berth_server.objects.advice import Cause
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.objects.steps import ShortSteps
@@ -33,53 +33,6 @@ from berth_server.placement.service import PlacementService
 
 MAX_CAUSES: Final = 50
 _Found = list[tuple[Item, WaitCause]]
-_WAITING: Final = "WaitingForTermination"
-
-
-class Advisor:
-    """Joins causes with their remedies, for one call. Items whose kind has no advice pass through it unchanged."""
-
-    def __init__(self, causes: CauseFinder, remedies: RemedyFinder) -> None:
-        self._causes = causes
-        self._remedies = remedies
-
-    async def cause(self, item: Item, ref: ItemRef) -> WaitCause:
-        """Return why an item waits. If it only has to wait for terminating items, that is the cause."""
-        wait = await self._causes.of(item, is_stored=isinstance(ref, ExistingItem))
-        # Other members may meet a member's affinity, so its own filters prove nothing.
-        if wait.cause is None or (wait.is_lasting and not item.group) or not _needs_remedy(wait):
-            return wait
-        waiting = await self._remedies.waiting(item, ref)
-        if not waiting.proven:
-            return wait
-        count = waiting.proven[0].count
-        clause = f"it waits for a terminating {item.kind}" if count == 1 else f"it waits for terminating {item.kind}s"
-        facts = [f"For now, {wait.cause.message}.", *wait.cause.facts]
-        summary = f"waiting for terminating {item.kind}s ({wait.summary})"
-        return replace(wait, summary=summary, cause=Cause(_WAITING, clause, facts, public=clause))
-
-    async def advised(self, answer: ExplainResult, item: Item, ref: ItemRef, wait: WaitCause) -> ExplainResult:
-        """Add the result of `cause`, and the remedies, to the item's explanation."""
-        if wait.cause is None:
-            # Capacity for one member does not place its group.
-            return replace(answer, would_fit_if=()) if item.group else answer
-        if not _needs_remedy(wait):
-            return replace(answer, cause=wait.cause)
-        if wait.cause.reason == _WAITING:
-            remedies = await self._remedies.waiting(item, ref)
-        else:
-            remedies = await self._remedies.changes(item, ref, wait.domain)
-        return replace(
-            answer,
-            cause=wait.cause,
-            remedies=remedies.proven,
-            remedies_incomplete=remedies.incomplete,
-            would_fit_if=[remedy.phrase for remedy in remedies.proven],
-        )
-
-
-def _needs_remedy(wait: WaitCause) -> bool:
-    return wait.unschedulable and wait.verdict.code is VerdictCode.UNSCHEDULABLE
 
 
 class PendingExplainer:
@@ -94,11 +47,9 @@ class PendingExplainer:
 
     async def explain_one(self, request: ExplainRequest) -> ExplainResult:
         """Implement Explain."""
-        item, answer = await self._explainer.explain(request)
-        if self._reader.kind(item).advice is None:
-            return answer
         advisor = self._advisor(request.read, search.FOR_ONE_REQUEST)
-        return await advisor.advised(answer, item, request.item, await advisor.cause(item, request.item))
+        item, wait, answer = await self._explainer.explain(request, advisor.causes)
+        return await advisor.advised(answer, item, request.item, wait)
 
     async def explain(self, request: ExplainPendingRequest) -> ExplainPendingResult:
         """Group the pending items of every scheduler by cause."""
@@ -124,7 +75,7 @@ class PendingExplainer:
         verdict = worst([*(cause.verdict for _, cause in with_causes), *others.verdicts])
         shown = [cause for cause in causes if cause]
         result = ExplainPendingResult(shown, len(with_causes), len(selected), verdict)
-        return replace(result, stalled=others.shown, stalled_count=others.total)
+        return replace(result, stalled=others.shown, stalled_count=others.total, notes=others.notes)
 
     async def unqueued(self, namespace: str, selector: Selector, start: int, count: int) -> list[PendingItem]:
         """Return `count` of the unassigned items that are neither queued nor reserved, oldest first, from `start`."""
@@ -138,10 +89,10 @@ class PendingExplainer:
         return [self._row(item, cause) for item, cause in await self._causes(items, self._finder(ReadOptions()).of)]
 
     def _finder(self, read: ReadOptions) -> CauseFinder:
-        return CauseFinder(self._reader, self._service, read, self._explainer.now(), self._explainer.wait_of)
+        return CauseFinder(self._reader, self._service, read, self._explainer.wait_of)
 
     def _advisor(self, read: ReadOptions, work: int) -> Advisor:
-        return Advisor(self._finder(read), RemedyFinder(self._reader, self._simulator, read, work))
+        return Advisor(self._reader, self._finder(read), RemedyFinder(self._reader, self._simulator, read, work))
 
     async def _items(self, namespace: str, selector: Selector, wants: Callable[[Item], bool] | None) -> list[Item]:
         pause, items = ShortSteps(self._reader.clock), list(self._reader.state.items.values())
@@ -166,24 +117,26 @@ class PendingExplainer:
         """Describe one cause, or return None if all its items were deleted meanwhile."""
         for start, (first, cause) in enumerate(with_causes):
             try:
-                _, example = await self._explainer.explain(ExplainRequest(_ref(first), request.read))
+                _, wait, example = await self._explainer.explain(
+                    ExplainRequest(_ref(first), request.read), advisor.causes
+                )
             except CustomPluginError as error:
-                example = self._explainer.failed(first, error)
+                wait, example = cause, self._explainer.failed(first, error)
             except PlacementError:
                 if first.uid in self._reader.state.items:
                     raise
                 continue
             items = [item for item, _ in with_causes[start:]]
-            is_unanimous = all(other.detail == cause.detail for _, other in with_causes)
+            detail, *other_details = {other.cause.detail if other.cause else "" for _, other in with_causes}
             workloads = Counter(map(_controller_ref, items)).most_common(request.max_names)
             return PendingCause(
                 kind=first.kind,
                 reasons=cause.reasons,
-                summary=(is_unanimous and cause.detail) or cause.summary,
+                summary=detail if detail and not other_details else cause.summary,
                 count=len(items),
                 items=[_ref(item) for item in items[: request.max_names]],
                 workloads=[PendingWorkload(*name, count) for name, count in workloads],
-                example=await advisor.advised(example, first, _ref(first), cause),
+                example=await advisor.advised(example, first, _ref(first), wait),
                 unschedulable=cause.unschedulable,
             )
         return None

@@ -5,6 +5,7 @@ or it fits and is waiting for something else. The sentence names only the item's
 may belong to another tenant.
 """
 
+from dataclasses import dataclass
 from enum import Enum
 
 from berth_server.api.explanation import QueuePlace
@@ -23,7 +24,8 @@ from berth_server.objects.item import Item
 from berth_server.placement.cycle import evaluation
 from berth_server.placement.cycle.admission import refusal_message
 from berth_server.placement.cycle.descriptions import not_eligible
-from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER
+from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, is_left_to_caller
+from berth_server.queue.wait import Wait
 
 
 class FitReason(Enum):
@@ -40,31 +42,24 @@ class FitReason(Enum):
     FITS = "Fits"
 
 
-def reason_of(
-    kind: Kind,
-    item: Item,
-    plan: PlanResult,
-    ineligibility: Ineligibility | None,
-    place: QueuePlace | None,
-    brake: str | None,
-    *,
-    blocked: bool,
-) -> tuple[str, str]:
-    """Return the reason word and its sentence.
+@dataclass(frozen=True, slots=True)
+class ItemStatus:
+    """What may hold an item back apart from the filters. The defaults are those of a manifest."""
 
-    Args:
-        kind: The adapter for Pods or Runs that handles the item.
-        item: The item to explain.
-        plan: The result of a dry run of Plan for the item.
-        ineligibility: Why the item cannot be scheduled now, or None if it can.
-        place: The item's queue position, if it is queued.
-        brake: Why the item's workload is paused. Empty if it is not paused; None for a hypothetical item.
-        blocked: Whether the item has an unsupported constraint that keeps Berth from placing it.
-    """
+    is_unjudged: bool
+    """Whether it has an unsupported constraint that keeps Berth from placing it."""
+    ineligibility: Ineligibility | None = None
+    place: QueuePlace | None = None
+    brake: str | None = None
+    """Why its workload is paused. Empty if it is not."""
+    wait: Wait | None = None
+
+
+def reason_of(kind: Kind, item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]:
+    """Return the reason word and its sentence. `plan` is the result of a dry run."""
     if plan.verdict.code is VerdictCode.REFUSED:
         return plan.verdict.reason, refusal_message(item.title, plan.verdict)
-    result = plan.result
-    why = ineligibility if isinstance(ineligibility, Ineligible | Invalid) else result
+    why = status.ineligibility if isinstance(status.ineligibility, Ineligible | Invalid) else plan.result
     match why:
         case AlreadyAssigned(candidate=candidate):
             return FitReason.ASSIGNED.value, f"{item.title} is on {candidate.name or candidate.uid or '(unknown)'}."
@@ -76,21 +71,13 @@ def reason_of(
             return violations[0].reason, not_eligible(item, why).message
         case Unschedulable(reservation=None):
             return _no_fit(kind, item, plan.diagnosis)
-    reason, predicate = wait_of(item, plan, ineligibility, place, brake, blocked=blocked)
+    reason, predicate = wait_of(item, plan, status)
     return reason, f"{item.title} {predicate}."
 
 
-def wait_of(
-    item: Item,
-    plan: PlanResult,
-    ineligibility: Ineligibility | None,
-    place: QueuePlace | None,
-    brake: str | None,
-    *,
-    blocked: bool,
-) -> tuple[str, str]:
+def wait_of(item: Item, plan: PlanResult, status: ItemStatus) -> tuple[str, str]:
     """Return the reason of an item that fits or is reserved, with a predicate such as `fits on n1, and ...`."""
-    result = plan.result
+    result, brake = plan.result, status.brake
     assert isinstance(result, Fits | Unschedulable)
     if (held := result.reservation) is not None:
         waits = f", and waits for {held.waiting_for}" if held.waiting_for else ""
@@ -100,13 +87,15 @@ def wait_of(
     as_member = f"{fits} by itself, but is placed only with its group {item.group}"
     if brake is None:
         return FitReason.FITS.value, as_member if item.group else f"would go to {result.candidate.name}"
-    if blocked:
+    if status.is_unjudged:
         return IneligibleReason.NOT_JUDGED.value, f"{fits}, but has unsupported constraints, so Berth will not place it"
-    if isinstance(ineligibility, Member):
+    if status.wait and is_left_to_caller(status.wait):
+        return WAITING_FOR_CALLER, f"fits, but {status.wait.message}"
+    if isinstance(status.ineligibility, Member):
         return FitReason.MEMBER_OF_GROUP.value, f"{as_member}. Placement is paused: {brake}" if brake else as_member
     if brake:
         return FitReason.BRAKE.value, f"{fits}, but placement is paused: {brake}"
-    return _queue_reason(fits, place)
+    return _queue_reason(fits, status.place)
 
 
 def _no_fit(kind: Kind, item: Item, diagnosis: Diagnosis) -> tuple[str, str]:

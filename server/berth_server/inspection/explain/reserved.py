@@ -1,12 +1,14 @@
-"""Finds the reservations that are in an item's way. kubectl shows their Nodes as free."""
+"""Finds the reservations and nominations that are in an item's way. kubectl shows their Nodes as free."""
 
 from collections.abc import Sequence
+from typing import Final
 
 import numpy as np
 
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree
+from berth_server.inspection.hints import held_for_nominees
 from berth_server.objects.advice import Cause
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
@@ -16,9 +18,20 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservations import Reservation, Reservations
 from berth_server.state.trial import Trial
 
+RESERVED_FOR_ANOTHER: Final = "ReservedForAnother"
 
-def reserved_for_others(reader: Reader, reservations: Reservations, cycle: Cycle) -> Cause | None:
-    """Return the cause of an item that fits nowhere, if it would fit but for reservations that are not being bound."""
+
+def kept_for_others(reader: Reader, reservations: Reservations, cycle: Cycle) -> Cause | None:
+    """Return the cause of an item that would fit but for reservations that are not being bound, or for nominations."""
+    if cause := _reserved(reader, reservations, cycle):
+        return cause
+    if name := held_for_nominees(reader.state, cycle):
+        summary = f"the place is held for a nominated {cycle.item.kind}"
+        return Cause("HeldForNominee", f"it would fit on {name}, but {summary}", summary=summary, public=summary)
+    return None
+
+
+def _reserved(reader: Reader, reservations: Reservations, cycle: Cycle) -> Cause | None:
     item = cycle.item
     held = [one for one in reservations if one.item.pool == item.pool and one.state.is_unsent]
     if not held:
@@ -32,7 +45,7 @@ def reserved_for_others(reader: Reader, reservations: Reservations, cycle: Cycle
     # Anti-affinity and spreading reach beyond one candidate.
     there = [one for one in held if one.candidate.name == name] or held
     clause = f"it would fit on {name}, but {summary}"
-    return Cause("ReservedForAnother", clause, [_described(there, item.namespace)], summary=summary, public=summary)
+    return Cause(RESERVED_FOR_ANOTHER, clause, [_described(there, item.namespace)], summary=summary, public=summary)
 
 
 async def in_the_way_of_group(reader: Reader, reservations: Reservations, member: Item, profile: str) -> list[str]:

@@ -1,11 +1,17 @@
 """Finds what waits although it is not Pending: workloads that lack items, and running items with a pending resize."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+import msgspec
+
+from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import ExplainPendingRequest, Stalled
 from berth_server.api.verdict import Verdict, VerdictCode
+from berth_server.inspection.simulate.forecast.templates import pod_manifest
 from berth_server.kinds.pod.advice import stalls
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.stored import StoredController
 from berth_server.objects.advice import REFUSED, MissingReplicas
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
@@ -19,6 +25,7 @@ class AllStalled(NamedTuple):
     shown: Sequence[Stalled]
     total: int
     verdicts: Sequence[Verdict]
+    notes: Sequence[str]
 
 
 async def stalled(reader: Reader, request: ExplainPendingRequest, selected: Sequence[Item]) -> AllStalled:
@@ -41,7 +48,23 @@ async def stalled(reader: Reader, request: ExplainPendingRequest, selected: Sequ
         resize = stalls.stalled(item, state.view(item))
         if resize is not None:
             shown.append(Stalled(item.namespace, item.kind, item.name, resize))
-    return AllStalled(shown, len(controllers) + len(resizing), verdicts)
+    return AllStalled(shown, len(controllers) + len(resizing), verdicts, list(_skipped_nodes(reader, request)))
+
+
+def _skipped_nodes(reader: Reader, request: ExplainPendingRequest) -> Iterator[str]:
+    """Say why the DaemonSet that is asked about leaves Nodes out. It reports that nowhere, not even as an Event."""
+    kind, _, name = request.workload.lower().partition("/")
+    related = reader.state.related.get((POD, "DaemonSet", request.namespace, name))
+    if kind != "daemonset" or related is None or not related.controller:
+        return
+    stored = msgspec.json.decode(related.controller, type=StoredController)
+    if not stored.spec.template:
+        return
+    try:
+        pod = reader.translate(pod_manifest(stored.manifest(related.namespace), ""), "template")
+    except PlacementError:  # nothing has validated a file
+        return
+    yield from stalls.skipped_nodes(pod, reader.state.view(pod))
 
 
 def _missing(controller: Related) -> MissingReplicas:

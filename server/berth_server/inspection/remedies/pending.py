@@ -1,14 +1,16 @@
 """Proves remedies for a pending item, together with the other pending items of its controller or with its group.
 
-A change to the items is tried on a trial. A change to the cluster needs a fork, which costs much more.
+A change to the items is tried on a trial. A change to the cluster needs a fork, which costs much more. If a
+controller would act on the change, `rollouts` has the last word.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Hashable
+from collections.abc import AsyncIterator, Callable, Hashable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -23,11 +25,15 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.inspection.remedies import search
+from berth_server.inspection.remedies.rollouts import CurrentRollout, with_steps
 from berth_server.inspection.remedies.simulated import additions, apply
-from berth_server.inspection.simulate.simulator import Simulator
+from berth_server.inspection.simulate.budget import LimitReachedError
+from berth_server.inspection.simulate.simulator import Simulation, Simulator
+from berth_server.kinds.pod.controllers.census import Census, OwnerKey, take_census
+from berth_server.objects.advice import Remedy
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.steps import ShortSteps
-from berth_server.objects.workload import revision_name
+from berth_server.objects.workload import controller_name, revision_name
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.groups.verdict import if_unjudged
@@ -37,17 +43,36 @@ _MAX_TEMPLATES: Final = 8
 """The most kinds of members of one group among which the one that fits nowhere is looked for."""
 
 
+class Goal(NamedTuple):
+    """An item that is to fit. See `WaitCause` for the last two fields."""
+
+    item: Item
+    ref: ItemRef
+    is_surplus: bool = False
+    domain: tuple[str, str] | None = None
+
+
 @dataclass(frozen=True, slots=True)
 class _Request:
-    """What is to fit: all pending items of `tree`. `ref` names `item`, which is one of them."""
+    """What is to fit: `tree`, of which `item` is a pending member. `ref` names it."""
 
     item: Item
     ref: ItemRef
     tree: Tree
+    needs_all: bool = True
+    """False for a gang that waits for its minimum."""
+    rollout: CurrentRollout | None = None
 
     @property
     def members(self) -> list[Item]:
         return [member for leaf in leaves(self.tree) for member in leaf.pending]
+
+    @property
+    def missing(self) -> int:
+        """At most this many items have to be placed."""
+        if not self.needs_all:
+            return sum(max(leaf.needed, 0) for leaf in leaves(self.tree))
+        return max(len(self.members), self.rollout.unplaced if self.rollout else 0)
 
     @property
     def is_uniform(self) -> bool:
@@ -68,29 +93,46 @@ class RemedyFinder:
         self._terminating: list[Item] = []
         self._without_terminating: Trial | None = None
         self._replicas: defaultdict[Hashable, list[Item]] = defaultdict(list)
+        self._workloads: dict[OwnerKey, Census] = {}
         self._waits: dict[Hashable, search.Remedies] = {}
 
-    async def waiting(self, item: Item, ref: ItemRef) -> search.Remedies:
+    async def waiting(self, goal: Goal) -> search.Remedies:
         """Return the terminating items to wait for, if that is enough."""
-        trial = await self._scanned()
+        item, trial = goal.item, await self._scanned()
         if not self._terminating:
             return search.Remedies()
-        key = item.namespace, item.group or self._fits_with(item) or item.template
+        key = item.namespace, item.group or self._fits_with(item) or item.template, goal.is_surplus
         if key not in self._waits:
-            self._waits[key] = await self._searched(item, ref, self._effort_for_waiting, partial(self._awaiting, trial))
+            self._waits[key] = await self._searched(goal, self._effort_for_waiting, partial(self._awaiting, trial))
         return self._waits[key]
 
-    async def changes(self, item: Item, ref: ItemRef, domain: tuple[str, str] | None) -> search.Remedies:
-        """Return the changes with which an item that does not fit would. See `Shortage` for `domain`."""
+    async def changes(self, goal: Goal) -> search.Remedies:
+        """Return the changes with which an item that does not fit would."""
         await self._scanned()
-        return await self._searched(item, ref, self._effort, partial(self._proposals, domain))
+        return await self._searched(goal, self._effort, partial(self._proposals, goal.domain))
+
+    async def facts_of_controller(self, item: Item) -> list[str]:
+        """Return sentences about what the item's controller has to do with its wait."""
+        rollout = await self._rollout_of(item)
+        return list(rollout.facts(self._reader, item, self._read.profile)) if rollout else []
+
+    async def _rollout_of(self, item: Item) -> CurrentRollout | None:
+        key, state = OwnerKey.of_item(item), self._reader.state
+        if item.group or item.admitted is not None or key.kind not in CurrentRollout.KINDS:
+            return None
+        if key not in self._workloads:
+            found: dict[OwnerKey, Census] = {}
+            async for _ in self._pause.each(take_census(state, found, item.namespace)):
+                pass
+            self._workloads |= found
+        return CurrentRollout.of(self._workloads.get(key), state)
 
     async def _searched(
-        self, item: Item, ref: ItemRef, effort: search.Effort, propose: Callable[[_Request], tuple[Cycle, list[Ladder]]]
+        self, goal: Goal, effort: search.Effort, propose: Callable[[_Request], tuple[Cycle, list[Ladder]]]
     ) -> search.Remedies:
         try:
             effort.spend(len(self._reader.state.candidates))
-            request = await self._request(item, ref)
+            request = await self._request(goal)
             if request is None:
                 return search.Remedies()
             cycle, ladders = propose(request)
@@ -119,21 +161,25 @@ class RemedyFinder:
         is_alone = item.admitted is not None or item.is_daemon
         return "" if is_alone or not item.owners else revision_name(item)
 
-    async def _request(self, item: Item, ref: ItemRef) -> _Request | None:
-        reader = self._reader
+    async def _request(self, goal: Goal) -> _Request | None:
+        reader, item, ref = self._reader, goal.item, goal.ref
         if item.group:
             if not isinstance(ref, ExistingItem):
                 return None
             ready, _ = await Trees(reader).resolved(ref, self._read, self._pause)
-            request = _Request(item, ref, ready.tree) if isinstance(ready, ReadyTree) else None
-            return request if request and request.members else None
+            if not isinstance(ready, ReadyTree):
+                return None
+            is_gang = any(group.gang for group in ready.objects.values())
+            lacks_minimum = is_gang and not goal.is_surplus and any(leaf.needed > 0 for leaf in leaves(ready.tree))
+            request = _Request(item, ref, ready.tree, needs_all=not lacks_minimum)
+            return request if request.members else None
         eligibility, items = reader.kind(item).eligibility, [item]
         for other in self._replicas.get((item.namespace, self._fits_with(item)), ()):
             is_held_back = eligibility.settled(other) or other.gates or other.uid in reader.state.reserved
             if other.uid != item.uid and not is_held_back:
                 items.append(other)
         # They are evaluated as a gang, which is fast for equal items.
-        return _Request(item, ref, Leaf("", len(items), tuple(items)))
+        return _Request(item, ref, Leaf("", len(items), tuple(items)), rollout=await self._rollout_of(item))
 
     def _awaiting(self, trial: Trial, request: _Request) -> tuple[Cycle, list[Ladder]]:
         afterwards = self._reader.new_cycle(request.item, self._read.profile, trial)
@@ -142,13 +188,14 @@ class RemedyFinder:
         return afterwards, list(search.waiting(self._terminating, afterwards))
 
     def _proposals(self, domain: tuple[str, str] | None, request: _Request) -> tuple[Cycle, list[Ladder]]:
-        reader, members = self._reader, request.members
-        cycle = self._hardest(members) if request.item.group else reader.new_cycle(request.item, self._read.profile)
-        advice = reader.kind(cycle.item).advice
-        if advice is None or not len(cycle.view.columns):
+        reader, item, rollout = self._reader, request.item, request.rollout
+        if rollout:
+            item = rollout.successor(reader, item)
+        cycle = self._hardest(request.members) if item.group else reader.new_cycle(item, self._read.profile)
+        if not len(cycle.view.columns):
             return cycle, []
-        shortage = Shortage(cycle, cycle.verdicts(), reader.state.related, len(members), domain=domain)
-        return cycle, list(advice.ladders(shortage))
+        shortage = Shortage(cycle, cycle.verdicts(), reader.state, request.missing, domain=domain)
+        return cycle, [*(rollout.ladders() if rollout else ()), *reader.kind(cycle.item).advice.ladders(shortage)]
 
     def _hardest(self, members: list[Item]) -> Cycle:
         """Return the cycle of a member that fits nowhere, or else of the most frequent kind of member."""
@@ -159,29 +206,60 @@ class RemedyFinder:
 
     async def _prove(
         self, request: _Request, effort: search.Effort, proposal: Proposal, *, is_local: bool
+    ) -> Remedy | None:
+        item, rollout = request.item, request.rollout
+        if item.owners and not item.group:
+            proposal = replace(proposal, remedy=replace(proposal.remedy, workload=controller_name(item)))
+        is_rehearsed = rollout is not None and rollout.acts_on(proposal)
+        try:
+            # An edit must let the pending Pods fit, unless they are outdated. A trial shows that without a fork.
+            if not is_rehearsed or (proposal.edit and rollout and not rollout.is_updating):
+                places = await self._tried(request, effort, proposal, is_local=is_local)
+                if places is None:
+                    return None
+                if not is_rehearsed:
+                    return with_steps(proposal, item, request.members, rollout).placing(places)
+            assert rollout is not None
+            effort.spend(rollout.size * (search.PER_CYCLE + len(self._reader.state.candidates)))
+            async with self._changed(request, effort, proposal, None) as simulation:
+                return await rollout.rehearse(simulation.survey, proposal)
+        except PlacementError:  # the item or the candidate to copy was deleted meanwhile
+            return None
+        except LimitReachedError:
+            raise search.OutOfEffortError from None
+
+    async def _tried(
+        self, request: _Request, effort: search.Effort, proposal: Proposal, *, is_local: bool
     ) -> list[str] | None:
-        state, remedy, size = self._reader.state, proposal.remedy, len(request.members)
+        """Return where the pending items would go after the change, or None if the request would not fit."""
+        state, remedy = self._reader.state, proposal.remedy
         if not (proposal.candidates or proposal.related or remedy.added):
-            effort.spend(len(state.candidates) * (1 if is_local else size))
+            effort.spend(len(state.candidates) * (1 if is_local else len(request.members)))
             return await self._placed(self._reader, request, proposal)
         only = None
-        copied = len(state.items) + len(state.candidates)
         if is_local and not proposal.related:
             model = state.candidate_named(request.item.pool, remedy.like)
             only = [candidate.uid for candidate in (*proposal.candidates, model) if candidate is not None]
+        async with self._changed(request, effort, proposal, only) as simulation:
+            return await self._placed(simulation.reader, request, proposal)
+
+    @asynccontextmanager
+    async def _changed(
+        self, request: _Request, effort: search.Effort, proposal: Proposal, only: Sequence[str] | None
+    ) -> AsyncIterator[Simulation]:
+        """Fork the cluster, or `only` some candidates, with the change."""
+        state, remedy = self._reader.state, proposal.remedy
+        copied = len(state.items) + len(state.candidates)
+        if only is not None:
             copied = sum(1 + len(list(state.occupancy.ledger.items_on(uid))) for uid in only)
-        effort.spend(
-            search.PER_COPIED_OBJECT * (copied + len(state.related) // search.RELATED_PER_OBJECT + remedy.added + size)
-        )
-        effort.spend(len(state.items))  # even the smallest fork copies the tables of all items
+        copied += len(state.related) // search.RELATED_PER_OBJECT + remedy.added + len(request.members)
+        # Even the smallest fork copies the tables of all items.
+        effort.spend(search.PER_COPIED_OBJECT * copied + len(state.items))
         changed = SimulateRequest([Step("item", request.ref)], additions(request.item.pool, remedy), self._read)
-        try:
-            async with self._simulator.prepared(changed, only=only) as simulation:
-                apply(proposal, simulation.fork)
-                await simulation.run(())  # starts the DaemonSets of the added candidates
-                return await self._placed(simulation.reader, request, proposal)
-        except PlacementError:  # the item or the candidate to copy was deleted meanwhile
-            return None
+        async with self._simulator.prepared(changed, only=only) as simulation:
+            apply(proposal, simulation.fork)
+            await simulation.run(())  # starts the DaemonSets of the added candidates
+            yield simulation
 
     async def _placed(self, reader: Reader, request: _Request, proposal: Proposal) -> list[str] | None:
         item, tree = request.item, request.tree
@@ -196,7 +274,8 @@ class RemedyFinder:
         context = PlacementContext(reader.state, engines, reader.kinds, trial, self._pause)
         # Items without a group are placed one by one, so an arrangement that only a search finds would not happen.
         outcome = await evaluate(context, tree, search=bool(item.group), skip=True)
-        if not outcome.fits or len(outcome.placed) < sum(len(leaf.pending) for leaf in leaves(tree)):
+        pending = sum(len(leaf.pending) for leaf in leaves(tree))
+        if not outcome.fits or (request.needs_all and len(outcome.placed) < pending):
             return None
         if await if_unjudged(reader, outcome.placed, self._read.profile, self._pause):
             return None

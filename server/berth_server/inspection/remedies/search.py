@@ -1,7 +1,7 @@
 """Searches the proposals of a kind for the least harmful ones that make a request fit."""
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, Final
 
 import numpy as np
@@ -24,11 +24,13 @@ FOR_ONE_REQUEST: Final = 12_000_000
 """About a dozen forks of a cluster with 5,000 Nodes."""
 PER_COPIED_OBJECT: Final = 50
 """The work to put an item or a candidate into a fork."""
+PER_CYCLE: Final = 2000
+"""The work to create and schedule one Pod in a rehearsal, apart from its rows."""
 RELATED_PER_OBJECT: Final = 10
 """This many related objects cost as much as one item, because a fork only indexes them."""
 
-Proof = Callable[[Proposal], Awaitable[Sequence[str] | None]]
-"""Simulates a proposal. Returns the candidate of each placed item, or None unless the whole request fits."""
+Proof = Callable[[Proposal], Awaitable[Remedy | None]]
+"""Simulates a proposal. Returns its remedy with what it places, or None unless the whole request fits."""
 
 
 def for_overview(candidates: int) -> int:
@@ -75,25 +77,20 @@ async def search(ladders: Iterable[Ladder], prove: Proof) -> Remedies:
         kind = ladder.propose(ladder.parts[:1]).remedy.kind
         try:
             if kind not in proven and (remedy := await _lowest(ladder, prove)):
-                proven[kind] = remedy
+                proven[remedy.kind] = remedy
         except OutOfEffortError:
             incomplete = True
         except CustomPluginError:
             continue  # an item on which a plugin fails is not placed
-        # Nothing needs to be changed for a request that only has to wait.
-        if len(proven) == MOST or RemedyKind.WAIT in proven:
+        # Nothing needs to be changed for a request that only has to wait, or whose template is fixed already.
+        if len(proven) == MOST or RemedyKind.WAIT in proven or RemedyKind.DELETE in proven:
             break
     return Remedies(list(proven.values()), incomplete)
 
 
 async def _lowest(ladder: Ladder, prove: Proof) -> Remedy | None:
     async def attempt(parts: Sequence[Any]) -> Remedy | None:
-        proposal = ladder.propose(parts)
-        places = await prove(proposal)
-        if places is None:
-            return None
-        is_named = len(places) == 1 and not proposal.remedy.added
-        return replace(proposal.remedy, items=len(places), candidate=places[0] if is_named else "")
+        return await prove(ladder.propose(parts))
 
     best = await attempt(ladder.parts[:1])
     if best is not None or len(ladder.parts) == 1:

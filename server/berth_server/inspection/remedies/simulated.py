@@ -73,11 +73,11 @@ async def _shortage(
     shortage = None
     by_spec = {item.spec: item async for item in pause.each(_items(reader, subject))}
     async for item in pause.each(by_spec.values()):
-        if reader.kind(item).advice is None or reader.kind(item).eligibility.settled(item):
+        if not reader.kind(item).advice.proposes or reader.kind(item).eligibility.settled(item):
             return None
         cycle = reader.new_cycle(item, request.read.profile)
         domain = search.nearest_domain(step.group)
-        shortage = Shortage(cycle, cycle.verdicts(), reader.state.related, missing, step.placements, domain)
+        shortage = Shortage(cycle, cycle.verdicts(), reader.state, missing, step.placements, domain)
         if _fits_nowhere(shortage):
             break
     return shortage
@@ -99,18 +99,16 @@ def _fits_nowhere(shortage: Shortage) -> bool:
 
 def _with_cause(reader: Reader, step: StepResult, shortage: Shortage) -> StepResult:
     advice = reader.kind(shortage.cycle.item).advice
-    assert advice is not None
     step = replace(step, would_fit_if=())  # these would help only the next copy
     if not _fits_nowhere(shortage):
         return step
-    cause, _ = advice.obstacle(shortage.cycle, shortage.verdicts)
-    return replace(step, cause=cause)
+    cause, row = advice.obstacle(shortage.cycle, shortage.verdicts)
+    return replace(step, cause=advice.with_evidence(cause, shortage, row))
 
 
 def _ladders(reader: Reader, request: SimulateRequest, shortage: Shortage) -> list[Ladder]:
     item, terminating = shortage.cycle.item, search.terminating_items(reader.state.items.values())
     advice = reader.kind(item).advice
-    assert advice is not None
     afterwards = reader.new_cycle(item, request.read.profile, Trial(reader.state, [old.uid for old in terminating]))
     return [*(search.waiting(terminating, afterwards) if terminating else ()), *advice.ladders(shortage)]
 
@@ -123,7 +121,7 @@ async def _prove(
     effort: search.Effort,
     size: int,
     proposal: Proposal,
-) -> list[str] | None:
+) -> Remedy | None:
     """Edit only the steps whose fields are in `failed`."""
     effort.spend(search.PER_COPIED_OBJECT * (size + proposal.remedy.added))
     changed = replace(request, changes=[*request.changes, *additions(pool, proposal.remedy)])
@@ -142,4 +140,4 @@ async def _prove(
     placements = Counter[str]()
     for step in result.results:
         placements.update(step.placements)
-    return list(placements.elements())
+    return proposal.remedy.placing(list(placements.elements()))

@@ -49,7 +49,7 @@ class Runner:
         self._items = Placer(reader, fork, engines, creator, budget, preemptor)
         self._trees = TreePlacer(reader, fork, engines, creator, budget, snapshot, read, preemptor)
         self._existing = ExistingPods(reader, fork, creator, budget)
-        self._survey = Survey(reader, fork, creator, self._items, self._preemptor, budget, request.preempt)
+        self.survey = Survey(reader, fork, creator, self._items, self._preemptor, budget, request.preempt)
         self._reader = reader
         self._admission = creator.admission
         self._refused: list[StepResult] = []
@@ -75,7 +75,7 @@ class Runner:
         forecasts = await self._forecast(request, steps, editor) if request.update or editor.evicted else []
         moved = [result for result in forecasts if not result.step.field]
         for uid in editor.removed_later:
-            self._survey.fork.delete(uid)
+            self.survey.fork.delete(uid)
         if request.update:
             results = {result.step.field: result for result in forecasts}
             ordered = [results[step.field] for step, _ in steps]
@@ -124,6 +124,6 @@ class Runner:
             self._trees.forget_results()
             return [existing.as_replacement(await self._step(step, subject)) for step, subject in others]
 
-        self._survey.named = {subject.uid for _, subject in steps if isinstance(subject, Item)}
+        self.survey.named = {subject.uid for _, subject in steps if isinstance(subject, Item)}
         rollouts = [step for step, _ in release if existing.has_rollout(step)]
-        return await Forecaster(self._survey, editor, rollouts, place_others).forecast()
+        return await Forecaster(self.survey, editor, rollouts, place_others).forecast()

@@ -26,6 +26,7 @@ from berth_server.groups.model.assembly import IncompleteTree, members_below
 from berth_server.groups.model.objects import follows
 from berth_server.inspection.simulate.budget import SimulationLimits
 from berth_server.inspection.simulate.changes import Editor
+from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.inspection.simulate.runner import Runner, Subject
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.followed import Role
@@ -54,6 +55,11 @@ class Simulation:
     _request: SimulateRequest
     _runner: Runner
     _editor: Editor
+
+    @property
+    def survey(self) -> Survey:
+        """What a rehearsal on the fork needs."""
+        return self._runner.survey
 
     async def run(self, steps: Sequence[tuple[Step, Subject]]) -> SimulateResult:
         """Place the DaemonSets of added candidates, the evicted items, and `steps`. Call it once."""

@@ -91,6 +91,5 @@ MESSAGES: Final = Messages(
         ChangeKind.RELATED_CHANGED: "volume_or_namespace",
     },
     remedies=REMEDIES,
-    selectors=frozenset({"OtherNode", "NodeAffinity", "AddedNodeAffinity", "VolumeNodeAffinity", "VolumeZone"}),
     culprit=lambda item, view, rows, reason: culprit(needs_of(item), view, rows, reason),
 )

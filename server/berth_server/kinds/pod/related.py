@@ -10,6 +10,7 @@ from typing import Final
 from berth_server.kinds.pod.devices.stored import device_related_of
 from berth_server.kinds.pod.model.controllers import (
     Job,
+    missing_daemons,
     missing_of_job,
     missing_replicas,
     progress_of_job,
@@ -54,7 +55,7 @@ def related_of(resource: Resource) -> Related | None:
             matters = job.ended is None or job.target
             return Related(_NO_POOL, *identity, job, missing_of_job(resource, job.owed)) if matters else None
         case DaemonSet():
-            return _with_template(Related(_NO_POOL, *identity, None), resource)
+            return _with_template(Related(_NO_POOL, *identity, None, missing_daemons(resource)), resource)
         case Namespace():
             value = (metadata.labels or {}) | ({TERMINATING: ""} if metadata.deletion_timestamp else {})
         case Selecting():

@@ -9,6 +9,7 @@ from typing_extensions import override
 
 from berth_server.framework.kind import Kind, KindDecoding, Seen
 from berth_server.framework.simulation import KindSimulation
+from berth_server.kinds.run.advice import RunAdvice
 from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.kinds.run.item import item_of
@@ -37,6 +38,7 @@ def run_kind(*, required: bool = False) -> Kind:
         writes=RunWrites(),
         messages=MESSAGES,
         simulation=_RunSimulation(),
+        advice=RunAdvice(),
     )
 
 

@@ -5,10 +5,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from copy import deepcopy
 from dataclasses import replace
 from fractions import Fraction
-from math import ceil
+from math import ceil, floor
 from typing import Final
 
-from berth.amounts import of_item
+from berth.amounts import needed, rounded
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.objects.admission import Admitted, Charge
 from berth_server.objects.item import Item, Stage
@@ -85,9 +85,10 @@ class Admission:
         return reset
 
     def _exceeded(self, charge: Charge, asked: int | Fraction) -> Verdict:
-        amounts = asked, max(charge.hard - self._usage(charge), 0), charge.hard
-        needs, free, hard = (of_item(charge.kind, charge.resource, ceil(amount)) for amount in amounts)
-        message = f"ResourceQuota {charge.quota} would refuse it: {charge.limit}: needs {needs}, free {free} of {hard}"
+        free = floor(max(charge.hard - self._usage(charge), 0))
+        needs, hard = (needed(charge.kind, charge.resource, ceil(amount)) for amount in (asked, charge.hard))
+        amounts = f"needs {needs}, {rounded(charge.kind, charge.resource, free)} of {hard} free"
+        message = f"ResourceQuota {charge.quota} would refuse it: {charge.limit}: {amounts}"
         return Verdict(VerdictCode.REFUSED, EXCEEDED_QUOTA, message)
 
     def _usage(self, charge: Charge) -> int | Fraction:

@@ -5,7 +5,7 @@ A row is a candidate's index in the pool, and a code is the number of a rejectio
 
 from collections.abc import Sequence
 
-from berth.amounts import of_item, shortage
+from berth.amounts import needed, rounded, shortage
 from berth_server.api.results import ReasonCount
 from berth_server.framework.contracts import Lack
 from berth_server.framework.cycle import Cycle
@@ -56,11 +56,12 @@ def _held(kind: Kind, view: View, row: int, lack: Lack) -> str:
     index = view.columns.resources.get(lack.resource)
     if view.nominated is None or index is None or not (units := view.nominated.item(index, row)):
         return ""
-    return f" ({of_item(kind.name, lack.resource, units)} held for nominated {kind.messages.items})"
+    return f" ({needed(kind.name, lack.resource, units)} held for nominated {kind.messages.items})"
 
 
 def _free(kind: Kind, total: Lack, request: int) -> str:
-    free, needs, one = (of_item(kind.name, total.resource, units) for units in (total.free, total.needs, request))
+    needs, one = (needed(kind.name, total.resource, units) for units in (total.needs, request))
+    free = rounded(kind.name, total.resource, total.free)
     if total.free < total.needs:
         return f"needs {needs} {total.resource}, has {free} free"
     return f"has {free} {total.resource} free, but not in pieces of {one}"

@@ -28,7 +28,7 @@ from berth_server.placement.groups.planner import GroupPlanner
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.groups.verdict import if_unjudged
 from berth_server.placement.preemption.planner import PreemptionPlanner
-from berth_server.placement.preemption.search.result import NoPreemption, Preemption
+from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.summary import NO_BUDGETS, EvictionSummary
 
 _MANIFEST: Final = "item.manifest"
@@ -132,7 +132,10 @@ class Previewer:
             caveats |= dict.fromkeys(reader.kind(item).eligibility.caveats(item, reader.state.view(item), profile))
             if result.evictions.victims and not self._planner.knows_budgets(item.kind):
                 caveats[NO_BUDGETS] = None
-        return replace(result, caveats=list(caveats), notes=self._notes(members) if result.evictions.victims else ())
+        # These refusals name a setting or a right, which helps only if nothing else keeps Berth from evicting.
+        names_fix = isinstance(plan, NoPreemption) and plan.reason in (Obstacle.CONTESTED, Obstacle.BUDGETS_UNKNOWN)
+        notes = self._notes(members) if result.evictions.victims or names_fix else ()
+        return replace(result, caveats=list(caveats), notes=notes)
 
     def _notes(self, members: Sequence[Item]) -> list[str]:
         """Say why the victims would not be evicted as shown."""

@@ -107,4 +107,4 @@ async def test_where_a_nominated_pod_does_not_count(ours: Json, want: str) -> No
 async def test_the_nearest_miss_names_the_held_amount() -> None:
     harness = await stage(node_json(), pod_json("theirs", scheduler="other", cpu="1500m", status=ON_N1), pod_json())
     answer = await harness.inspector.explain(ExplainRequest(named("a")))
-    assert answer.plan.diagnosis.reasons[0].nearest_miss == "cpu: needs 1, free 500m (1500m held for nominated pods)"
+    assert answer.plan.diagnosis.reasons[0].nearest_miss == "cpu: needs 1, 500m free (1500m held for nominated pods)"

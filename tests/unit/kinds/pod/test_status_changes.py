@@ -101,7 +101,7 @@ def test_a_quota_without_a_status_counts_the_same(tmp_path, cpu, large, small):
         cluster = Cluster(tmp_path, node_json(cpu="8"), quota, holder(status, cpu))
         return cluster.ask("simulate", "-f", "-", text=json.dumps(pod_json(cpu="2")))
 
-    assert "requests.cpu: needs 2, free 1 of 4" in simulate(large).stdout
+    assert "requests.cpu: needs 2, 1 of 4 free" in simulate(large).stdout
     assert simulate(small).exit_code == 0
 
 

@@ -73,7 +73,7 @@ def test_names_and_numbers_stand_beside_the_text() -> None:
     cycle = cycle_of(state_of(near, candidate("far", capacity={"gpu": 1})), item("judged", requests={"gpu": 4}))
     found = diagnosed(cycle)
     (reason,) = found.reasons
-    assert (reason.nearest_miss, reason.nearest) == ("gpu: needs 4, free 3", CandidateRef("near", "ns/near"))
+    assert (reason.nearest_miss, reason.nearest) == ("gpu: needs 4, 3 free", CandidateRef("near", "ns/near"))
     assert found.message == "0/2 runtime pods: 2 InsufficientCapacity"
 
 

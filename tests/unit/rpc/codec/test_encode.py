@@ -47,7 +47,7 @@ POD_2 = {"name": "py-2", "uid": "uid-2"}
 FULL = {
     "plugin": "RuntimePodAvailability",
     "reason": "InsufficientCapacity",
-    "detail": "gpu: needs 2, free 1",
+    "detail": "gpu: needs 2, 1 free",
 }
 HEAD: dict[str, Any] = {
     "snapshot": SNAPSHOT,

@@ -55,8 +55,8 @@ class RehearsedScheduler:
     def preempts(self, item: Item) -> bool:
         """Whether the item's scheduler would look for victims."""
         survey = self._survey
-        if survey.always_preempts:
-            return True
+        if survey.always_preempts or survey.never_preempts:
+            return survey.always_preempts
         if item.kind != POD or not survey.fork.view(item).has_lower_priority(item.priority):
             return False
         if self._is_ours(item):

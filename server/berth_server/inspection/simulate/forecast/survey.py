@@ -31,6 +31,7 @@ class Survey:
     always_preempts: bool
     named: Collection[str] = ()
     """The UIDs of the items that steps place."""
+    never_preempts: bool = False
     workloads: dict[OwnerKey, Census] = field(default_factory=dict)
     by_namespace: dict[str, list[Census]] = field(default_factory=dict)
     restless: dict[OwnerKey, None] = field(default_factory=dict)
@@ -46,10 +47,10 @@ class Survey:
     admitted: dict[tuple[bytes, str, int], Item] = field(default_factory=dict)
     """A cache of new Pods, by their manifest, its field and their index."""
 
-    async def take(self) -> None:
-        """Read the fork."""
+    async def take(self, namespace: str = "") -> None:
+        """Read the fork, or one of its namespaces."""
         each, worst = self.budget.pause.each, Chance(distrust=1.0)
-        async for _ in each(take_census(self.fork, self.workloads)):
+        async for _ in each(take_census(self.fork, self.workloads, namespace)):
             pass
         self.unwell = {node.name: node async for node in each(self.fork.candidates.values()) if is_dead(node, worst)}
         async for census in each(self.workloads.values()):

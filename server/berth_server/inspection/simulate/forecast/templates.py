@@ -1,5 +1,6 @@
 """Makes the Pods of one workload: from the manifest of a step, from a stored template, or as a copy of a Pod."""
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
@@ -37,11 +38,16 @@ class PodFactory:
         self._with_claims: dict[tuple[bytes, str, int], Item] = {}
         """Like `Survey.admitted`. The end of a rehearsal removes the claims of these Pods."""
         self._copies: dict[str, Item] = {}
+        self._derived: dict[str, tuple[str, Callable[[Item], Item]]] = {}
 
     def apply(self, revision: str, what: HypotheticalItem, field: str) -> None:
         """Take a step's manifest as the template of a revision. A stored one is kept, because it has the real hash."""
         self._sources[revision] = self._source(revision) or (what, field)
         self._applied = revision
+
+    def derive(self, revision: str, earlier: str, edit: Callable[[Item], Item]) -> None:
+        """Make the Pods of a revision by editing those of an earlier one."""
+        self._derived[revision] = earlier, edit
 
     def typical(self, revision: str) -> Item | None:
         """Return a Pod of the revision without its claims, or None if its template is not known."""
@@ -55,6 +61,9 @@ class PodFactory:
 
     async def make(self, new: NewPod, index: int) -> Item:
         """Return a pending Pod without a UID. `index` tells it from the others, if they differ in names or claims."""
+        if new.revision in self._derived:
+            earlier, edit = self._derived[new.revision]
+            return edit(await self.make(new._replace(revision=earlier), index))
         original, source = self._original(new), self._source(new.revision)
         if original is not None and (source is None or self._is_better_copied(original, self.admitted(*source))):
             return self._copy(original)
@@ -118,7 +127,7 @@ class PodFactory:
         if revision not in self._sources:
             self._sources[revision] = None
             if (stored := self._census.stored.get(revision)) and stored.spec.template:
-                what = _manifest_of(stored.manifest(self._census.key.namespace), revision)
+                what = pod_manifest(stored.manifest(self._census.key.namespace), revision)
                 try:
                     self.admitted(what, _OF_CLUSTER)
                 except PlacementError:  # not the caller's fault
@@ -143,7 +152,8 @@ def _is_pinned(made: Item) -> bool:
     return made.admitted is not None and bool(made.admitted.pinned_to)
 
 
-def _manifest_of(owner: template.JSON, revision: str) -> HypotheticalItem:
+def pod_manifest(owner: template.JSON, revision: str) -> HypotheticalItem:
+    """Return the Pods that a stored controller creates."""
     # The claim of an ephemeral volume ends with its Pod, so it must not be found under its name.
     pod = template.with_unmade_claims(template.pod_of(owner, "", template.no_complaint), {})
     if template.REVISION_LABEL in (labels := template.at(pod, "metadata", "labels")):

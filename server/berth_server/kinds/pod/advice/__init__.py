@@ -1,11 +1,13 @@
 """Says why a Pod waits, and proposes changes that may help."""
 
 from berth_server.framework.advice import KindAdvice
-from berth_server.kinds.pod.advice import obstacles, proposals
+from berth_server.kinds.pod.advice import evidence, obstacles, proposals
 
 
 class PodAdvice(KindAdvice):
     """The advice for Pods."""
 
+    proposes = True
     obstacle = staticmethod(obstacles.obstacle)
+    with_evidence = staticmethod(evidence.with_evidence)
     ladders = staticmethod(proposals.ladders)

@@ -15,7 +15,8 @@ import numpy as np
 
 from berth.amounts import of_item
 from berth_server.framework.advice import Ladder, Proposal, Shortage
-from berth_server.kinds.pod.advice.rejections import CAPACITY, TAINT, NodeRejections
+from berth_server.kinds.pod.advice.rejections import ARCHITECTURE, CAPACITY, OS, TAINT, NodeRejections
+from berth_server.kinds.pod.model.neighbours import is_being_set_up
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import EPHEMERAL_STORAGE, MEMORY, PODS
@@ -35,10 +36,12 @@ _MAX_COMPARED: Final = 200
 """The most labels whose spelling is compared. A key such as the host name has thousands of values."""
 _SIMILAR_KEY: Final = 0.6
 _PLATFORMS: Final = {
-    "kubernetes.io/os": ("linux", "windows"),
-    "kubernetes.io/arch": ("amd64", "arm64", "arm", "ppc64le", "s390x", "riscv64"),
+    OS: ("linux", "windows"),
+    ARCHITECTURE: ("amd64", "arm64", "arm", "ppc64le", "s390x", "riscv64"),
 }
 """These are no typing errors. On another platform the Pod would be bound, but its images might not run."""
+_FARGATE: Final = "eks.amazonaws.com/compute-type"
+"""The taint of a Node that runs only the Pod for which it was started."""
 _PAGES: Final = "hugepages-"
 _PLAIN: Final = re.compile(r"(?!(true|false|yes|no|on|off|null|y|n)$)[a-z][\w./-]*", re.IGNORECASE)
 _SOON: Final = "TopologySpread"
@@ -48,6 +51,10 @@ _SOON: Final = "TopologySpread"
 def tolerations(rejections: NodeRejections) -> Iterator[Ladder]:
     """Propose to tolerate the taints that dedicate Nodes. Any other taint says that a Node must be left alone."""
     forbidden = rejections.tainted(*(role for role in TaintRole if role is not TaintRole.DEDICATED))
+    starting = rejections.view.facet(
+        "being set up", lambda nodes: np.array(list(map(is_being_set_up, nodes)), np.bool_)
+    )
+    forbidden = forbidden | starting | rejections.tainted_by(lambda taint: taint.key == _FARGATE)
     rows = np.flatnonzero(rejections.of([TAINT]) & ~forbidden & ~rejections.besides([TAINT, _SOON]))
     _, firsts = np.unique(taint_sets(rejections.view).codes[rows], return_index=True)
     if taints := sorted(dict.fromkeys(rejections.taints(row) for row in rows[firsts].tolist()), key=len):
@@ -182,7 +189,7 @@ def _of_nearest_node(requests: Mapping[str, int], free: Mapping[str, Int64s]) ->
 def _minimums(item: Item, shortage: Shortage) -> dict[str, int]:
     """Return the smallest requests that the LimitRanges of the Pod's namespace admit."""
     least: dict[str, int] = {}
-    for limit_range in Policies(shortage.related.values()).of(LimitRange, item.namespace).values():
+    for limit_range in shortage.cycle.view.index(Policies).of(LimitRange, item.namespace).values():
         for rule in entries(at(limit_range, "spec").get("limits")):
             times = {"Pod": 1, "Container": len(needs_of(item).images)}.get(str(rule.get("type")), 0)
             for name, amount in parsed(at(rule, "min")).items():

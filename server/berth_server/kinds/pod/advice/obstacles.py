@@ -6,6 +6,8 @@ if the Pod selects nothing else.
 """
 
 from collections.abc import Iterator
+from functools import reduce
+from operator import or_
 from typing import NamedTuple
 
 import numpy as np
@@ -22,6 +24,8 @@ from berth_server.kinds.pod.advice.rejections import (
     VOLUME_REACH,
     NodeRejections,
 )
+from berth_server.kinds.pod.model.node_masks import term_rows
+from berth_server.kinds.pod.model.node_selectors import NodeTerm
 from berth_server.kinds.pod.model.taints import TaintRole
 from berth_server.kinds.pod.plugins.nodes import Mask
 from berth_server.objects.advice import Cause
@@ -53,11 +57,15 @@ def obstacle(cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
 
 
 def _sieves(rejections: NodeRejections) -> Iterator[_Sieve]:
-    for reason in (*OF_CLAIMS, *SELECTION):
+    for reason in OF_CLAIMS:
+        yield _Sieve(reason, rejections.of([reason]))
+    yield _Sieve("OtherNode", _not_named(rejections))
+    for reason in SELECTION:
         yield _Sieve(reason, rejections.of([reason]))
     for resource, _ in rejections.counted:
         yield _Sieve(wording.NO_RESOURCE, rejections.below(resource, 1), resource)
     yield _Sieve(wording.CONTROL_PLANE, rejections.tainted(TaintRole.CONTROL_PLANE))
+    yield _Sieve(wording.OTHER_PLATFORM, rejections.other_platform)
     for reason in (*VOLUME_REACH, "NoVolumeToBind", "MissingTopologyLabel", "InvalidNode"):
         yield _Sieve(reason, rejections.of([reason]))
     for resource, amount in rejections.counted:
@@ -71,6 +79,15 @@ def _sieves(rejections: NodeRejections) -> Iterator[_Sieve]:
         if rejections.reason(code) not in CAPACITY:
             yield _Sieve(rejections.reason(code), mask)
     yield _Sieve(wording.INSUFFICIENT, rejections.of(CAPACITY))
+
+
+def _not_named(rejections: NodeRejections) -> Mask:
+    """The Pod of a DaemonSet names its Node in its affinity, so what any other Node lacks is of no interest."""
+    terms = rejections.needs.nodes
+    if not terms or not all(any(is_equal for _, is_equal in term.names) for term in terms):
+        return rejections.nothing
+    named = reduce(or_, (term_rows(rejections.view, NodeTerm(names=term.names)) for term in terms))
+    return ~named & rejections.of(SELECTION) if named.any() else rejections.nothing
 
 
 def _example(rejections: NodeRejections, rows: Rows, sieve: _Sieve) -> int:

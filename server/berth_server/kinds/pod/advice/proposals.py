@@ -8,7 +8,7 @@ from typing import Final
 import numpy as np
 
 from berth_server.framework.advice import Ladder, Proposal, Shortage
-from berth_server.kinds.pod.advice import edits
+from berth_server.kinds.pod.advice import edits, node_groups
 from berth_server.kinds.pod.advice.rejections import (
     CAPACITY,
     CORDON,
@@ -18,6 +18,7 @@ from berth_server.kinds.pod.advice.rejections import (
     VOLUME_REACH,
     NodeRejections,
 )
+from berth_server.kinds.pod.model.disks import ZONE
 from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.model.taints import LASTING, TaintRole
@@ -77,6 +78,7 @@ def _additions(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladde
     columns = rejections.view.columns
     unsuitable = rejections.of([*SELECTION, *VOLUME_REACH, "InvalidNode", "MissingTopologyLabel", "MissingFeature"])
     unsuitable = unsuitable | rejections.of([*OF_CLAIMS, "ClaimInUse"])
+    unsuitable = unsuitable | rejections.other_platform | node_groups.with_shared_defect(rejections)
     rows = np.flatnonzero(~(unsuitable | rejections.tainted(*LASTING) | rejections.too_small()))
     against = rejections.besides(CAPACITY)[rows].astype(np.int64) + rejections.of(["TopologySpread"])[rows]
     if shortage.domain is not None:
@@ -90,16 +92,18 @@ def _additions(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladde
     domains = [rejections.view.domains(key) for key in sorted(keys)]
     traits = np.vstack([columns.capacity, *(zones.codes for zones in domains if not zones.are_rows)])
     traits = np.vstack([traits, rejections.besides([*CAPACITY, CORDON, TAINT])])
+    keys |= rejections.selected_keys | set((shortage.domain or ())[:1]) | ({ZONE} if rejections.needs.claims else set())
     for _ in range(_ALTERNATIVES):
         if not len(rows):
             return
-        yield Ladder(range(1, min(shortage.missing, _MAX_ADDED) + 1), partial(_added, columns.names[rows[0]]))
+        propose = partial(_added, columns.names[rows[0]], node_groups.like(rejections.view, int(rows[0]), keys))
+        yield Ladder(range(1, min(shortage.missing, _MAX_ADDED) + 1), propose)
         rows = rows[(traits != traits[:, rows[:1]]).any(axis=0)[rows]]
 
 
-def _added(like: str, counts: Sequence[int]) -> Proposal:
+def _added(like: str, described: str, counts: Sequence[int]) -> Proposal:
     count = counts[-1]
-    return Proposal(Remedy(RemedyKind.ADD, f"{count} more Node{'s' * (count > 1)} like {like}", like=like, count=count))
+    return Proposal(Remedy(RemedyKind.ADD, f"{count} more Node{'s' * (count > 1)} {described}", like=like, count=count))
 
 
 def _claim_fixes(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
@@ -122,7 +126,7 @@ def _claim_fixes(rejections: NodeRejections, shortage: Shortage) -> Iterator[Lad
 def _waiting_classes(shortage: Shortage) -> list[str]:
     """Return the classes whose volumes a scheduler chooses, the default first. Others cannot be simulated."""
     classes = [
-        stored for stored in shortage.related.values() if stored.kind == StorageClass.kind and stored.value.waits
+        stored for stored in shortage.state.related.values() if stored.kind == StorageClass.kind and stored.value.waits
     ]
     classes.sort(key=lambda stored: (not stored.value.is_default, stored.name))
     return [stored.name for stored in classes[:_ALTERNATIVES]]

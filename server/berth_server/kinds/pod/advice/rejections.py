@@ -1,12 +1,12 @@
 """Sorts the rejections of all filters into what they mean to a user. A mask has one boolean for each Node."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import cached_property, reduce
 from operator import or_
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes
+from berth_server.framework.contracts import Codes, Lack
 from berth_server.framework.cycle import Cycle
 from berth_server.kinds.pod.model.pod import tolerations_of
 from berth_server.kinds.pod.model.spec import needs_of
@@ -28,6 +28,7 @@ CAPACITY = (
     "TooManyPods",
 )
 TAINT, CORDON = "UntoleratedTaint", "NodeUnschedulable"
+OS, ARCHITECTURE = "kubernetes.io/os", "kubernetes.io/arch"
 
 
 class NodeRejections:
@@ -54,8 +55,28 @@ class NodeRejections:
         return self._union([mask for code, mask in self.by_code.items() if self.reason(code) in reasons])
 
     def besides(self, reasons: Collection[str]) -> Mask:
-        """Return the Nodes that are rejected for any other reason."""
-        return self._union([mask for code, mask in self.by_code.items() if self.reason(code) not in reasons])
+        """Return the Nodes that are rejected for any other reason, or on which the Pod could not run."""
+        others = [mask for code, mask in self.by_code.items() if self.reason(code) not in reasons]
+        return self._union([*others, self.other_platform])
+
+    @cached_property
+    def selected_keys(self) -> set[str]:
+        """The labels by which the Pod selects Nodes."""
+        of_affinity = {rule.key for term in self.needs.nodes or () for rule in term.requirements}
+        return of_affinity | {key for key, _ in self.needs.selector}
+
+    @cached_property
+    def other_platform(self) -> Mask:
+        """The Nodes that a scheduler would bind the Pod to, but that its images are unlikely to run on."""
+        systems, masks = self.view.domains(OS), []
+        if OS not in self.selected_keys and "windows" in systems.values:
+            masks.append(systems.codes == systems.values["windows"])
+        if ARCHITECTURE not in self.selected_keys:  # GKE taints its Arm Nodes with this key
+            masks.append(self.tainted_by(lambda taint: taint.key == ARCHITECTURE))
+        other, selected = self._union(masks), ~self.of(SELECTION)
+        # A Pod can also ask for them by another label, such as that of their pool.
+        is_asked_for = (self.needs.selector or self.needs.nodes) and selected.any() and other[selected].all()
+        return self.nothing if is_asked_for else other
 
     def taints(self, row: int) -> tuple[Taint, ...]:
         """Return the taints that keep the Pod from a Node."""
@@ -63,7 +84,16 @@ class NodeRejections:
 
     def tainted(self, *roles: TaintRole) -> Mask:
         """Return the Nodes that reject the Pod for a taint with one of these roles."""
-        by_set = [any(taint.role in roles for taint in taints) for taints in self._untolerated]
+        return self.tainted_by(lambda taint: taint.role in roles)
+
+    def by_defect(self) -> list[Mask]:
+        """Return, for each taint that reports a defect and keeps the Pod away, the Nodes that have it."""
+        defects = {taint for taints in self._untolerated for taint in taints if taint.is_defect}
+        return [self.tainted_by(defect.__eq__) for defect in defects]
+
+    def tainted_by(self, matches: Callable[[Taint], bool]) -> Mask:
+        """Return the Nodes that reject the Pod for a matching taint."""
+        by_set = [any(map(matches, taints)) for taints in self._untolerated]
         if not any(by_set):
             return self.nothing
         return np.array(by_set, np.bool_)[taint_sets(self.view).codes] & self.of([TAINT])
@@ -91,9 +121,13 @@ class NodeRejections:
         """Return the codes of all rejections of a Node."""
         return [code for code in self.verdicts[:, row].tolist() if code]
 
+    def lacks(self, row: int) -> list[Lack]:
+        """Return what a Node has too little of."""
+        return [lack for code in self.codes_at(row) for lack in self.cycle.lacks(row, code)]
+
     def _is_provided(self, resource: str) -> bool:
         for row in np.flatnonzero(self.below(resource, 1))[:1].tolist():
-            return all(lack.resource != resource for code in self.codes_at(row) for lack in self.cycle.lacks(row, code))
+            return all(lack.resource != resource for lack in self.lacks(row))
         return False
 
     @cached_property

@@ -10,7 +10,8 @@ from berth_server.kinds.pod.model.controllers import SUSPENDED
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import INIT_RUNNING, routing_of
 from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
-from berth_server.kinds.pod.plugins.culprits import listed
+from berth_server.kinds.pod.plugins.culprits import listed, term_text
+from berth_server.kinds.pod.plugins.nodes import selected, tolerated
 from berth_server.kinds.pod.simulation.admission.policies import JSON, Policies, ResourceQuota
 from berth_server.kinds.pod.simulation.admission.values import at
 from berth_server.kinds.pod.volumes.claims import refusal, waiting_class
@@ -62,6 +63,21 @@ def uncreated(controllers: Sequence[Related], related: Mapping[RelatedKey, Relat
     return [_uncreated(controller, policies) for controller in controllers]
 
 
+def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
+    """Count the Nodes for which a DaemonSet creates no Pod like this one. Any caller may read it, so it names none."""
+    needs, total = needs_of(daemon), len(view.columns)
+    is_selected = selected(view, needs)
+    labels = [f"{key}={value}" for key, value in needs.selector]
+    rules = listed(filter(None, [*labels, listed(map(term_text, needs.nodes or ()), " or ")]))
+    reasons = {
+        f"it selects only {rules or 'an empty term'}": ~is_selected,
+        "it does not tolerate their taints": is_selected & ~tolerated(view, needs.tolerations),
+    }
+    for reason, rows in reasons.items():
+        if rows.any():
+            yield f"The DaemonSet leaves out {rows.sum()} of {total} Nodes, because {reason}."
+
+
 def _uncreated(controller: Related, policies: Policies) -> Cause:
     missing = controller.missing_replicas
     assert missing is not None
@@ -69,7 +85,7 @@ def _uncreated(controller: Related, policies: Policies) -> Cause:
         return Cause(SUSPENDED, "it is suspended", ["A Job creates no Pods while its spec.suspend is true."])
     if missing.reason == REFUSED:
         return Cause(REFUSED, "the API server refuses them" + (missing.message and f": {missing.message}"))
-    # Jobs and StatefulSets report a refusal only as an Event. A quota is the usual reason.
+    # The other controllers report a refusal only as an Event. A quota is the usual reason.
     quotas = policies.of(ResourceQuota, controller.namespace)
     clause = f"ResourceQuota {listed(quotas, ' or ')} may refuse them" if quotas else "they have not been created"
     command = f"kubectl describe {controller.kind.lower()}/{controller.name} -n {controller.namespace}"

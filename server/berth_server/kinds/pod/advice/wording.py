@@ -5,14 +5,16 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from berth.amounts import of_item
+from berth.amounts import needed, rounded
 from berth_server.framework import standing
-from berth_server.framework.contracts import Lack, Nearest
+from berth_server.framework.contracts import Nearest
 from berth_server.framework.cycle import Cycle
 from berth_server.kinds.pod.advice.rejections import (
+    ARCHITECTURE,
     CAPACITY,
     CORDON,
     OF_CLAIMS,
+    OS,
     SELECTION,
     TAINT,
     VOLUME_REACH,
@@ -21,6 +23,7 @@ from berth_server.kinds.pod.advice.rejections import (
 from berth_server.kinds.pod.messages import PHRASES
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.requests import PODS
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import TaintRole
 from berth_server.kinds.pod.plugins.culprits import culprit, listed, term_text
@@ -33,6 +36,7 @@ from berth_server.state.view import Rows
 
 NO_RESOURCE: Final = "ResourceNotOffered"
 CONTROL_PLANE: Final = "ControlPlaneOnly"
+OTHER_PLATFORM: Final = "OtherPlatform"
 TOO_SMALL: Final = "NodeTooSmall"
 UNHEALTHY: Final = "NodeUnhealthy"
 IN_TRANSITION: Final = "NodeInTransition"
@@ -66,7 +70,9 @@ _VOLUME: Final = _Words(
 )
 _DEFAULT: Final = _Words("{what}", "{what}")
 _WORDS: Final = {
-    "OtherNode": _Words("the Node that it names does not exist", "the named Node does not exist", "{are} not named"),
+    "OtherNode": _Words(
+        "the Node that it names does not exist", "the named Node does not exist", "{are} not named", "that it names"
+    ),
     "NodeAffinity": _Words("{what}", "{what}", "{do} not match its node selector or affinity", "that it selects"),
     NO_RESOURCE: _Words(
         "it requests {resource}, which {nodes} {do} not have",
@@ -80,6 +86,12 @@ _WORDS: Final = {
         "{are} kept for the control plane",
         "outside the control plane",
     ),
+    OTHER_PLATFORM: _Words(
+        "{nodes} {have} an operating system or architecture that it does not ask for",
+        "only Nodes of another platform match",
+        "{have} another operating system or architecture",
+        "of its platform",
+    ),
     **dict.fromkeys(VOLUME_REACH, _VOLUME),
     "MissingTopologyLabel": _Words(
         "its spread constraint needs a label that {nodes} {do} not have: {what}",
@@ -88,7 +100,7 @@ _WORDS: Final = {
     ),
     "InvalidNode": _Words("Berth cannot read {nodes}: {what}", "Berth cannot read the Nodes", "cannot be read"),
     TOO_SMALL: _Words(
-        "it requests {what}, more than {nodes} could hold even when empty",
+        "it requests {what}, more than {any}{nodes} could hold even when empty",
         "insufficient {resource}, even on an empty Node",
         "{have} too little {resource} even when empty",
         "with enough {resource}",
@@ -142,18 +154,18 @@ _WORDS: Final = {
         "capacity is kept for an item that has waited longer",
         "{are} kept for an item that has waited longer",
     ),
-    INSUFFICIENT: _Words("it needs {what}, more than is free on {nodes}", "insufficient {resource}"),
+    INSUFFICIENT: _Words("it needs {what}, more than is free on {any}{nodes}", "insufficient {resource}"),
 }
 _OF_SPREADS: Final = ("MissingTopologyLabel", "TopologySpread")
-_ONE: Final = {"are": "is", "have": "has", "do": "does", "fail": "fails"}
-_MANY: Final = {verb: verb for verb in _ONE}
+_ONE: Final = {"are": "is", "have": "has", "do": "does", "fail": "fails", "any": ""}
+_MANY: Final = {verb: verb for verb in _ONE} | {"any": "any of "}
 
 
 def cause(rejections: NodeRejections, last: RuledOut, row: int, earlier: Sequence[RuledOut]) -> Cause:
     """Word the cause that rules out the `last` Nodes, of which `row` is one."""
     reason, resource = last.reason, last.resource
     if reason == INSUFFICIENT:
-        resource = " and ".join(lack.resource for lack in _lacks(rejections, row))
+        resource = " and ".join(lack.resource for lack in rejections.lacks(row))
     words, what = _WORDS.get(reason, _DEFAULT), _what(rejections, last, row)
     if reason in _OF_SPREADS and not rejections.needs.spreads:
         words, what = _DEFAULT, f"a default spread constraint of its profile rules out {_nodes(last.nodes, earlier)}"
@@ -224,7 +236,7 @@ def _what(rejections: NodeRejections, ruled: RuledOut, row: int) -> str:
     if reason == TOO_SMALL:
         return _amount(ruled.resource, dict(needs.requests)[ruled.resource])
     if reason == INSUFFICIENT:
-        return " and ".join(_amount(lack.resource, lack.needs) for lack in _lacks(rejections, row))
+        return " and ".join(_amount(lack.resource, lack.needs) for lack in rejections.lacks(row))
     if reason == TAINT:
         return listed(str(taint) for taint in rejections.taints(row) if taint.role is TaintRole.DEDICATED)
     if reason == UNHEALTHY:
@@ -249,11 +261,14 @@ def _facts(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str
     if reason in (TAINT, CONTROL_PLANE, IN_TRANSITION):
         free = " and ".join(_free_extended(rejections, row))
         yield f"{node.name} has {free and f'{free} free, and '}the taint {listed(map(str, rejections.taints(row)))}."
+    elif reason == OTHER_PLATFORM:
+        platform = "/".join(filter(None, map((node.labels or {}).get, (OS, ARCHITECTURE))))
+        yield f"{node.name} runs {platform or 'another platform'}. A Pod that is built for it must select it."
     elif reason == UNHEALTHY:
         yield from conditions_of(node) or [f"{node.name} has the taint {listed(map(str, rejections.taints(row)))}."]
     elif reason == TOO_SMALL:
-        yield f"{node.name} is the largest, with {_amount(last.resource, (node.capacity or {})[last.resource])}."
-    elif reason == INSUFFICIENT:
+        yield f"{node.name} is the largest, with {_available(last.resource, (node.capacity or {})[last.resource])}."
+    elif reason == INSUFFICIENT and [lack.resource for lack in rejections.lacks(row)] != [PODS]:
         yield f"{node.name} comes nearest, with {' and '.join(_free(rejections, row))}."
     elif reason == "InsufficientStorage":
         yield f"{node.name} comes nearest."
@@ -269,7 +284,7 @@ def _facts(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str
 
 def _further(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[str]:
     """Yield what would still keep the Pod from the Node if the cause were gone."""
-    if last.reason in (NO_RESOURCE, CONTROL_PLANE, *SELECTION, *OF_CLAIMS):
+    if last.reason in (NO_RESOURCE, CONTROL_PLANE, OTHER_PLATFORM, *SELECTION, *OF_CLAIMS):
         return  # nothing says that the Pod is meant for this Node
     for reason in map(rejections.reason, rejections.codes_at(row)):
         if reason in CAPACITY:
@@ -284,17 +299,13 @@ def _further(rejections: NodeRejections, last: RuledOut, row: int) -> Iterator[s
             yield "a cordon" if reason == CORDON else _WORDS.get(reason, _DEFAULT).summary.format(what=what)
 
 
-def _lacks(rejections: NodeRejections, row: int) -> list[Lack]:
-    return [lack for code in rejections.codes_at(row) for lack in rejections.cycle.lacks(row, code)]
-
-
 def _free(rejections: NodeRejections, row: int) -> Iterator[str]:
     view = rejections.view
-    for lack in _lacks(rejections, row):
+    for lack in rejections.lacks(row):
         index = view.columns.resources.get(lack.resource)
         held = 0 if view.nominated is None or index is None else view.nominated.item(index, row)
-        note = f" ({of_item(POD, lack.resource, held)} held for nominated Pods)" if held else ""
-        yield f"{_amount(lack.resource, lack.free)} free{note}"
+        note = f" ({needed(POD, lack.resource, held)} held for nominated Pods)" if held else ""
+        yield f"{_available(lack.resource, lack.free)} free{note}"
 
 
 def _free_extended(rejections: NodeRejections, row: int) -> Iterator[str]:
@@ -303,7 +314,7 @@ def _free_extended(rejections: NodeRejections, row: int) -> Iterator[str]:
     for resource, amount in rejections.item.requests:
         index = view.columns.resources.get(resource)
         if "/" in resource and index is not None and (free := view.free().item(index, row)) >= amount:
-            yield _amount(resource, free)
+            yield _available(resource, free)
 
 
 def _volume_sites(rejections: NodeRejections) -> Iterator[str]:
@@ -325,4 +336,8 @@ def _spread_counts(rejections: NodeRejections) -> Iterator[str]:
 
 
 def _amount(resource: str, units: int) -> str:
-    return f"{of_item(POD, resource, units)} {resource}"
+    return f"{needed(POD, resource, units)} {resource}"
+
+
+def _available(resource: str, units: int) -> str:
+    return f"{rounded(POD, resource, units)} {resource}"

@@ -201,21 +201,21 @@ class _Owners(msgspec.Struct):
     owners: tuple[str, ...]
 
 
-def take_census(state: ClusterState, found: dict[OwnerKey, Census]) -> Iterator[None]:
-    """Fill `found` with every workload of the state, one object in each step."""
+def take_census(state: ClusterState, found: dict[OwnerKey, Census], namespace: str = "") -> Iterator[None]:
+    """Fill `found` with every workload of the state or of a namespace, one object in each step."""
 
     def census_of(key: OwnerKey) -> Census:
         return found.get(key) or found.setdefault(key, Census(key))
 
     # A ReplicaSet from a file may lack the label that names its Deployment, so its Pods are asked first.
     of_direct_owner: dict[tuple[str, str], Census] = {}
-    for item in list(state.items.values()):
+    for item in [item for item in state.items.values() if namespace in ("", item.namespace)]:
         census = census_of(OwnerKey.of_item(item))
         census.items.append(item)
         if item.owners and item.kind == POD:
             of_direct_owner[item.namespace, item.owners[-1]] = census
         yield
-    for related in list(state.related.values()):
+    for related in [related for related in state.related.values() if namespace in ("", related.namespace)]:
         if related.controller and (owners := msgspec.json.decode(related.controller, type=_Owners).owners):
             known = of_direct_owner.get((related.namespace, owners[-1]))
             (known or census_of(OwnerKey.of(related.namespace, owners))).controllers.append(related)

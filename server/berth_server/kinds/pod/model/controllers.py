@@ -1,4 +1,4 @@
-"""Reads from a ReplicaSet, StatefulSet or Job whether it has created all its Pods, and what it says about its gang."""
+"""Reads from a controller whether it has created all its Pods, and what it says about its gang."""
 
 import re
 from dataclasses import replace
@@ -7,7 +7,13 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from berth_server.kinds.pod.model.owners import owners_above, owners_of
-from berth_server.kinds.pod.model.pod_selectors import ControllerCondition, PodMeta, Replicating, StatefulSet
+from berth_server.kinds.pod.model.pod_selectors import (
+    ControllerCondition,
+    PodMeta,
+    Replicating,
+    ReplicatingStatus,
+    StatefulSet,
+)
 from berth_server.kinds.pod.model.reports import shortened
 from berth_server.objects.advice import REFUSED, MissingReplicas
 from berth_server.objects.conditions import TRUE
@@ -99,6 +105,15 @@ def missing_replicas(controller: Replicating) -> MissingReplicas | None:
         if (condition.type, condition.status) == ("ReplicaFailure", TRUE):
             return replace(missing, reason=REFUSED, message=shortened(condition.message))
     return missing
+
+
+def missing_daemons(controller: Replicating) -> MissingReplicas | None:
+    """Return what a DaemonSet lacks. Its status counts a Pod as scheduled once it is created."""
+    status = controller.status or ReplicatingStatus()
+    created, wanted = status.current_number_scheduled or 0, status.desired_number_scheduled or 0
+    if created >= wanted or controller.metadata.deletion_timestamp:
+        return None
+    return _missing(controller.kind, controller.metadata, created, wanted)
 
 
 def template_gang(controller: Replicating) -> Declaration | None:

@@ -13,6 +13,17 @@ AUTOSCALED: Final = "berth.dev/autoscaled"
 CLUSTER_AUTOSCALER: Final = "cluster-autoscaler"
 VOLCANO_SCHEDULER: Final = "volcano-scheduler"
 _OF_KARPENTER: Final = "karpenter.sh/nodepool"
+_OF_NODE_GROUPS: Final = (
+    _OF_KARPENTER,
+    "eks.amazonaws.com/nodegroup",
+    "alpha.eksctl.io/nodegroup-name",
+    "cloud.google.com/gke-nodepool",
+    "kubernetes.azure.com/agentpool",
+    "agentpool",
+    "kops.k8s.io/instancegroup",
+    "doks.digitalocean.com/node-pool",
+    "worker.gardener.cloud/pool",
+)
 _OF_KUEUE: Final = frozenset(f"kueue.x-k8s.io/{name}" for name in ("podset", "cluster-queue-name", "managed"))
 """Kueue adds the first two when it admits a workload. A Pod with the last has a scheduling gate until then."""
 
@@ -28,6 +39,18 @@ def is_autoscaled(candidate: Candidate, *, has_cluster_autoscaler: bool) -> bool
     if candidate.kind != BaseNode.kind or labels.get(AUTOSCALED) == "false":
         return False
     return has_cluster_autoscaler or _OF_KARPENTER in labels or labels.get(AUTOSCALED) == "true"
+
+
+def is_being_set_up(node: Candidate) -> bool:
+    """Whether Karpenter still waits for the start of a Node. Its startup taints can have any key."""
+    labels = node.labels or {}
+    return "karpenter.sh/registered" in labels and "karpenter.sh/initialized" not in labels
+
+
+def node_group_of(node: Candidate) -> str:
+    """Return the name of a Node's group or pool, or "" if no known label has it."""
+    labels = node.labels or {}
+    return next((labels[key] for key in _OF_NODE_GROUPS if labels.get(key)), "")
 
 
 def runs_program(item: Item, program: str) -> bool:

@@ -72,6 +72,8 @@ class Routing:
     stall: Stall | None = None
     deletion_cost: int = 0
     """A ReplicaSet deletes the Pods with the lowest cost first."""
+    defaulted: frozenset[str] = frozenset()
+    """For explanations: the resources of a Pending Pod whose request a LimitRange has set."""
 
 
 def routing_of(item: Item) -> Routing:
@@ -179,6 +181,8 @@ def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, scheduler
         routing = replace(routing, stall=stall)
     if metadata.annotations and (cost := metadata.annotations.get("controller.kubernetes.io/pod-deletion-cost")):
         routing = replace(routing, deletion_cost=integer(cost) or 0)
+    if status.phase != "Running" and (said := (metadata.annotations or {}).get("kubernetes.io/limit-ranger")):
+        routing = replace(routing, defaulted=_defaulted(shortened(said)))
     made, extended = status.resource_claim_statuses, status.extended_resource_claim_status
     if not made and extended is None:
         return routing
@@ -187,6 +191,12 @@ def _routing(needs: PodNeeds, metadata: ObjectMeta, status: PodStatus, scheduler
         made_claims=tuple((entry.name, entry.resource_claim_name or "") for entry in made or ()),
         extended_claim="" if extended is None else extended.resource_claim_name or "",
     )
+
+
+def _defaulted(annotation: str) -> frozenset[str]:
+    """Read `LimitRanger plugin set: cpu, memory request for container app; cpu limit for container app`."""
+    entries = (entry.partition(" request for ") for entry in annotation.partition(": ")[2].split("; "))
+    return frozenset(name for names, is_request, _ in entries if is_request for name in names.split(", "))
 
 
 def _stall(status: PodStatus) -> Stall | None:

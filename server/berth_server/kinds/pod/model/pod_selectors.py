@@ -96,6 +96,8 @@ class ReplicatingStatus(msgspec.Struct, frozen=True, rename="camel", omit_defaul
     current_revision: str | None = None
     update_revision: str | None = None
     updated_number_scheduled: int | None = None
+    desired_number_scheduled: int | None = None
+    current_number_scheduled: int | None = None
 
 
 class Replicating(Selecting, frozen=True):

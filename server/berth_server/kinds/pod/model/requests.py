@@ -7,15 +7,18 @@ resources are in base units. Amounts stay exact and are rounded up only at the e
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from fractions import Fraction
 from math import ceil
 from typing import Any, Final, Literal, NamedTuple
 
 from berth_server.kinds.pod.model.objects import RESIZE_PENDING, Container, ContainerStatus, PodSpec, PodStatus
+from berth_server.kinds.pod.model.reports import shortened
 from berth_server.objects.faults import Faults, shown
 from berth_server.objects.item import Requests
 from berth_server.objects.quantity import MAX_REQUEST, MAX_UNITS, parse_quantity
+from berth_server.objects.sensitive import OMITTED
+from berth_server.objects.template import at
 
 CPU: Final = "cpu"
 MEMORY: Final = "memory"
@@ -41,6 +44,18 @@ Amount = int | Fraction
 Amounts = dict[str, Amount]
 
 
+class RequestSource(NamedTuple):
+    """The container that requests the most of a resource."""
+
+    resource: str
+    units: int
+    title: str
+    """Such as `init container migrate`."""
+    is_init: bool = False
+    is_limit: bool = False
+    """Whether it has the same limit. A stored Pod does not show whether the request was left out."""
+
+
 @dataclass(frozen=True, slots=True)
 class Asked:
     """The resource requests of a Pod, for filtering and for scoring."""
@@ -53,6 +68,8 @@ class Asked:
     """The same amounts, as the usage that this Pod adds to its Node when later Pods are scored."""
     overhead: Requests = ()
     """The part of `requests` that the Pod's RuntimeClass adds."""
+    sources: tuple[RequestSource, ...] = field(default=(), metadata=OMITTED)
+    """For explanations. The plain request of a Pod's only container has none."""
 
 
 def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
@@ -71,6 +88,7 @@ def asked_by(spec: PodSpec, status: PodStatus | None, faults: Faults) -> Asked:
         (_bounded(CPU, assumed), _bounded(MEMORY, assumed)),
         tuple((name, amount) for name, amount in tally if amount),
         tuple((name, _bounded(name, pod.overhead)) for name in sorted(pod.overhead)) if pod.overhead else (),
+        tuple(filter(None, map(pod.source, (CPU, MEMORY, EPHEMERAL_STORAGE)))),
     )
 
 
@@ -111,6 +129,7 @@ class _ContainerAmounts(NamedTuple):
     is_init: bool
     is_sidecar: bool
     is_removed: bool
+    spec: Container | None = None
 
 
 class _PodAmounts:
@@ -144,6 +163,27 @@ class _PodAmounts:
             # Of the amounts in a container's status, only the actuated ones include its extra resources.
             held = [added(self._sum("allocated", missing), self._extra), self._sum("actuated", missing)]
         return added(largest(desired, *held) | self._effective_pod_level(), self.overhead)
+
+    def source(self, resource: str) -> RequestSource | None:
+        """Return where most of a request comes from, if that could surprise the Pod's author."""
+        if resource in self._pod_level:
+            return RequestSource(resource, _bounded(resource, self._pod_level), "spec.resources")
+        asking = [container for container in self._containers if container.desired.get(resource)]
+        running = [container for container in asking if container.is_sidecar or not container.is_init]
+        # An init container matters only if it takes more than the containers that run after it.
+        later = sum(container.desired[resource] for container in running if not container.is_init)
+        peaks = [container for container in asking if container.is_init and not container.is_sidecar]
+        peaks = [container for container in peaks if container.desired[resource] > later]
+        first = max(peaks or running, key=lambda container: container.desired[resource], default=None)
+        if first is None or first.spec is None:
+            return None
+        limit = at(first.spec.resources, "limits").get(resource)
+        is_limit = _amount(resource, limit) == first.desired[resource]
+        if not (peaks or is_limit or first.is_sidecar or len(running) > 1):
+            return None
+        role = "sidecar" if first.is_sidecar else "init container" if first.is_init else "container"
+        title = f"{role} {shortened(first.spec.name)}".rstrip()
+        return RequestSource(resource, _bounded(resource, first.desired), title, bool(peaks), is_limit)
 
     def _sum(self, step: Literal["desired", "allocated", "actuated"], missing: Mapping[str, Amount]) -> Amounts:
         """Return the peak of the containers' amounts at one step of a resize."""
@@ -185,7 +225,7 @@ class _PodAmounts:
             status = unmatched.pop(container.name, None) if isinstance(container.name, str) else None
             allocated, actuated = _held(status, {} if self._infeasible else desired)
             is_sidecar = is_init and container.restart_policy == "Always"
-            yield _ContainerAmounts(desired, allocated, actuated, is_init, is_sidecar, is_removed=False)
+            yield _ContainerAmounts(desired, allocated, actuated, is_init, is_sidecar, is_removed=False, spec=container)
         # A container that was removed from the spec keeps its resources until it stops.
         for status in unmatched.values():
             if status.state is not None and status.state.running is not None:

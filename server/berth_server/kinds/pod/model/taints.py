@@ -27,13 +27,17 @@ CONTROL_PLANE_KEYS: Final = frozenset(
 )
 """The keys of the labels and taints of control-plane Nodes."""
 _OF_CONDITION: Final = "node.kubernetes.io/"
+_OF_START: Final = re.compile(
+    r"(not-?ready|/uninitialized|/unregistered)$|^((startup|ignore)-taint\.cluster-autoscaler\.|readiness\.k8s\.io/)",
+    re.IGNORECASE,
+)
+"""A Node starts with such a taint. An agent, such as Cilium's, or a controller removes it once the Node is set up."""
 _OF_TRANSITION: Final = (
     "node.cloudprovider.kubernetes.io/",
-    PREEMPTING,
+    "status-taint.cluster-autoscaler.kubernetes.io/",
     "ToBeDeletedByClusterAutoscaler",
     "DeletionCandidateOfClusterAutoscaler",
     "karpenter.sh/disrupt",
-    "karpenter.sh/unregistered",
     "cloud.google.com/impending-node-termination",
     "aws-node-termination-handler/",
 )
@@ -78,9 +82,13 @@ class Taint:
             return TaintRole.CONTROL_PLANE
         if self.key.startswith(_OF_CONDITION):
             return TaintRole.CORDON if self.key == UNSCHEDULABLE.key else TaintRole.CONDITION
-        # Network and storage agents, such as Cilium's, remove their `agent-not-ready` taint once they run.
-        is_passing = self.key.startswith(_OF_TRANSITION) or self.key.endswith("not-ready")
+        is_passing = self.key.startswith(_OF_TRANSITION) or _OF_START.search(self.key)
         return TaintRole.TRANSITION if is_passing else TaintRole.DEDICATED
+
+    @property
+    def is_defect(self) -> bool:
+        """Whether it says that the Node does not work, as opposed to what somebody has decided about the Node."""
+        return self.role is TaintRole.CONDITION or bool(_OF_START.search(self.key))
 
     @property
     def condition(self) -> str:

@@ -96,6 +96,7 @@ class VolumeFacts:
     """The wall time at which a volume with a claim was created, until `capacity.no_longer_new` resets it to 0."""
     is_attachable: bool = False
     """Whether it is attached to Nodes although it has no `driver`."""
+    is_released: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -259,6 +260,7 @@ def _volume(volume: PersistentVolume) -> VolumeFacts:
         is_deleting=volume.metadata.deletion_timestamp is not None,
         new_since=0 if claim is None else micros(volume.metadata.creation_timestamp) or 0,
         is_attachable=bool(spec.iscsi or spec.fc or spec.vsphere_volume),
+        is_released=volume.status is not None and volume.status.phase == "Released",
     )
 
 

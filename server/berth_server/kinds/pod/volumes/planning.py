@@ -11,10 +11,11 @@ from typing import Any, Final
 
 import numpy as np
 
-from berth.amounts import amount
+from berth.amounts import amount, rounded
 from berth_server.framework.contracts import MAX_NODE_SCORE
 from berth_server.kinds.pod.holds import Assumed, with_held_claims
 from berth_server.kinds.pod.model.node_masks import Mask
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING, ClaimUse
 from berth_server.kinds.pod.volumes.capacity import ClassCapacity, Unreported
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
@@ -120,7 +121,11 @@ class VolumePlan:
     def explain(self, row: int) -> str:
         """Name the claim for which a row was rejected, and the cause."""
         text, available = next((text, available) for rows, text, available in self._rejections if rows[row])
-        return text if available is None else f"{text} exceeds the free storage of {amount(available.item(row))}"
+        return (
+            text
+            if available is None
+            else f"{text} exceeds the free storage of {rounded(POD, 'storage', available.item(row))}"
+        )
 
     def nearest(self, rows: Rows) -> int:
         """Return the one of these rejected rows that fits the most claims, and has the most capacity left."""

@@ -99,11 +99,11 @@ def test_rows_of_one_pool_differ() -> None:
         pytest.param(candidate(ready=False), {}, "", id="the reason says it all"),
         pytest.param(candidate(), {"gpu": 1}, "gpu: not advertised", id="absent"),
         pytest.param(candidate(), {"zap": 1, "gpu": 1}, "gpu: not advertised", id="the first that is absent"),
-        pytest.param(candidate(), {"runs": 3}, "runs: needs 3, free 1", id="short"),
+        pytest.param(candidate(), {"runs": 3}, "runs: needs 3, 1 free", id="short"),
         pytest.param(
-            candidate(capacity={"gpu": 1, "mem": 9}), {"gpu": 2, "mem": 10}, "gpu: needs 2, free 1", id="first short"
+            candidate(capacity={"gpu": 1, "mem": 9}), {"gpu": 2, "mem": 10}, "gpu: needs 2, 1 free", id="first short"
         ),
-        pytest.param(candidate(capacity={"runs": 0}), {}, "runs: needs 1, free 0", id="never less than none"),
+        pytest.param(candidate(capacity={"runs": 0}), {}, "runs: needs 1, 0 free", id="never less than none"),
     ],
 )
 def test_details(pod: Candidate, requests: dict[str, int], want: str) -> None:

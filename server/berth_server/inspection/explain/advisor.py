@@ -1,0 +1,78 @@
+"""Joins causes with their remedies."""
+
+from dataclasses import replace
+from typing import Final
+
+from berth_server.api.explanation import ExplainResult
+from berth_server.api.requests import ItemRef
+from berth_server.api.verdict import VerdictCode
+from berth_server.inspection.explain.causes import CauseFinder, WaitCause
+from berth_server.inspection.remedies.pending import Goal, RemedyFinder
+from berth_server.kinds.pod.controllers.census import is_left_outdated
+from berth_server.objects.advice import Cause
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+
+_WAITING: Final = "WaitingForTermination"
+
+
+class Advisor:
+    """Serves one call. The items of a kind that proposes nothing pass through it unchanged."""
+
+    def __init__(self, reader: Reader, causes: CauseFinder, remedies: RemedyFinder) -> None:
+        self.causes = causes
+        self._reader = reader
+        self._remedies = remedies
+
+    async def cause(self, item: Item, ref: ItemRef) -> WaitCause:
+        """Return why an item of the cluster waits, in enough detail to group it with others."""
+        return await self._root_cause(item, ref, await self.causes.of(item))
+
+    async def advised(self, answer: ExplainResult, item: Item, ref: ItemRef, wait: WaitCause) -> ExplainResult:
+        """Add the cause and the remedies to the item's explanation."""
+        if not self._needs_remedy(item, wait):
+            return replace(answer, cause=wait.cause) if self._reader.kind(item).advice.proposes else answer
+        wait = await self._root_cause(item, ref, wait)
+        goal = Goal(item, ref, wait.is_surplus, wait.domain)
+        if wait.cause and wait.cause.reason == _WAITING:
+            remedies = await self._remedies.waiting(goal)
+        else:
+            remedies = await self._remedies.changes(goal)
+        return replace(
+            answer,
+            cause=wait.with_facts(*await self._remedies.facts_of_controller(item)).cause,
+            remedies=remedies.proven,
+            remedies_incomplete=remedies.incomplete,
+            would_fit_if=[remedy.phrase for remedy in remedies.proven],
+        )
+
+    async def _root_cause(self, item: Item, ref: ItemRef, wait: WaitCause) -> WaitCause:
+        """What the filters find is only a symptom if the item is outdated, or has to wait for terminating ones."""
+        if not self._needs_remedy(item, wait):
+            return wait
+        if is_left_outdated(item, self._reader.state):
+            clause = "it has an earlier template, and its StatefulSet does not replace it"
+            summary = "an earlier template, which the StatefulSet does not replace"
+            return _behind(Cause("OutdatedPod", clause, summary=summary), "With that template", wait)
+        # Other members may meet a member's affinity, so its own filters prove nothing.
+        if wait.is_lasting and not item.group:
+            return wait
+        waiting = await self._remedies.waiting(Goal(item, ref, wait.is_surplus))
+        if not waiting.proven:
+            return wait
+        count = waiting.proven[0].count
+        clause = f"it waits for a terminating {item.kind}" if count == 1 else f"it waits for terminating {item.kind}s"
+        summary = f"waiting for terminating {item.kind}s ({wait.summary})"
+        return _behind(Cause(_WAITING, clause, summary=summary), "For now", wait)
+
+    def _needs_remedy(self, item: Item, wait: WaitCause) -> bool:
+        is_rejected = wait.unschedulable and wait.verdict.code is VerdictCode.UNSCHEDULABLE
+        return is_rejected and wait.cause is not None and self._reader.kind(item).advice.proposes
+
+
+def _behind(root: Cause, lead: str, wait: WaitCause) -> WaitCause:
+    """Make the cause that the filters found a fact of `root`."""
+    assert wait.cause is not None
+    facts = [f"{lead}, {wait.cause.message}.", *wait.cause.facts]
+    cause = replace(root, facts=facts, public=root.message, mentions=wait.cause.mentions)
+    return replace(wait, summary=root.summary, cause=cause)

@@ -1,0 +1,157 @@
+"""Names what is in a Pod's way on the Node that shows its cause: another Pod, a limit, or its own large request."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from math import ceil
+from typing import Final
+
+from berth.amounts import needed
+from berth_server.framework.advice import Shortage
+from berth_server.framework.contracts import Lack
+from berth_server.kinds.pod.advice import wording
+from berth_server.kinds.pod.advice.node_groups import with_shared_defect
+from berth_server.kinds.pod.advice.rejections import CAPACITY, OF_CLAIMS, SELECTION, TAINT, NodeRejections
+from berth_server.kinds.pod.advice.volumes import unusable_volumes
+from berth_server.kinds.pod.model.affinity import Term, TermRole
+from berth_server.kinds.pod.model.neighbours import is_being_set_up, node_group_of
+from berth_server.kinds.pod.model.node_masks import Mask
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.requests import PODS
+from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
+from berth_server.kinds.pod.related import namespace_labels
+from berth_server.kinds.pod.simulation.admission.policies import LimitRange, Policies
+from berth_server.kinds.pod.simulation.admission.values import at, entries, parsed
+from berth_server.kinds.pod.volumes.facts import claim_of, drivers_on
+from berth_server.kinds.pod.volumes.slots import planned_slots, slots_of
+from berth_server.objects.advice import Cause, Mention
+from berth_server.objects.item import Item
+from berth_server.state.cluster import ClusterState
+
+_NOT_MEANT: Final = (wording.NO_RESOURCE, wording.CONTROL_PLANE, wording.OTHER_PLATFORM, *SELECTION)
+"""With these causes, nothing says that the Pod is meant for the Node."""
+_UNINITIALIZED: Final = "node.cloudprovider.kubernetes.io/uninitialized"
+
+
+def with_evidence(cause: Cause, shortage: Shortage, row: int) -> Cause:
+    """Add the facts to a cause."""
+    if cause.reason in _NOT_MEANT:
+        return cause
+    rejections = NodeRejections(shortage.cycle, shortage.verdicts)
+    reasons = [cause.reason] if cause.reason in OF_CLAIMS else list(map(rejections.reason, rejections.codes_at(row)))
+    facts, mentions = list(cause.facts), []
+    for reason in reasons:
+        if found := _pod_in_the_way(rejections, shortage.state, row, reason):
+            other, predicate = found
+            facts.append(f"{other.title} {predicate}.")
+            mentions.append(Mention(other.namespace, other.title))
+        elif reason in ("ClaimUnbound", "NoVolumeToBind"):
+            facts += unusable_volumes(rejections.item, rejections.view, shortage.state.related.values())
+        else:
+            facts += _of_node(rejections, row, reason)
+    if cause.reason in (wording.INSUFFICIENT, wording.TOO_SMALL):
+        for lack in rejections.lacks(row):
+            facts += _origins(rejections, lack)
+    return replace(cause, facts=facts, mentions=mentions)
+
+
+def _pod_in_the_way(rejections: NodeRejections, state: ClusterState, row: int, reason: str) -> tuple[Item, str] | None:
+    """Return a Pod for which the Node is rejected with this reason, and what it does."""
+    view, needs = rejections.view, rejections.needs
+    for place in _rows_in_reach(rejections, row, reason):
+        there = (state.items.get(uid) for uid in state.occupancy.ledger.items_on(view.columns.uids[place]))
+        for other in sorted(filter(None, there), key=lambda other: other.title):
+            theirs, on = needs_of(other), f"on {view.columns.names[place]}"
+            match reason:
+                case "PortsTaken" if any(own.conflicts(port) for own in needs.host_ports for port in theirs.host_ports):
+                    return other, f"has the port {on}"
+                case "DiskConflict" if any(own.conflicts(disk) for own in needs.disks for disk in theirs.disks):
+                    return other, f"uses the disk {on}"
+                case "ClaimInUse" if shared := [use.name for use in _exclusive(rejections) if use in theirs.claims]:
+                    return other, f"uses claim {shared[0]} {on}"
+                case "ExistingPodAntiAffinity" if any(
+                    _reach(rejections, term, row)[place] for term in theirs.affinities.repelled
+                ):
+                    return other, f"{on} has such an anti-affinity"
+    return None
+
+
+def _rows_in_reach(rejections: NodeRejections, row: int, reason: str) -> list[int]:
+    """Return the Nodes on which to look for a Pod that causes this rejection."""
+    view, counts = rejections.view, []
+    if reason in ("PortsTaken", "DiskConflict"):
+        return [row]
+    if reason == "ClaimInUse":
+        counts = [view.having(use, use.namespace) for use in _exclusive(rejections)]
+    elif reason == "ExistingPodAntiAffinity":
+        repelling = view.terms_selecting(rejections.item, lambda placed: placed.role is TermRole.REPELS)
+        counts = [by_row * _reach(rejections, placed.term, row) for placed, by_row in repelling]
+    return [int(by_row.argmax()) for by_row in counts if by_row.any()]
+
+
+def _exclusive(rejections: NodeRejections) -> list[ClaimUse]:
+    return [use for use in rejections.needs.claims if (claim := claim_of(rejections.view, use)) and claim.is_once_pod]
+
+
+def _reach(rejections: NodeRejections, term: Term, row: int) -> Mask:
+    """Return the Nodes from which a term of anti-affinity keeps the Pod off this row."""
+    item, domains = rejections.item, rejections.view.domains(term.topology_key)
+    if not term.matches(item.namespace, namespace_labels(rejections.view, item.namespace), item.labels):
+        return rejections.nothing
+    same: Mask = domains.present & (domains.codes == domains.codes[row])
+    return same
+
+
+def _of_node(rejections: NodeRejections, row: int, reason: str) -> Iterator[str]:
+    view, needs = rejections.view, rejections.needs
+    node = view.pool.candidates()[row]
+    if reason in CAPACITY and any(lack.resource == PODS for lack in rejections.lacks(row)):
+        limit = (node.capacity or {}).get(PODS, 0)
+        yield f"{node.name} has reached its limit of {limit} Pod{'s' * (limit != 1)}, the kubelet's maxPods."
+    elif reason == "TooManyVolumes" and (drivers := drivers_on(view, node.name)):
+        wanted = slots_of(view, (*needs.claims, *needs.disks)) | planned_slots(rejections.item, view)
+        for driver in sorted({slot.driver for slot in wanted} & drivers.limits.keys()):
+            limit = drivers.limits[driver]
+            yield f"{node.name} can attach at most {limit} volume{'s' * (limit != 1)} of {driver}."
+    elif reason == TAINT:
+        if any(taint.key == _UNINITIALIZED for taint in rejections.taints(row)):
+            yield "The cloud controller manager removes that taint: check that it runs."
+        if len(view.columns) > 1 and with_shared_defect(rejections)[row]:
+            group = node_group_of(node)
+            peer = f"Node of group {group}" if group else "worker"
+            yield f"Every {peer} has this defect, so a new one may have it too."
+        elif is_being_set_up(node):
+            yield f"Karpenter is still starting {node.name}."
+
+
+def _origins(rejections: NodeRejections, lack: Lack) -> Iterator[str]:
+    """Say where a request comes from, unless it is simply that of the Pod's only container."""
+    item, asked, resource = rejections.item, rejections.needs.asked, lack.resource
+    source = next((source for source in asked.sources if source.resource == resource), None)
+    overhead = dict(asked.overhead).get(resource, 0)
+    units = source.units if source else lack.needs - overhead
+    defaults = _default_requests(rejections, resource)
+    shown = f"{needed(POD, resource, units)} {resource}"
+    if source and source.is_limit and units not in defaults.values():
+        yield f"Its {source.title} requests {shown}, which is its limit: a missing request defaults to the limit."
+    elif source:
+        yield f"Its {source.title} requests {shown}{', which the Pod keeps while it runs' * source.is_init}."
+    is_defaulted = resource in routing_of(item).defaulted
+    for name, default in defaults.items():
+        if is_defaulted or default == units:
+            yield f"LimitRange {name} sets a default request of {needed(POD, resource, default)} {resource}."
+    if is_defaulted and not defaults:
+        yield f"A LimitRange has set its request of {resource}."
+    if overhead:
+        yield f"Its RuntimeClass adds {needed(POD, resource, overhead)} {resource}."
+
+
+def _default_requests(rejections: NodeRejections, resource: str) -> dict[str, int]:
+    """Return the defaults in the Pod's namespace, by the name of their LimitRange."""
+    defaults = {}
+    for name, content in rejections.view.index(Policies).of(LimitRange, rejections.item.namespace).items():
+        for rule in entries(at(content, "spec").get("limits")):
+            given = parsed(at(rule, "max") | at(rule, "default") | at(rule, "defaultRequest"))
+            if rule.get("type") == "Container" and resource in given:
+                defaults[name] = ceil(given[resource])
+    return defaults

@@ -1,0 +1,66 @@
+"""Says why a Run fits on no Runtime Pod."""
+
+import re
+from math import inf
+from typing import Final
+
+import numpy as np
+from typing_extensions import override
+
+from berth_server.framework.advice import KindAdvice
+from berth_server.framework.contracts import Codes
+from berth_server.framework.cycle import Cycle
+from berth_server.kinds.run.messages import UNAVAILABLE
+from berth_server.objects.advice import Cause
+from berth_server.state.view import Rows
+
+_WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
+
+
+class RunAdvice(KindAdvice):
+    """The cause of a Run is all that keeps it from the Runtime Pod that the fewest filters reject."""
+
+    @override
+    def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
+        row = _nearest(cycle, verdicts)
+        codes = [code for code in verdicts[:, row].tolist() if code]
+        shared, own = zip(*(_phrases(cycle, row, code) for code in codes), strict=True)
+        _, reason = cycle.profile.reasons[codes[0] - 1]
+        detail = "; ".join(own)
+        return Cause(reason, detail, summary="; ".join(shared), detail=detail), row
+
+
+def _nearest(cycle: Cycle, verdicts: Codes) -> int:
+    against = np.count_nonzero(verdicts, axis=0)
+    rows, ranks = np.flatnonzero(against == against.min()), []
+    while len(rows):
+        codes = verdicts[:, rows[0]]
+        alike = (verdicts[:, rows] == codes[:, np.newaxis]).all(axis=0)
+        ranks.append(_rank(cycle, rows[alike], codes[codes > 0].tolist()))
+        rows = rows[~alike]
+    return min(ranks)[-1]
+
+
+def _rank(cycle: Cycle, rows: Rows, codes: list[int]) -> tuple[float, float, int]:
+    """Rank the best of rows with the same rejections: the smallest shortage first. The last element is that row."""
+    misses = [miss for code in codes if (miss := cycle.nearest(rows, code)) and miss.row >= 0]
+    short = next((miss for miss in misses if miss.lacks), None)
+    if short is None:
+        return inf, 0.0, misses[0].row if misses else int(rows[0])
+    return len(short.lacks), sum(1 - lack.free / max(lack.needs, 1) for lack in short.lacks), short.row
+
+
+def _phrases(cycle: Cycle, row: int, code: int) -> tuple[str, str]:
+    """Word a rejection twice: for all Runs that have it, and for this one."""
+    plugin, reason = cycle.profile.reasons[code - 1]
+    miss = cycle.nearest(np.array([row]), code)
+    general = _WORD_START.sub(" ", reason).lower()
+    if plugin in cycle.profile.custom:
+        general = f"{reason} (plugin {plugin})"
+    elif miss and miss.lacks:
+        general = f"insufficient {' and '.join(lack.resource for lack in miss.lacks)}"
+    elif miss and miss.note and reason not in UNAVAILABLE:
+        # The result of a row-local filter comes from the Runtime Pod itself, which many Runs run into.
+        is_local = any(plugin == each.NAME and each.ROW_LOCAL for each in cycle.profile.filters)
+        return miss.note if is_local else general, miss.note
+    return general, general

@@ -1,0 +1,210 @@
+"""What an answer names as the obstacle, and which remedies it must and must not give."""
+
+import pytest
+
+from berth_server.api.explanation import ExplainRequest
+from testkit.group_objects import pod_group
+from testkit.pods import claim_json, class_json, named, node_json, pod_json, storage_json
+from testkit.remedies import CONTROL_PLANE, REQUIRED
+from testkit.volumes import HOSTNAME, STATIC, free_volume, mounts, waiting_claim
+from tests.property.test_remedies import started
+from tests.unit.cli.test_causes import controller
+
+OS, POOL, ZONE = "kubernetes.io/os", "karpenter.sh/nodepool", "topology.kubernetes.io/zone"
+APP = {"app": "web"}
+APART = {"podAntiAffinity": {REQUIRED: [{"labelSelector": {"matchLabels": APP}, "topologyKey": HOSTNAME}]}}
+STATIC_CLASS = [
+    node_json(),
+    class_json(provisioner=STATIC),
+    waiting_claim("data", "2Gi"),
+    pod_json("p", volumes=mounts("data")),
+]
+
+
+async def why(*objects, name="p"):
+    harness = await started([node_json("control", cpu="64", taints=[CONTROL_PLANE]), *objects])
+    return await harness.inspector.explain(ExplainRequest(named(name)))
+
+
+def tainted(name, key, labels=None):
+    return node_json(name, labels=labels, taints=[{"key": key, "effect": "NoSchedule"}])
+
+
+def container(name, cpu, field="requests", **more):
+    return {"name": name, "resources": {field: {"cpu": cpu}}, **more}
+
+
+def with_meta(thing, **fields):
+    return thing | {"metadata": thing["metadata"] | fields}
+
+
+def owned(pod, kind, name="web"):
+    return with_meta(pod, ownerReferences=[{"apiVersion": "apps/v1", "kind": kind, "name": name, "controller": True}])
+
+
+def disk_users(claim_of_old, mode="ReadWriteOnce"):
+    for name in {"data", claim_of_old}:
+        claim = claim_json(name, name)
+        claim["spec"]["accessModes"] = [mode]
+        yield from (claim, free_volume(name))
+    yield from (
+        node_json(),
+        pod_json("old", on="n1", volumes=mounts(claim_of_old)),
+        pod_json("p", volumes=mounts("data")),
+    )
+
+
+PORT = [container("main", "1", ports=[{"hostPort": 80}])]
+ON_N2 = {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n2"]}]}]}
+ONE_DISK = storage_json("CSINode", "n1", spec={"drivers": [{"name": "disk", "allocatable": {"count": 1}}]})
+DEFAULTED = {"kubernetes.io/limit-ranger": "LimitRanger plugin set: cpu, memory request for container main"}
+RELEASED = free_volume("v", "2Gi", claimRef={"namespace": "ns", "name": "data", "uid": "old"}) | {
+    "status": {"phase": "Released"}
+}
+FACTS = {
+    "port": (
+        [node_json(), pod_json("old", on="n1", containers=PORT), pod_json("p", containers=PORT)],
+        "Pod ns/old has the port on n1",
+    ),
+    "once-pod": ([*disk_users("data", "ReadWriteOncePod")], "Pod ns/old uses claim data on n1"),
+    "repelled": (
+        [node_json(), pod_json("old", on="n1", affinity=APART), pod_json("p", labels=APP)],
+        "Pod ns/old on n1",
+    ),
+    "disks": ([*disk_users("logs"), ONE_DISK], "n1 can attach at most 1 volume of disk"),
+    "pods": ([node_json(pods="1"), pod_json("old", on="n1"), pod_json("p")], "its limit of 1 Pod"),
+    "released": ([*STATIC_CLASS, RELEASED], "PersistentVolume v is Released"),
+    "small-volume": ([*STATIC_CLASS, free_volume("v")], "v has 1Gi of the 2Gi"),
+    "volume-class": ([*STATIC_CLASS, free_volume("v", "2Gi", storage_class="manual")], "v has the StorageClass manual"),
+    "access-mode": ([*STATIC_CLASS, free_volume("v", "2Gi", accessModes=[])], "lacks the access mode ReadWriteOnce"),
+    "far-volume": ([*STATIC_CLASS, free_volume("v", "2Gi", on=["n9"])], f"needs a Node with {HOSTNAME}=n9"),
+    "named-node": (
+        [
+            node_json(labels=APP),
+            node_json("n2"),
+            pod_json("p", nodeSelector=APP, affinity={"nodeAffinity": {REQUIRED: ON_N2}}),
+        ],
+        "n2 comes nearest, and lacks app=web",
+    ),
+    "init": ([node_json(), pod_json("p", initContainers=[container("load", "3")])], "init container load requests 3"),
+    "sidecar": (
+        [node_json(), pod_json("p", initContainers=[container("proxy", "2", restartPolicy="Always")])],
+        "sidecar proxy",
+    ),
+    "limit": ([node_json(), pod_json("p", containers=[container("main", "3", "limits")])], "which is its limit"),
+    "pod-level": ([node_json(), pod_json("p", resources={"requests": {"cpu": "3"}})], "spec.resources requests 3"),
+    "overhead": ([node_json(), pod_json("p", overhead={"cpu": "2"})], "RuntimeClass adds 2 cpu"),
+    "limit-range": ([node_json(), with_meta(pod_json("p", cpu="3"), annotations=DEFAULTED)], "A LimitRange has set"),
+}
+
+
+@pytest.mark.parametrize(("objects", "want"), FACTS.values(), ids=FACTS)
+async def test_the_obstacle_is_named(objects, want):
+    answer = await why(*objects)
+    assert want in " ".join(answer.cause.facts)
+    assert answer.nearest.candidate.name != "control"
+
+
+DEFECTS = (
+    "node.kubernetes.io/not-ready",
+    "node.kubernetes.io/network-unavailable",
+    "node.kubernetes.io/disk-pressure",
+    "node.cloudprovider.kubernetes.io/uninitialized",
+    "node.cluster.x-k8s.io/uninitialized",
+    "node.cilium.io/agent-not-ready",
+    "startup-taint.cluster-autoscaler.kubernetes.io/driver",
+    "readiness.k8s.io/NetworkReady",
+)
+
+
+@pytest.mark.parametrize("key", DEFECTS)
+@pytest.mark.parametrize(("third_group", "want_added"), [("a", True), ("b", False)], ids=["some-nodes", "whole-group"])
+async def test_a_new_node_has_the_defect_of_its_whole_group(key, third_group, want_added):
+    broken = [tainted(name, key, {POOL: "a"}) for name in ("n1", "n2")]
+    answer = await why(*broken, node_json("small", cpu="100m", labels={POOL: third_group}), pod_json("p"))
+    assert any(remedy.added for remedy in answer.remedies) == want_added
+    assert not any(remedy.tolerations for remedy in answer.remedies)
+
+
+@pytest.mark.parametrize(
+    ("node", "selector", "want"),
+    [
+        pytest.param(tainted("n1", "os", {OS: "windows"}), {}, False, id="windows"),
+        pytest.param(tainted("n1", "os", {OS: "windows"}), {OS: "windows"}, True, id="asks-for-windows"),
+        pytest.param(tainted("n1", "os", {OS: "windows", POOL: "w"}), {POOL: "w"}, True, id="asks-for-its-pool"),
+        pytest.param(node_json(labels={OS: "windows"}, unschedulable=True), {}, False, id="cordoned-windows"),
+        pytest.param(node_json(cpu="100m", labels={OS: "windows"}), {}, False, id="small-windows"),
+        pytest.param(tainted("n1", "kubernetes.io/arch"), {}, False, id="arm"),
+        pytest.param(tainted("n1", "eks.amazonaws.com/compute-type"), {}, False, id="fargate"),
+        pytest.param(tainted("n1", "setup", {"karpenter.sh/registered": "true"}), {}, False, id="starting"),
+    ],
+)
+async def test_no_remedy_leads_to_a_node_that_cannot_run_the_pod(node, selector, want):
+    assert bool((await why(node, pod_json("p", nodeSelector=selector))).remedies) == want
+
+
+@pytest.mark.parametrize(
+    ("labels", "selector", "want"),
+    [
+        pytest.param({}, {}, "like n1 (m5)", id="no-group"),
+        pytest.param({POOL: "general"}, {POOL: "general"}, "in node group general (m5)", id="group"),
+        pytest.param({POOL: "general"}, {ZONE: "a"}, f"in node group general (m5, {ZONE}=a)", id="zone-matters"),
+    ],
+)
+async def test_a_new_node_is_named_by_its_group(labels, selector, want):
+    node = node_json(labels=labels | {"node.kubernetes.io/instance-type": "m5", ZONE: "a"})
+    answer = await why(node, pod_json("old", cpu="2", on="n1"), pod_json("p", nodeSelector=selector))
+    assert answer.would_fit_if == [f"1 more Node {want}"]
+
+
+@pytest.mark.parametrize(
+    ("minimum", "is_leaving", "want"),
+    [
+        pytest.param(2, True, "1 terminating Pod gone", id="waits"),
+        pytest.param(3, False, "2 more Nodes like n1", id="minimum"),
+        pytest.param(1, False, "5 more Nodes like n1", id="surplus-member"),
+    ],
+)
+async def test_the_remedy_of_a_gang_is_for_its_minimum(minimum, is_leaving, want):
+    members = [pod_json(f"p{number}", cpu="2", schedulingGroup={"podGroupName": "g"}) for number in range(6)]
+    old = pod_json("old", cpu="2", on="n2", terminating=is_leaving)
+    answer = await why(node_json(), node_json("n2"), old, pod_group("g", minimum), *members, name="p5")
+    assert answer.would_fit_if[0] == want
+
+
+def revision(serial, nodes, wanted, **spec):
+    """Build a ReplicaSet of the Deployment `web` and its Pods, which are named like `v2-0`."""
+    labels = APP | {"pod-template-hash": f"v{serial}"}
+    template = {"metadata": {"labels": labels}, "spec": pod_json(**spec)["spec"]}
+    made = controller("ReplicaSet", {"replicas": len(nodes), "template": template}, {}, f"web-v{serial}", **labels)
+    counters = {"revision": serial, "desired-replicas": wanted, "max-replicas": wanted + 1}
+    yield with_meta(
+        made, annotations={f"deployment.kubernetes.io/{key}": str(count) for key, count in counters.items()}
+    )
+    for index, on in enumerate(nodes):
+        yield owned(pod_json(f"v{serial}-{index}", on=on, labels=labels, **spec), "ReplicaSet", f"web-v{serial}")
+
+
+def stateful_set(replicas, cpu, cpu_of_pod):
+    template = {"metadata": {"labels": APP}, "spec": pod_json(cpu=cpu)["spec"]}
+    yield controller("StatefulSet", {"replicas": replicas, "template": template}, {"updateRevision": cpu})
+    yield owned(pod_json("web-0", cpu=cpu_of_pod, labels=APP | {"controller-revision-hash": cpu_of_pod}), "StatefulSet")
+
+
+CONTROLLED = {
+    "deadlock": ([*revision(1, ["n1", "n1"], 2), *revision(2, [""], 2)], 0, "maxUnavailable at 1"),
+    "only-replica": ([*revision(1, ["n1"], 1, cpu="2"), *revision(2, [""], 1)], 0, "no Pod is available meanwhile"),
+    "larger-replicas": ([*revision(1, ["n1", "n1"], 2), *revision(2, [""], 2, cpu="2")], 0, "2 more Nodes"),
+    "edit-would-deadlock": ([*revision(1, ["n1", ""], 2, cpu="1500m")], 1, "this change needs strategy"),
+    "fixed-template": ([*stateful_set(2, "1", "9")], 0, "the current template: delete pod/web-0"),
+    "half-fixed-template": ([*stateful_set(3, "2", "9")], 0, "2 more Nodes like n1. Then delete pod/web-0"),
+    "later-replicas": ([*stateful_set(4, "9", "9")], 0, "500m cpu per Pod. Then delete pod/web-0"),
+    "replica-set": ([owned(pod_json("p", cpu="9"), "ReplicaSet")], 0, "Then delete pod/p"),
+    "job": ([owned(pod_json("p", cpu="9"), "Job")], 0, "Create the Job again"),
+}
+
+
+@pytest.mark.parametrize(("objects", "index", "want"), CONTROLLED.values(), ids=CONTROLLED)
+async def test_a_remedy_works_with_the_controller(objects, index, want):
+    answer = await why(node_json(), *objects, name=objects[-1]["metadata"]["name"])
+    assert want in answer.would_fit_if[index]
