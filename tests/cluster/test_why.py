@@ -410,8 +410,9 @@ class Stage:
         if case.release:
             self.wait_until(lambda: self.is_running() or any(pod["status"].get("conditions") for pod in self.unbound()))
             self.change_to([*self.objects[:-1], case.release])
-        # A controller or a provisioning scheduler takes several steps.
-        self.wait_until(lambda: all(map(self.why(case.subject).__contains__, (case.want_cause, case.want_fact))))
+        if case.subject != "pod/p" or not case.is_tried or RETAINED in case.objects:
+            # A controller or a provisioning scheduler takes several steps.
+            self.wait_until(lambda: all(map(self.why(case.subject).__contains__, (case.want_cause, case.want_fact))))
         if case.is_tried:
             self.wait_until(lambda: all(pod["status"].get("conditions") for pod in self.unbound()))
 

@@ -11,6 +11,9 @@ from berth.v1 import preemption_pb2 as pb
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.simulation_pb2 import SimulateRequest, SimulateResponse
 from berth_server.auth.authorizing import AuthorizingInspection
+from berth_server.config.preemption import PreemptionConfig
+from berth_server.framework.kinds import Kinds
+from berth_server.kinds.pod.kind import pod_kind
 from berth_server.objects import steps
 from berth_server.objects.access import Right
 from berth_server.rpc.codec.preemption import preview_request
@@ -20,7 +23,8 @@ from testkit.builders import metadata, run
 from testkit.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.fakes.clock import no_pause
 from testkit.group_objects import member_pod, pod_group, stage
-from testkit.pods import budget_json, claim_json, node_json, pod_json, storage_json
+from testkit.harness import Harness, new_metrics
+from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, budget_json, claim_json, node_json, pod_json, storage_json
 from testkit.simulating import observable
 
 URGENT = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": metadata("urgent", "", "u", 1)}
@@ -216,3 +220,17 @@ async def test_the_cluster_may_change_between_any_two_steps(monkeypatch, change)
         answer = await task
         assert answer.outcome != pb.PREEMPTION_OUTCOME_EVICTS or len(answer.placements) == 2
     pytest.fail("the preview did not end")
+
+
+@pytest.mark.parametrize("is_enabled", [False, True])
+async def test_a_refusal_names_every_setting_that_the_fix_needs(is_enabled):
+    spare = pod_json("spare", cpu="2", on="n1", priority=-1, scheduler="default-scheduler")
+    spare["metadata"]["ownerReferences"] = [{"kind": "ReplicaSet", "name": "spare", "controller": True}]
+    kinds, config = Kinds([pod_kind(SCHEDULING)]), PreemptionConfig(enabled=is_enabled)
+    objects = node_json(), spare, pod_json("job", cpu="2")
+    harness = Harness(
+        *objects, kinds=kinds, engines=ENGINES, metrics=new_metrics(kinds, POD_PROFILE), preemption=config
+    )
+    answer = await preview((await harness.start()).inspector, JOB)
+    assert "preemption.taintNodes" in answer.message
+    assert ("preemption.enabled" in answer.message) == bool(answer.notes) != is_enabled

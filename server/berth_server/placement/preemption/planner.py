@@ -176,8 +176,10 @@ class PreemptionPlanner:
             advice = ", and Berth may not patch nodes for preemption.taintNodes"
         elif has_extender(self.reader.state, kind):
             advice = " for a Pod of higher priority"
-        else:
+        elif self.config.enabled:
             advice = " (set preemption.taintNodes, or use Berth's extender)"
+        else:
+            advice = " (set preemption.enabled, and also set preemption.taintNodes or use Berth's extender)"
         if contest.paused_until:
             end = format_time(instant(contest.paused_until).replace(microsecond=0))
             message = f"paused until {end} on the Nodes where another scheduler took the freed capacity{advice}"
