@@ -7,7 +7,7 @@ from typing import Final
 
 import grpc
 
-from berth.manifests.limits import TooLargeError, read_bytes
+from berth.manifests.limits import TooLargeError, read_utf8
 
 READ_AGAIN_SECONDS: Final = 60.0
 """How often the token file is reread. The kubelet renews a token at least two minutes before it expires."""
@@ -37,7 +37,7 @@ class _Token(grpc.AuthMetadataPlugin):
         """Return the token. Raises OSError."""
         if self._now() - self._read_at >= READ_AGAIN_SECONDS:
             # Update the time only after a successful read, so that the next call retries a failed read.
-            self._token = read_bytes(self._path).decode(errors="replace").strip()
+            self._token = read_utf8(self._path).decode(errors="replace").strip()
             self._read_at = self._now()
         return self._token
 
@@ -70,6 +70,6 @@ def tls_credentials(
     """
     if bool(cert_file) != bool(key_file):
         raise ValueError("a client certificate needs both cert_file and key_file")
-    contents = (read_bytes(path) if path else None for path in (ca_file, key_file, cert_file))
+    contents = (read_utf8(path) if path else None for path in (ca_file, key_file, cert_file))
     credentials = grpc.ssl_channel_credentials(*contents)
     return with_token_file(credentials, token_file) if token_file else credentials

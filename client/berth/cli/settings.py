@@ -120,11 +120,11 @@ def _of_file(path: Path, context: str | None, *, required: bool) -> Settings:
 def _read(path: Path) -> _SettingsFile:
     import yaml  # noqa: PLC0415 - takes 15 ms, and most users have no such file
 
-    from berth.manifests.limits import read_bytes  # noqa: PLC0415 - as above
+    from berth.manifests.limits import read_utf8  # noqa: PLC0415 - as above
     from berth.manifests.settings_yaml import load_yaml  # noqa: PLC0415 - imports yaml
 
     try:
-        content = load_yaml(read_bytes(path))
+        content = load_yaml(read_utf8(path))
     except OSError as error:
         raise CliError(f"{path}: {error.strerror}") from None
     except yaml.YAMLError as error:

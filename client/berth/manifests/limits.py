@@ -3,6 +3,7 @@
 A path may name a pipe or a device, and the headers of an archive may lie, so the limits apply to the bytes that arrive.
 """
 
+import codecs
 import errno
 import os
 from collections.abc import Iterator
@@ -103,6 +104,17 @@ def read_bytes(path: str | os.PathLike[str]) -> bytes:
         except OSError as error:
             error.filename = os.fspath(path)
             raise
+
+
+def read_utf8(path: str | os.PathLike[str]) -> bytes:
+    """Like `read_bytes`, but drop a byte order mark, and convert the UTF-16 that Windows PowerShell writes."""
+    data = read_bytes(path)
+    if not data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return data.removeprefix(codecs.BOM_UTF8)
+    try:
+        return data.decode("utf-16").encode()
+    except UnicodeDecodeError as error:
+        raise OSError(errno.EILSEQ, f"byte {error.start} is not UTF-16; save it as UTF-8", os.fspath(path)) from None
 
 
 def is_dense(data: bytes) -> bool:

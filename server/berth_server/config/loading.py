@@ -4,7 +4,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from berth.manifests.limits import problem_of, read_bytes
+from berth.manifests.limits import problem_of, read_utf8
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import Config, SchedulerImport, parse_config
 from berth_server.config.scheduler_file import is_scheduler_config, parse_scheduler_config
@@ -35,7 +35,7 @@ def _parse(path: str | Path | None, text: str, imported: SchedulerImport | None 
 
 def _read(path: str | Path) -> str:
     try:
-        return read_bytes(path).decode()
+        return read_utf8(path).decode()
     except UnicodeDecodeError:
         raise ConfigError([f"{path}: is not UTF-8 text"]) from None
     except OSError as error:

@@ -18,7 +18,7 @@ from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 
 from prometheus_client import CollectorRegistry, make_wsgi_app
 
-from berth.manifests.limits import problem_of, read_bytes
+from berth.manifests.limits import problem_of, read_bytes, read_utf8
 
 App = Callable[[dict[str, Any], Callable[..., Any]], Iterable[bytes]]
 MAX_CONNECTIONS: Final = 64
@@ -104,7 +104,7 @@ def serve_metrics(
 def _token_in(file: Path) -> bytes:
     """Return the token in the file. Raises ExpositionError if the file is unreadable or empty."""
     try:
-        token = read_bytes(file).strip()
+        token = read_utf8(file).strip()
     except OSError as error:
         raise ExpositionError(f"cannot read the metrics token {file}: {problem_of(error)}") from None
     if not token:

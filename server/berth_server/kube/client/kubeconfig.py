@@ -17,7 +17,7 @@ import msgspec
 import yaml
 from msgspec import Struct, field
 
-from berth.manifests.limits import problem_of, read_bytes
+from berth.manifests.limits import problem_of, read_utf8
 from berth.manifests.settings_yaml import load_yaml
 
 _SHORTEST_SECRET: Final = 256
@@ -220,7 +220,7 @@ def read_field(name: str, file: str, data: str = "") -> bytes | None:
     try:
         if data:
             return base64.b64decode(data)
-        return read_bytes(file) if file else None
+        return read_utf8(file) if file else None
     except OSError as error:
         # A key or token that was pasted in place of its path must not be printed.
         shown = file if os.path.lexists(file) or _looks_like_path(file) else "the file that it names"
@@ -255,7 +255,7 @@ def _read(path: Path) -> _File:
     try:
         if path.is_fifo():
             raise KubeconfigError(f"cannot read {path}: it is a pipe, which can be read only once; save it in a file")
-        file = msgspec.convert(_without_nulls(load_yaml(read_bytes(path)) or {}), _File)
+        file = msgspec.convert(_without_nulls(load_yaml(read_utf8(path)) or {}), _File)
     except OSError as error:
         raise KubeconfigError(f"cannot read {path}: {problem_of(error)}") from None
     except yaml.MarkedYAMLError as error:
