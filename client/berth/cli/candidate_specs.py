@@ -1,5 +1,6 @@
 """Parses the arguments of `berth simulate` that name a candidate, such as `node/n1=2:cpu=8`.
 
+A name without a kind is a Node, as in `kubectl drain`.
 Bad syntax raises BadParameter. The server validates the quantities.
 """
 
@@ -12,7 +13,7 @@ import click
 from berth.cli import options
 
 _SPEC: Final = re.compile(
-    r"(?:(?P<pool>pod|candidate|node)s|(?P<kind>pod|candidate|node)/(?P<name>[^=:]+))"
+    r"(?:(?P<pool>pod|candidate|node)s|(?:(?P<kind>pod|candidate|node)s?/)?(?P<name>[^=:/]+))"
     r"(?:=(?P<count>[1-9][0-9]{0,8}|auto))?(?::(?P<capacity>[^=,]+=[^=,]+(?:,[^=,]+=[^=,]+)*))?"
 )
 _ONE: Final = "node/NAME or candidate/NAME"
@@ -37,12 +38,18 @@ def _parsed(value: str, syntax: str, *, needs: tuple[str, ...] = (), refuses: tu
         raise click.BadParameter(f"{value!r}: write {syntax}")
     capacity = dict(pair.split("=") for pair in match["capacity"].split(",")) if match["capacity"] else {}
     count = 0 if match["count"] == "auto" else int(match["count"] or 1)
-    return CandidateSpec("node" in match.group("pool", "kind"), match["name"] or "", count, capacity)
+    kind = match["pool"] or match["kind"] or "node"
+    return CandidateSpec(kind == "node", match["name"] or "", count, capacity)
 
 
 def added(value: str) -> CandidateSpec:
     """Parse a value of --add."""
-    return _parsed(value, "pods=N, nodes=N, node/NAME=N or candidate/NAME=N; a capacity may follow, as in :gpu=8")
+    syntax = "pods=N, nodes=N, node/NAME=N or candidate/NAME=N; a capacity may follow, as in :gpu=8"
+    spec = _parsed(value, syntax)
+    # `--add 2` and `--add node=2` are slips for `nodes=2`, and not the names of Nodes.
+    if re.match(r"([0-9]+|auto|pod|candidate|node)([=:]|$)", value):
+        raise click.BadParameter(f"{value!r}: write {syntax}")
+    return spec
 
 
 def resized(value: str) -> CandidateSpec:
@@ -57,5 +64,7 @@ def candidate(value: str) -> CandidateSpec:
 
 
 def removed(value: str) -> CandidateSpec | tuple[str, str]:
-    """Parse a value of --without."""
-    return candidate(value) if value.startswith(("node/", "candidate/")) else options.item_or_group(value)
+    """Parse a value of --without. A bare name has ANY_KIND, because it may also be a Run."""
+    if re.match(r"(node|candidate)s?/", value):
+        return candidate(value)
+    return options.group_name(value) or options.any_item(value)

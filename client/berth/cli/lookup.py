@@ -35,6 +35,19 @@ async def first_kind(
     raise ServerError("UNKNOWN_ITEM", f"there is no {either} {name} in namespace {session.settings.namespace}.{unseen}")
 
 
+async def means_node(client: "Client", session: Session, name: str) -> bool:
+    """Return whether a bare name is that of a Node, and of no Run."""
+    from berth.errors import PermissionDeniedError  # noqa: PLC0415 - imports gRPC
+
+    try:
+        listed = listed_kinds(await client.server_info())
+        if "Run" in listed and (await client.list_runs(namespace=session.settings.namespace, names=[name])).runs:
+            return False
+        return "Pod" in listed and bool((await client.list_candidates(kind="Pod", names=[name])).candidates)
+    except PermissionDeniedError:
+        return False  # a caller may have the right to simulate, and none to list
+
+
 def listed_kinds(info: "GetServerInfoResponse") -> set[str]:
     """Return the kinds that the server can be asked about. Watching only Runtime Pods does not count for Pods."""
     kinds = {view.kind for view in info.views if not view.absent}

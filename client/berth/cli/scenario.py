@@ -12,8 +12,9 @@ from berth.cli.candidate_specs import CandidateSpec
 from berth.cli.failures import is_not_watched
 from berth.cli.groups import Named, listed
 from berth.cli.inputs import TOLERATE, located, warn_of_invalid_fields
+from berth.cli.lookup import means_node
 from berth.cli.manifests import subjects_of
-from berth.cli.options import ANY_GROUP
+from berth.cli.options import ANY_GROUP, ANY_KIND
 from berth.cli.session import Session
 from berth.cli.simulation_report import SimulationReport
 from berth.cli.simulation_text import LIMIT_REACHED
@@ -155,7 +156,7 @@ class Scenario:
             return whatif.node(spec.name) if spec.is_node else whatif.runtime_pod(spec.name, namespace=namespace)
 
         gone = [
-            key(named) if isinstance(named, CandidateSpec) else await self._named(client, named)
+            key(named) if isinstance(named, CandidateSpec) else await self._removed(client, named)
             for named in self.without
         ]
         return [
@@ -170,6 +171,12 @@ class Scenario:
             *(whatif.drain(key(drained)) for drained in self.drain),
             *map(whatif.without, gone),
         ]
+
+    async def _removed(self, client: Client, named: Named) -> pb.CandidateKey | Item | PlanGroupRequest:
+        kind, name = named
+        if kind == ANY_KIND and await means_node(client, self.session, name):
+            return whatif.node(name)
+        return await self._named(client, named)
 
     async def _named(self, client: Client, named: Named) -> Item | PlanGroupRequest:
         kind, name = named

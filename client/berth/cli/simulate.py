@@ -19,7 +19,7 @@ Examples:
   berth simulate -f app/ --add nodes=auto        find how many more Nodes it needs
   berth simulate -f app/ --update                check an upgrade and its rollout
   berth simulate train-7 --add pods=2:gpu=8      add two Runtime Pods with 8 GPUs
-  berth simulate -f web.yaml --add node/n1=3 --drain node/n2 --without group/old
+  berth simulate -f web.yaml --add worker-1=3 --drain worker-2 --without group/old
 """
 
 
@@ -47,17 +47,15 @@ def _count(value: str) -> int | Literal["max"]:
     type=specs.resized,
     multiple=True,
     metavar="WHAT:CAPACITY",
-    help="Set resources, as in node/n1:gpu=8,cpu=4.",
+    help="Set resources, as in worker-1:gpu=8,cpu=4.",
 )
-@click.option(
-    "--cordon", type=specs.candidate, multiple=True, metavar="WHAT", help="Cordon node/NAME or candidate/NAME."
-)
+@click.option("--cordon", type=specs.candidate, multiple=True, metavar="WHAT", help="Cordon a Node, or candidate/NAME.")
 @click.option(
     "--drain",
     type=specs.candidate,
     multiple=True,
     metavar="WHAT",
-    help="Cordon node/NAME, and move its Pods.",
+    help="Cordon a Node, and move its Pods.",
 )
 @click.option(
     "--without",

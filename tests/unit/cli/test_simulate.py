@@ -29,11 +29,29 @@ def cluster(tmp_path: Path) -> Cluster:
         ("pod/web --resize node/n1:cpu=9,pods=6", "Pod ns/web: 5 more fit"),
         ("pod/web --without group/old", "Pod ns/web: 4 more fit"),
         ("pod/web --without node/n1 --add node/n1=2", "Pod ns/web: 8 more fit"),
+        ("pod/web --without n1 --add n1=2", "Pod ns/web: 8 more fit"),
+        ("pod/web --resize n1:cpu=9,pods=6", "Pod ns/web: 5 more fit"),
+        ("pod/web --cordon n1", "Pod ns/web: 0 more fit"),
     ],
 )
 def test_changes(cluster: Cluster, arguments: str, want: str) -> None:
     """Each option reaches the server."""
     assert cluster.ask("simulate", "--count", "max", *arguments.split()).output.splitlines()[0] == want
+
+
+@pytest.mark.parametrize(
+    ("short", "full"),
+    [
+        pytest.param("--drain ip-1.internal", "--drain node/ip-1.internal", id="a Node"),
+        pytest.param("--drain nodes/ip-1.internal", "--drain node/ip-1.internal", id="kubectl's plural"),
+        pytest.param("--drain pods-1", "--drain node/pods-1", id="a name that starts like a pool"),
+        pytest.param("pods-1 --count max --without pods-1", "pods-1 --count max --without run/pods-1", id="a Run wins"),
+    ],
+)
+def test_a_name_needs_no_kind(tmp_path: Path, short: str, full: str) -> None:
+    cluster = Cluster(tmp_path, node_json("ip-1.internal"), node_json("pods-1"), pod(), run("pods-1", on=pod()))
+    result = cluster.ask("simulate", *short.split())
+    assert (result.exit_code, result.output) == (0, cluster.ask("simulate", *full.split()).output)
 
 
 def test_a_file_with_several_trees_and_items(cluster: Cluster) -> None:
@@ -66,6 +84,8 @@ def test_a_file_with_several_trees_and_items(cluster: Cluster) -> None:
     [
         ("", "give manifests with -f"),
         ("busy --count 0", "write a positive number, or max"),
+        ("busy --add node=2", "write pods=N"),
+        ("busy --drain rack/a", "write node/NAME"),
         ("busy --add 2", "write pods=N"),
         ("busy --resize node/n1", "and its capacity"),
         ("busy --cordon nodes", "write node/NAME"),
