@@ -23,12 +23,21 @@ _WITH_AMOUNTS: Final = ("InsufficientCapacity", "NodeTooSmall")
 def paragraphs(
     answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], *, namespaces: bool
 ) -> Iterator[str]:
-    """Yield a paragraph for each cause, with its lines in `preemptions`. `namespaces` qualifies each name."""
-    for cause, preemption in zip(answer.causes, preemptions, strict=True):
-        yield ""
-        summary = coloured(printable(cause.summary), "red" if cause.unschedulable else "yellow")
-        yield f"{counted(cause.count, cause.kind)}{_age(cause)}: {summary}"
+    """Yield each cause, those of Pods first, with its lines in `preemptions`. `namespaces` qualifies each name."""
+    causes = list(zip(answer.causes, preemptions, strict=True))
+    of_pods = [(cause, preemption) for cause, preemption in causes if cause.kind == "Pod"]
+    of_runs = [(cause, preemption) for cause, preemption in causes if cause.kind != "Pod"]
+    # A cluster has many more Runs than Pods, so their remedies would scroll those of the Pods off the screen.
+    abridges_runs = namespaces and bool(of_pods and of_runs)
+    for cause, preemption in of_pods if abridges_runs else of_pods + of_runs:
+        yield from ("", _heading(cause))
         yield from indented([*_names(cause, namespaces=namespaces), *advice(cause, preemption)])
+    if abridges_runs:
+        yield ""
+        for cause, _ in of_runs:
+            yield _heading(cause)
+            yield from indented(_names(cause, namespaces=True))
+        yield "For the remedies of Runs, see `berth why -n NAMESPACE`."
     if left_out := answer.pending - sum(cause.count for cause in answer.causes):
         yield from ("", f"{left_out} more have other causes. Select fewer with -n or -l.")
     if answer.notes:
@@ -64,6 +73,11 @@ def total(answer: "pb.ExplainPendingResponse") -> str:
 def counted(count: int, noun: str) -> str:
     """Format `1 Pod` or `2 Pods`."""
     return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def _heading(cause: "pb.PendingCause") -> str:
+    summary = coloured(printable(cause.summary), "red" if cause.unschedulable else "yellow")
+    return f"{counted(cause.count, cause.kind)}{_age(cause)}: {summary}"
 
 
 def _age(cause: "pb.PendingCause") -> str:

@@ -1,6 +1,7 @@
 """Why anything is Pending: causes, workloads, names without a kind, and what the answers name."""
 
 import json
+import re
 
 import pytest
 
@@ -223,3 +224,19 @@ def test_a_workload_selects_its_pods(tmp_path, asked, kind, name, labels):
     cluster = Cluster(tmp_path, node_json(), owned, waiting("other", "3"))
     assert causes(cluster, asked) == [(TOO_LARGE, ["owned"])]
     assert "there are no Pods of" in cluster.ask("why", f"{asked}-2").stderr
+
+
+@pytest.mark.parametrize(
+    ("pods", "flags", "want_kinds", "want_remedy"),
+    [
+        pytest.param([waiting("large", "64")], ["-A"], ["Pod", "Runs"], False, id="all namespaces"),
+        pytest.param([waiting("large", "64")], [], ["Pod", "Runs"], True, id="one namespace"),
+        pytest.param([], ["-A"], ["Runs"], True, id="only Runs"),
+    ],
+)
+def test_runs_do_not_bury_pods(tmp_path, pods, flags, want_kinds, want_remedy):
+    text = Cluster(tmp_path, node_json(), run("a"), run("b"), *pods).ask("why", *flags).stdout
+    assert re.findall(r"^\d (Pod|Runs)[,:]", text, re.MULTILINE) == want_kinds
+    assert "run/a, run/b" in text
+    assert ("- a Runtime Pod of runtime" in text) == want_remedy
+    assert ("For the remedies of Runs" in text) != want_remedy
