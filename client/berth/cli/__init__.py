@@ -10,6 +10,7 @@ try:
     import click
 
     from berth.cli.lazy import LazyGroup
+    from berth.cli.verbose import verbose_option
 except ModuleNotFoundError:
     # pip installs the `berth` script even without the `cli` extra.
     raise SystemExit(f"error: {missing('berth', 'cli')}") from None
@@ -70,6 +71,7 @@ Where the answers come from:
   --config FILE             with --cluster: the profiles of a Berth configuration
   --scheduler-config FILE   with --cluster: those of a KubeSchedulerConfiguration
   --timeout TIME            of each call; 10s by default
+  -v, --verbose             show each file, request and call; never a credential
 """
 
 main = LazyGroup(
@@ -80,3 +82,4 @@ main = LazyGroup(
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 click.version_option(package_name="berth-scheduler")(main)
+verbose_option(main)

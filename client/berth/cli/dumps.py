@@ -18,6 +18,7 @@ from berth.cli.printing import print_data, print_lines
 from berth.cli.session import Session
 from berth.cli.table import printable
 from berth.cli.terminal import Progress, coloured
+from berth.cli.verbose import verbose_option
 
 if TYPE_CHECKING:
     from berth.client import Client
@@ -84,6 +85,7 @@ def _output(path: str) -> Iterator[IO[bytes]]:
 @click.argument("path", metavar="FILE|-")
 @click.option("--config", default="", metavar="FILE", help="Use the profiles of this server configuration.")
 @options.output("text", "json", "yaml", default="text")
+@verbose_option
 def replay(path: str, config: str, form: str) -> None:
     """Make each decision in a dump again, from the state in which it was made, and show any differences.
 

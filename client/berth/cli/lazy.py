@@ -12,6 +12,7 @@ import click
 from typing_extensions import override
 
 from berth.cli.failures import CommandLineError
+from berth.cli.verbose import FLAGS as VERBOSE_FLAGS
 
 C = TypeVar("C", bound=click.Command)
 _GLOBAL: Final = (
@@ -64,10 +65,19 @@ class LazyGroup(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Move the connection options that precede the verb behind it, where they are declared."""
-        end = 0
-        while end < len(args) and args[end].partition("=")[0] in _GLOBAL:
-            end += 1 if "=" in args[end] else 2
-        return super().parse_args(ctx, [args[end], *args[:end], *args[end + 1 :]] if end < len(args) else args)
+        own: list[str] = []
+        moved: list[str] = []
+        rest = list(args)
+        while rest:
+            if rest[0] in VERBOSE_FLAGS:
+                own.append(rest.pop(0))
+            elif rest[0].partition("=")[0] in _GLOBAL:
+                length = 1 if "=" in rest[0] else 2
+                moved += rest[:length]
+                del rest[:length]
+            else:
+                break
+        return super().parse_args(ctx, [*own, *rest[:1], *moved, *rest[1:]])
 
     @override
     def list_commands(self, ctx: click.Context) -> list[str]:

@@ -11,6 +11,7 @@ import click
 from berth.cli.lazy import is_plugin
 from berth.cli.session import KUBERNETES
 from berth.cli.target import Target
+from berth.cli.verbose import verbose_option
 from berth.durations import seconds_of
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -126,6 +127,7 @@ def _with_session(command: F, *, is_read: bool) -> F:
     )
     @click.option("--context", metavar="NAME", help=_CONTEXT_OF_READS if is_read else _CONTEXT)
     @click.option("--timeout", type=seconds, default="10s", hidden=True)
+    @verbose_option
     @wraps(command)
     def wrapped(
         cluster: tuple[str, ...],

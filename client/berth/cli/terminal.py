@@ -21,6 +21,11 @@ def coloured(text: str, colour: str) -> str:
     return text if os.environ.get("NO_COLOR") else click.style(text, fg=colour)
 
 
+def print_above_progress(line: str) -> None:
+    """Print a line on standard error, in place of any progress line."""
+    click.echo(f"{_CLEAR_LINE if sys.stderr.isatty() else ''}{line}", err=True)
+
+
 class Progress:
     """A context manager that shows `text` and the elapsed time, and erases the line on exit.
 

@@ -9,6 +9,7 @@ from typing import BinaryIO
 
 import click
 
+from berth.cli.verbose import verbose_option
 from berth.lint.findings import Finding, Summary
 from berth.lint.report import Format, json_report, line_for_github, line_of_text
 from berth.lint.run import lint as lint_documents
@@ -86,6 +87,7 @@ def workload() -> None:
     help="Disable one rule that `--rules documented` adds; can be repeated. docs/generated/workload-rule-sets.md"
     f" describes the rules: {', '.join(_RULES)}.",
 )
+@verbose_option
 def lint(
     paths: tuple[str, ...],
     more: tuple[str, ...],

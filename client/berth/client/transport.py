@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 from berth.channel import DEFAULT_TARGET, NAME_OVERRIDE, host_of, open_channel
 from berth.durations import DurationLike, to_seconds
 from berth.errors import BerthError
+from berth.io_log import IO_LOG
 from berth.v1 import resources_pb2 as pb
 from berth.v1.group_service_pb2_grpc import GroupServiceStub
 from berth.v1.inspection_service_pb2_grpc import InspectionServiceStub
@@ -89,6 +90,7 @@ class Transport:
         """Make a unary call. `wait` extends the deadline for a long poll."""
         connection, left = self._opened(), self._deadline + wait
         until = time.monotonic() + left
+        _log_call(request)
         while True:
             try:
                 with self._as_berth_errors():
@@ -107,6 +109,7 @@ class Transport:
         """
         connection, has_begun = self._opened(), False
         until = time.monotonic() + self._deadline
+        _log_call(request)
         while True:
             call = method(connection)(request)
             try:
@@ -163,6 +166,7 @@ class Transport:
             raise _closed() from None
 
     def _connect(self, target: str) -> "Connection":
+        IO_LOG.debug("Berth server %s", target)
         options = [*self._options]
         if target != self.target and self._credentials is not None:
             # All replicas share one certificate, issued for the host in `self.target`. It does not list the leader's
@@ -204,6 +208,10 @@ def check_process(pid: int) -> None:
     """Raise RuntimeError in a forked child, where a call on the parent's connection would hang."""
     if pid != os.getpid():
         raise RuntimeError("the client was opened before fork(): start processes with spawn, and open a client in each")
+
+
+def _log_call(request: object) -> None:
+    IO_LOG.debug("call %s", type(request).__name__.removesuffix("Request"))
 
 
 def _closed() -> BerthError:

@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Final
 
+from berth.io_log import IO_LOG
+
 CLUSTER_LIMIT: Final = 2 * 2**30
 """The most bytes in one source of a cluster, after decompression. 150,000 Pods take about half of it as JSON."""
 MANIFEST_LIMIT: Final = 64 * 2**20
@@ -93,7 +95,9 @@ class Budget:
 
 def open_file(path: str | os.PathLike[str]) -> IO[bytes]:
     """Open a file that is to be read through a Budget. Raises OSError."""
-    return Path(path).open("rb")
+    file = Path(path).open("rb")  # noqa: SIM115 - the caller closes it
+    IO_LOG.debug("read %s", path)
+    return file
 
 
 def read_bytes(path: str | os.PathLike[str]) -> bytes:

@@ -17,6 +17,7 @@ from pathlib import Path, PurePosixPath
 from tempfile import SpooledTemporaryFile
 from typing import IO, Final
 
+from berth.io_log import IO_LOG
 from berth.manifests.archives import Member, gunzipped, tar_members, zip_members
 from berth.manifests.faults import Fault, shown
 from berth.manifests.limits import CLUSTER_LIMIT, OUT_OF_MEMORY, PIECE, Budget, TooLargeError, open_file
@@ -72,6 +73,7 @@ def files(
     """
     reader = _Reader(Budget(limit or CLUSTER_LIMIT), skip)
     if source == STDIN:
+        IO_LOG.debug("read standard input")
         yield from reader.guarded(stdin_name, reader.stream(stdin_name, stdin))
     elif os.path.isdir(source):  # noqa: PTH112 - Path.is_dir raises for a name that is too long
         yield from reader.folder(source, recursive=recursive)

@@ -20,6 +20,7 @@ import aiohttp
 from aiohttp.http import HttpProcessingError
 from yarl import URL
 
+from berth.io_log import IO_LOG
 from berth_server.api.ports import FencedError, KubeError, RefusedError
 from berth_server.kube.client.credentials import Credentials, CredentialsError, Source
 from berth_server.kube.client.exchange import Response, Route, abort
@@ -203,6 +204,7 @@ class Connection:
 
     async def __aenter__(self) -> Self:
         await self._load()
+        IO_LOG.debug("API server %s, from %s", self.server, f"context {self.context}" if self.context else "this Pod")
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -272,13 +274,16 @@ class Connection:
         loop = asyncio.get_running_loop()
         used, began = self._current, loop.time()
         try:
-            return await self._authorized(read if method == "GET" else write, lambda response: response.code)
+            answer = await self._authorized(read if method == "GET" else write, lambda response: response.code)
         except (*_OUTAGES, asyncio.CancelledError) as error:
+            IO_LOG.debug("%s %s: %s", method, target, type(error).__name__)
             if loop.time() - began >= seconds * _NEARLY:
                 self._reconnect(used, silent_seconds=seconds / 2)
             if isinstance(error, asyncio.CancelledError):
                 raise
             raise self._outage(error) from None
+        IO_LOG.debug("%s %s: %d, %d bytes in %.3fs", method, target, answer.code, len(answer.body), loop.time() - began)
+        return answer
 
     def _reconnect(self, used: _Session, *, silent_seconds: float) -> None:
         """After a request has timed out, stop relying on the other connections that show no sign of life.
@@ -325,6 +330,7 @@ class Connection:
                     except BaseException:
                         self._streams.discard(stream)  # now, because `opening` ends before the stack has unwound
                         raise
+                IO_LOG.debug("GET %s: %d", _target(path, params), response.status)
                 stream.abort = lambda: abort(response.connection)
                 yield response
         except _OUTAGES as error:

@@ -9,6 +9,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
+from berth.io_log import IO_LOG
 from berth.manifests.limits import SETTINGS_LIMIT
 from berth_server.kube.client.kubeconfig import Cluster, Exec, KubeconfigError
 
@@ -93,6 +94,7 @@ async def output_of(
         stdout=PIPE,
         stderr=None,
     )
+    IO_LOG.debug("run %s for credentials", command)
     try:
         await output.done.wait()
     finally:
