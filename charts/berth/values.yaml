@@ -40,17 +40,19 @@ driverResources: {}
 events: true
 # -- Log format: `json` or `text`.
 logFormat: json
+# -- The lowest level that is logged: `debug`, `info`, `warning` or `error`. Audit lines are `info`.
+logLevel: info
 
 leaderElection:
   # -- Name of the leader election Lease. If another scheduler holds it, Berth waits until that one stops.
   leaseName: berth
   # -- Namespace of the Lease; the release's if empty. If set, `helm uninstall` keeps the Lease.
   leaseNamespace: ""
-  # -- How long a standby waits for a leader that stops renewing. If empty, as in `schedulerConfig`, or 15s.
+  # -- How long a standby waits for a leader that stops renewing. If empty, as in `schedulerConfig`, or the server's default.
   leaseDuration: ""
-  # -- A leader exits after this long without a renewal. If empty, as in `schedulerConfig`, or 10s.
+  # -- A leader exits after this long without a renewal. If empty, as in `schedulerConfig`, or the server's default.
   renewDeadline: ""
-  # -- The interval between renewals. If empty, as in `schedulerConfig`, or 2s.
+  # -- The interval between renewals. If empty, as in `schedulerConfig`, or the server's default.
   retryPeriod: ""
   # -- With `rbac.create`, create a FlowSchema that gives Lease requests the priority level `leader-election`.
   flowSchema: true

@@ -257,3 +257,10 @@ def test_the_times_of_the_lease_reach_the_server(chart, times, want, tmp_path):
     rendered = chart.render(SCHEDULES | {"leaderElection": times, "schedulerConfig": json.dumps(imported)})
     settings, _ = understood(rendered, tmp_path)
     assert settings.lease_timing == want
+
+
+def test_the_log_level_reaches_the_server_and_its_drivers(chart, tmp_path):
+    rendered = chart.render({"logLevel": "debug", "driver": "remote"})
+    assert understood(rendered, tmp_path)[0].log_level == "debug"
+    (driver,) = rendered.named("Deployment", "berth-driver")["spec"]["template"]["spec"]["containers"]
+    assert "--log-level=debug" in driver["args"]

@@ -20,6 +20,9 @@
   "kinds" $kinds
   "groups" .Values.groups
 -}}
+{{- if ne (.Values.logLevel | default "info") "info" -}}
+{{- $_ := set $own "logLevel" .Values.logLevel -}}
+{{- end -}}
 {{- range $key, $time := pick .Values.leaderElection "leaseDuration" "renewDeadline" "retryPeriod" -}}
 {{- if $time -}}
 {{- $_ := set $own $key $time -}}

@@ -77,6 +77,9 @@ spec:
             - --tls-ca-file=/etc/berth/ca.crt
             - --token-file=/etc/berth/token
             - --log-format={{ .Values.logFormat }}
+            {{- if ne (.Values.logLevel | default "info") "info" }}
+            - --log-level={{ .Values.logLevel }}
+            {{- end }}
           resources: {{- toYaml (.Values.driverResources | default .Values.resources) | nindent 12 }}
           securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
           volumeMounts:

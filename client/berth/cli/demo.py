@@ -48,7 +48,7 @@ def demo(listen: str, port: int | None, *, ui: bool, no_browser: bool) -> None:
 def _with_ui(command: list[str], port: int | None, *, browser: bool) -> None:
     """Run the server as a child process, and the web page as its client."""
     pages = ui_extra.load("server")
-    quiet = ["--metrics-listen", "off", "--log-format", "json"]
+    quiet = ["--metrics-listen", "off", "--log-format", "json", "--log-level", "info"]
     with subprocess.Popen([*command, *quiet], stdout=subprocess.PIPE, text=True) as server:  # noqa: S603 - our own server
         assert server.stdout is not None
         lines = (json.loads(line) for line in server.stdout if line.startswith("{"))

@@ -30,7 +30,7 @@ def drive(settings: DriveSettings) -> None:
 
     Raises ConfigError if a file of credentials cannot be read.
     """
-    configure_logging(settings.log_format)
+    configure_logging(settings.log_format, level=settings.log_level)
     if not uvloop.run(_drive(settings, structlog.get_logger())):
         sys.exit(1)
 

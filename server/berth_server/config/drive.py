@@ -9,7 +9,7 @@ from typing import Any, Final, Literal
 from berth_server.config.addresses import parse_listen_address
 from berth_server.config.faults import ConfigError
 from berth_server.config.options import choice, given_values, option, parse_values
-from berth_server.config.settings import LOG_FORMAT_HELP
+from berth_server.config.settings import LOG_FORMAT_HELP, LogLevel, log_level_option
 
 MAX_LEASE: Final = 300.0
 
@@ -43,6 +43,7 @@ class DriveSettings:
         30.0, _lease, "SECONDS", "Time allowed to schedule a Run or Pod before the server requeues it (default 30)."
     )
     log_format: Literal["json", "text"] | None = choice(None, "json|text", LOG_FORMAT_HELP)
+    log_level: LogLevel = log_level_option()
     tls_ca_file: Path | None = option(None, _file, "FILE", "Use TLS, and verify the server with these CAs (PEM).")
     tls_cert_file: Path | None = option(None, _file, "FILE", "The client certificate (PEM), for mutual TLS.")
     tls_key_file: Path | None = option(None, _file, "FILE", "The private key of the client certificate (PEM).")

@@ -29,6 +29,8 @@ def resolve(flags: Mapping[str, Any], environ: Mapping[str, str]) -> tuple[Setti
         raise ConfigError(faults)
     if values.get("role") == "reader":
         values["driver"] = "off"
+    if values.get("welcome"):
+        values.setdefault("log_level", "warning")  # more lines would scroll its one screen away
     return Settings(**values), config
 
 
@@ -64,6 +66,8 @@ def _contradictions(values: Mapping[str, Any]) -> Iterator[str]:
         yield "--tls-cert-file and --tls-key-file: set both or neither"
     elif "tls_client_ca_file" in values and "tls_cert_file" not in values:
         yield "--tls-client-ca-file: needs --tls-cert-file and --tls-key-file"
+    if values.get("log_decisions") and values.get("log_level") in ("warning", "error"):
+        yield "--log-decisions: decisions are logged at level info: set --log-level to info or debug"
     if values.get("metrics_tls") and "tls_cert_file" not in values:
         yield "--metrics-tls: needs --tls-cert-file and --tls-key-file"
     if values.get("auth") == KUBERNETES and values.get("cluster", KUBERNETES) != KUBERNETES:

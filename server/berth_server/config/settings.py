@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, get_args
 
 from berth.durations import parse_duration
 from berth.manifests.schema import camel_case
@@ -16,6 +16,7 @@ from berth_server.objects.timestamps import parse_time
 KUBERNETES: Final = "kubernetes"
 DEFAULT_PLAY: Final = 20.0
 LOG_FORMAT_HELP: Final = "Format of log lines (default: text on a terminal, otherwise json)."
+LogLevel = Literal["debug", "info", "warning", "error"]
 _TIMING: Final = Timing()
 _OFF: Final = "off"
 _NAME: Final = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
@@ -88,6 +89,12 @@ def _duration(raw: Any) -> float:
     return seconds
 
 
+def log_level_option() -> Any:
+    """Declare --log-level, which the server and the driver share."""
+    text = "The lowest level that is logged; audit lines are info (default info)."
+    return choice("info", "|".join(get_args(LogLevel)), text)
+
+
 def _on_off(text: str, *, default: bool) -> bool:
     return option(default, _switch, "on|off", f"{text} (default {'on' if default else 'off'}).")
 
@@ -153,6 +160,7 @@ class Settings:
     config: Path | None = option(None, parse_path, "FILE", "The YAML configuration file.", in_file=False)
     scheduler_config: Path | None = _file("A KubeSchedulerConfiguration, or its ConfigMap, whose profiles Berth uses.")
     log_format: Literal["json", "text"] | None = choice(None, "json|text", LOG_FORMAT_HELP)
+    log_level: LogLevel = log_level_option()
     reflection: bool = option(True, _truth, "true|false", "Serve gRPC reflection, which grpcurl uses (default true).")
     kubeconfig: str = option(
         "", parse_text, "FILE", "The kubeconfig file (default: $KUBECONFIG, in-cluster credentials, ~/.kube/config)."
@@ -209,11 +217,6 @@ class Settings:
     def lease_timing(self) -> Timing:
         """The times of leader election."""
         return Timing(self.lease_duration, self.renew_deadline, self.retry_period)
-
-    @property
-    def log_level(self) -> str:
-        """The lowest level that is logged. More lines would scroll the one screen of `welcome` away."""
-        return "warning" if self.welcome else "info"
 
     @property
     def reviews_callers(self) -> bool:

@@ -16,6 +16,8 @@ import msgspec
 import structlog
 from structlog.typing import EventDict, Processor, WrappedLogger
 
+from berth.io_log import IO_LOG
+
 LogFormat = Literal["json", "text"]
 _AUDIT: Final = "berth_server.audit"
 
@@ -70,6 +72,7 @@ def configure_logging(
     root.handlers[:] = [handler]
     # The info logs of libraries are of no use to operators.
     root.setLevel(max(threshold, logging.WARNING))
+    IO_LOG.setLevel(threshold)
 
 
 def audit_log() -> Log:

@@ -294,3 +294,21 @@ def test_declaring_the_flags_imports_nothing_slow() -> None:
     program = "import sys, berth_server.__main__; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()  # noqa: S603 -- a fixed program
     assert not {"grpc", "numpy", "structlog", "yaml"} & set(loaded)
+
+
+@pytest.mark.parametrize(
+    ("flags", "variables", "want"),
+    [
+        pytest.param({}, {}, "info", id="default"),
+        pytest.param({"log_level": "error"}, {}, "error", id="flag"),
+        pytest.param({"welcome": True}, {}, "warning", id="welcome"),
+        pytest.param({"welcome": True}, {"BERTH_LOG_LEVEL": "debug"}, "debug", id="welcome-with-a-level"),
+    ],
+)
+def test_log_level(flags, variables, want):
+    assert resolve(flags, variables)[0].log_level == want
+
+
+def test_a_level_that_would_hide_the_decisions_is_refused():
+    with pytest.raises(ConfigError, match="set --log-level to info or debug"):
+        resolve({"log_decisions": "on", "log_level": "warning"}, {})

@@ -16,6 +16,7 @@ import pytest
 import structlog
 import uvloop
 
+from berth.io_log import IO_LOG
 from berth_server.observability.logging import LogFormat, audit_log, configure_logging, log_loop_error
 
 
@@ -33,6 +34,7 @@ def restored() -> Iterator[None]:
     structlog.reset_defaults()
     root.handlers[:] = handlers
     root.setLevel(level)
+    IO_LOG.setLevel(logging.NOTSET)
 
 
 def _lines(stream: io.StringIO) -> list[dict[str, Any]]:
@@ -97,13 +99,15 @@ def test_lines_of_libraries_have_the_same_form() -> None:
 
 @pytest.mark.parametrize(
     ("level", "want"),
-    [pytest.param("debug", ["a", "b", "c"], id="debug"), pytest.param("warning", ["c"], id="warning")],
+    [pytest.param("debug", ["a", "request", "b", "c"], id="debug"), pytest.param("warning", ["c"], id="warning")],
 )
 def test_drops_what_is_below_the_level(level: str, want: list[str]) -> None:
     stream = io.StringIO()
     configure_logging("json", stream=stream, level=level)
     log = structlog.get_logger()
     log.debug("a")
+    IO_LOG.debug("request")
+    logging.getLogger("aiohttp").debug("a library may log headers")
     log.info("b")
     log.warning("c")
     assert [line["msg"] for line in _lines(stream)] == want
