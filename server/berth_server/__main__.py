@@ -58,6 +58,7 @@ def _flags(settings: type[Any]) -> list[click.Parameter]:
 @main.command(cls=_Serve, params=_flags(Settings), epilog=_EXAMPLES)
 def serve(**flags: Any) -> None:
     """Run the server until Ctrl-C."""
+    _require_uvloop()
     _run(flags, "serve")
 
 
@@ -86,6 +87,7 @@ def drive(**flags: Any) -> None:
     This process, a driver, takes pending Runs and Pods from the server's queue and asks the server to place and bind
     them, until Ctrl-C. Several drivers can share one server. A driver needs no access to Kubernetes.
     """
+    _require_uvloop()
     _end_at_once_on_signals()
     try:
         settings = drive_settings.resolve(flags, os.environ)
@@ -133,6 +135,11 @@ def _run(flags: Mapping[str, Any], command: str, **more: Any) -> None:
         run(settings, config, **more)
     except (ConfigError, StartError) as error:
         _fail(error)
+
+
+def _require_uvloop() -> None:
+    if find_spec("uvloop") is None:
+        sys.exit("berth-server: needs uvloop, which runs on Linux and macOS; on Windows, use WSL")
 
 
 def _fail(error: Exception) -> NoReturn:

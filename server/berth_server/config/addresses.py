@@ -44,7 +44,8 @@ class UnixAddress:
     path: Path
 
     def __str__(self) -> str:
-        return f"{_UNIX}{self.path}"
+        # After two slashes, gRPC would read a drive of Windows as a host.
+        return f"unix:{self.path}" if self.path.drive else f"{_UNIX}{self.path}"
 
 
 ListenAddress = TcpAddress | UnixAddress

@@ -79,6 +79,8 @@ def _check_tcp(address: TcpAddress) -> None:
 
 
 def _check_unix(address: UnixAddress) -> None:
+    if not hasattr(socket, "AF_UNIX"):
+        return  # on Windows only gRPC has unix sockets, and Python cannot probe them
     _remove_dead_socket(address)
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         try:

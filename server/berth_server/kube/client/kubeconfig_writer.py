@@ -3,7 +3,6 @@
 import asyncio
 import codecs
 import errno
-import fcntl
 import json
 import os
 import re
@@ -11,6 +10,7 @@ import shutil
 import tempfile
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import ExitStack, asynccontextmanager, suppress
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
@@ -36,6 +36,11 @@ async def one_refresh_at_a_time(file: Path) -> AsyncIterator[None]:
 
     kubectl's lock does not suit this: kubectl fails at once while it is held, and it outlives a killed process.
     """
+    if find_spec("fcntl") is None:
+        yield  # on Windows two processes can race, as two of kubectl can
+        return
+    import fcntl  # noqa: PLC0415 - POSIX only
+
     with ExitStack() as stack:
 
         def lock() -> None:
@@ -129,7 +134,8 @@ def _replace(file: Path, content: bytes) -> None:
     temporary, status = Path(name), file.stat()
     try:
         with os.fdopen(descriptor, "wb") as stream:
-            os.fchown(descriptor, status.st_uid, status.st_gid)
+            if hasattr(os, "fchown"):  # not on Windows
+                os.fchown(descriptor, status.st_uid, status.st_gid)
             shutil.copystat(file, temporary)  # the mode and ACLs; before the write, which sets the time
             stream.write(content)
             stream.flush()

@@ -6,6 +6,7 @@ The settings hold the contents of the files and not their paths, because a rotat
 import ssl
 import tempfile
 from dataclasses import dataclass, field
+from pathlib import Path
 
 
 class TlsError(ValueError):
@@ -51,14 +52,14 @@ def _trust(context: ssl.SSLContext, authority: bytes) -> None:
 
 
 def _load_client_certificate(context: ssl.SSLContext, certificate: bytes, key: bytes | None) -> None:
-    """Load the client certificate. `ssl` reads only files, so this writes two private temporary files."""
+    """Load the client certificate. `ssl` reads only files, so this writes two into a private folder."""
     try:
-        with tempfile.NamedTemporaryFile() as chain_file, tempfile.NamedTemporaryFile() as key_file:
-            for file, content in ((chain_file, certificate), (key_file, certificate if key is None else key)):
-                file.write(content)
-                file.flush()
+        with tempfile.TemporaryDirectory() as folder:  # Windows cannot open a NamedTemporaryFile a second time
+            chain_file, key_file = Path(folder, "chain"), Path(folder, "key")
+            chain_file.write_bytes(certificate)
+            key_file.write_bytes(certificate if key is None else key)
             # Without a password, OpenSSL would prompt on the terminal for an encrypted key.
-            context.load_cert_chain(chain_file.name, key_file.name, password="")
+            context.load_cert_chain(chain_file, key_file, password="")
     except OSError as error:  # includes SSLError
         raise TlsError(f"the client certificate and its key can't be used ({_reason(error)})") from None
 
