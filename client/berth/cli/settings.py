@@ -29,14 +29,20 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """Connection settings. `ca_file` enables TLS, and the other files hold the client's credentials."""
+    """Connection settings. The docstrings go to docs/generated/configuration-keys.md."""
 
     server: str = DEFAULT_SERVER
+    """The server's `host:port` or `unix:///path`."""
     namespace: str = DEFAULT_NAMESPACE
+    """The namespace of commands without `-n`."""
     ca_file: str = ""
+    """The CA of the server's certificate. It turns TLS on."""
     cert_file: str = ""
+    """Your client certificate."""
     key_file: str = ""
+    """Its private key."""
     token_file: str = ""
+    """Your token, such as that of a ServiceAccount."""
 
 
 @dataclass(frozen=True, slots=True)

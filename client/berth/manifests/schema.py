@@ -57,7 +57,7 @@ class _SchemaReader:
         self.faults: list[str] = []
 
     def value(self, data: Any, schema: Any, path: str, other_keys: Sequence[str] = ()) -> Any:
-        schema = _without_none(schema)
+        schema = without_none(schema)
         origin, arguments = get_origin(schema), get_args(schema)
         if is_dataclass(schema) or origin is Mapping:
             data = {} if data is None else data
@@ -87,17 +87,25 @@ class _SchemaReader:
         return None if self.faults else schema(**values)
 
     def _leaf(self, data: Any, schema: Any, path: str) -> Any:
-        meta = get_args(schema)[1] if get_origin(schema) is Annotated else Meta()
+        meta = _meta(schema)
         try:
             return meta.extra["parse"](data) if meta.extra else msgspec.convert(data, schema)
         except ValueError:  # msgspec.ValidationError is one
-            return self._fault(path, f"must be {meta.description or _expected(schema, meta)}")
+            return self._fault(path, f"must be {expected(schema)}")
 
     def _fault(self, path: str, problem: str) -> Any:
         self.faults.append(f"{path or 'the file'}: {problem}")
 
 
-def _expected(schema: Any, meta: Meta) -> str:
+def _meta(schema: Any) -> Meta:
+    return get_args(schema)[1] if get_origin(schema) is Annotated else Meta()
+
+
+def expected(schema: Any) -> str:
+    """Describe the values of a plain type, in words that follow "must be"."""
+    meta = _meta(schema)
+    if meta.description:
+        return meta.description
     if get_origin(schema) is Literal:
         return ", ".join(get_args(schema))
     if meta.le is not None:
@@ -105,7 +113,8 @@ def _expected(schema: Any, meta: Meta) -> str:
     return {bool: "true or false", str: "a string", int: "an integer"}[schema]
 
 
-def _without_none(schema: Any) -> Any:
+def without_none(schema: Any) -> Any:
+    """Return `T` for `T | None`."""
     if get_origin(schema) in (Union, UnionType):
         (schema,) = (member for member in get_args(schema) if member is not NoneType)
     return schema

@@ -86,7 +86,9 @@ class CertificateUser:
     user: Annotated[
         str, Meta(min_length=1, description="the name of a user, such as system:serviceaccount:team-a:planner")
     ]
+    """The user whose RBAC rights apply."""
     groups: Annotated[tuple[Text, ...], Meta(description="a list of names")] = ()
+    """That user's groups."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,24 +115,34 @@ class Config:
 @dataclass(frozen=True, slots=True)
 class _PluginEntry:
     enabled: bool = True
+    """Whether the plugin runs."""
     filter: bool = True
+    """Whether its filter runs."""
     score: bool = True
+    """Whether its score counts."""
     weight: Count | None = None
+    """The weight of its score. Each plugin has its own default."""
     arguments: Mapping[str, Any] = field(default_factory=dict)
+    """The plugin's own settings."""
 
 
 @dataclass(frozen=True, slots=True)
 class _ProfileEntry:
     name: Annotated[str, Meta(min_length=1, max_length=253, description="a string of 1 to 253 characters")]
+    """The name by which a call selects the profile."""
     plugins: Mapping[str, _PluginEntry] = field(default_factory=dict)
     scheduler_names: tuple[SchedulerName, ...] = ()
+    """Pods with one of these schedulerNames get this profile."""
     preemption: bool = True
+    """Whether its items may preempt, if `preemption.enabled` is set."""
     resize_preemption: bool = True
+    """Whether its running Pods may preempt too, when their resize is deferred."""
 
 
 @dataclass(frozen=True, slots=True)
 class _RunsSection:
     mode: RunMode = "auto"
+    """`auto` schedules Runs whenever their API is served. With `schedule`, Berth is also not ready until then."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,15 +152,24 @@ class _KindsSection:
 
 
 @dataclass(frozen=True, slots=True)
-class _Sections:
-    """The schema of the file, without the defaults for flags. To add a key, add a field to its section's class."""
+class Sections:
+    """The schema of the file, without the defaults for flags.
+
+    To add a key, add a field to its section's class. Its docstring goes to docs/generated/configuration-keys.md.
+    """
 
     profiles: tuple[_ProfileEntry, ...] = ()
+    """The plugins, with their weights and arguments. `NAME` is that of a plugin."""
     kinds: _KindsSection = field(default_factory=_KindsSection)
+    """Whether Berth watches Pods and Runs, and whether it schedules them."""
     groups: GroupsConfig = field(default_factory=GroupsConfig)
+    """Which PodGroups of Kubernetes Berth watches, and what it does with a gang that it cannot keep whole."""
     queue: QueueConfig = field(default_factory=QueueConfig)
+    """Standing reservations, which keep freed capacity for items that have waited long."""
     preemption: PreemptionConfig = field(default_factory=PreemptionConfig)
+    """Whether Berth evicts, and its limits. Previews choose victims by these settings even if preemption is off."""
     certificate_users: Mapping[str, CertificateUser] = field(default_factory=dict)
+    """The Kubernetes user for each `NAME` in a client certificate."""
 
 
 def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
@@ -159,7 +180,7 @@ def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
         raise ConfigError([str(error)]) from error
     warnings = _rename_deprecated(data) if isinstance(data, dict) else []
     try:
-        sections = convert(data, _Sections, other_keys=tuple(FILE_SETTINGS))
+        sections = convert(data, Sections, other_keys=tuple(FILE_SETTINGS))
     except SchemaError as error:
         raise ConfigError(error.faults) from None
     if faults := list(_contradictions(sections)):
@@ -226,7 +247,7 @@ def _rename_deprecated(data: dict[Any, Any]) -> list[str]:
     return warnings
 
 
-def _contradictions(sections: _Sections) -> Iterator[str]:
+def _contradictions(sections: Sections) -> Iterator[str]:
     names = [profile.name for profile in sections.profiles]
     for index, name in enumerate(names):
         if name in names[:index]:

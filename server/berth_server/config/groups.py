@@ -16,14 +16,13 @@ PARTIAL_TIMEOUT: Final = 300.0
 
 @dataclass(frozen=True, slots=True)
 class GroupsConfig:
-    """The API version of each kind of group, or `off`.
-
-    A version of None selects the default: v1beta1 for a cluster from files, and off for a real cluster.
-    """
+    """Durations are in seconds."""
 
     pod_group: PodGroupVersion | None = None
+    """The API version of PodGroups. The default is `v1beta1` for a cluster from files, and `off` for a real one."""
     composite_pod_group: CompositeVersion | None = None
+    """The same for CompositePodGroups."""
     partial_timeout: Annotated[float, duration(zero="no timeout")] = PARTIAL_TIMEOUT
-    """The seconds for which a group may have some members bound, but fewer than its minimum; 0 means no limit."""
+    """How long a group may have some members bound, but fewer than its minimum."""
     accept_split: bool = False
     """Whether to place Pods that declare a gang which Berth cannot honour, although that may split the gang."""

@@ -7,7 +7,6 @@ from msgspec import Meta
 
 Mode = Literal["off", "read", "schedule"]
 RunMode = Literal["auto", "schedule", "off"]
-"""With `auto`, Berth schedules Runs whenever their API is served. With `schedule`, it is also not ready until then."""
 DEFAULT_SCHEDULER_NAME: Final = "berth"
 KUBE_SCHEDULER_NAME: Final = "default-scheduler"
 KUBE_SCHEDULER_LEASE: Final = "kube-system/kube-scheduler"
@@ -23,7 +22,7 @@ class PodsConfig:
     """`kinds.pod` in the configuration file."""
 
     mode: Mode | None = None
-    """None selects the default: `schedule` for a cluster from files, and `off` for a real cluster."""
+    """`read` only answers questions. The default is `schedule` for a cluster from files, and `off` for a real one."""
     scheduler_names: _SchedulerNames = (DEFAULT_SCHEDULER_NAME,)
     """In mode `schedule`, Berth schedules the Pods that have one of these schedulerNames."""
     runtime_pods: bool = False

@@ -8,10 +8,10 @@ from berth_server.config.values import Count, duration
 
 @dataclass(frozen=True, slots=True)
 class PreemptionConfig:
-    """Durations are in seconds. Previews use the settings that choose victims even if preemption is off."""
+    """Durations are in seconds."""
 
     enabled: bool | None = None
-    """Whether Berth evicts. None means only in a simulated cluster (`--play`)."""
+    """Whether Berth evicts. By default it does so only with `--play`."""
     hard_budgets: bool = False
     """Whether no eviction may exceed a PodDisruptionBudget."""
     min_run_time: Annotated[float, duration(zero="no protection")] = 0.0
@@ -23,7 +23,8 @@ class PreemptionConfig:
     max_repeats: Count = 3
     """How often one preemptor may evict without being scheduled, before it has to pause."""
     repeat_pause: Annotated[float, duration()] = 600.0
-    """The first such pause. Each further one is twice as long."""
+    """The first such pause; each further one is twice as long. Also the pause on a Node where a place was lost."""
     evictions_per_minute: Count = 1000
+    """The most evictions by all preemptors together."""
     taint_nodes: bool = False
     """Whether a taint keeps other schedulers off the Nodes of a preemption."""

@@ -13,7 +13,8 @@ class QueueConfig:
     """Durations are in seconds."""
 
     reserve_after: Annotated[float, duration(zero="never")] = 300.0
-    """How long an item or group waits before it can get a standing reservation; 0 turns them off."""
+    """How long an item or group waits before it can get a standing reservation."""
     max_reservations: Annotated[int, Meta(ge=1, le=64)] = 4
+    """The most standing reservations in the whole cluster."""
     give_up_after: Annotated[float, duration()] = 1800.0
     """How long a standing reservation may last without progress."""

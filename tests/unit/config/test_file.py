@@ -9,7 +9,7 @@ from berth_server.config.kinds import PodsConfig
 
 KNOWN_KEYS = (
     "profiles, kinds, groups, queue, preemption, "
-    "certificateUsers, cluster, listen, metricsListen, driver, role, asOf, play, schedulerConfig, logFormat, "
+    "certificateUsers, cluster, listen, metricsListen, driver, role, asOf, play, schedulerConfig, logFormat, logLevel, "
     "reflection, kubeconfig, context, events, logDecisions, rescueScheduled, traces, "
     "leaderElect, leaseName, leaseNamespace,"
     " leaseDuration, renewDeadline, retryPeriod, advertise, tlsCertFile, tlsKeyFile, tlsClientCaFile, healthListen, "

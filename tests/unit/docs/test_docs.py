@@ -1,5 +1,6 @@
 """The docs match the code exactly, and have no broken links."""
 
+import json
 import re
 from itertools import product
 from pathlib import Path
@@ -105,8 +106,8 @@ def test_every_error_is_described_with_its_code() -> None:
 
 
 def test_the_reference_is_up_to_date() -> None:
-    """docs/api has exactly what `make proto` generates from the proto files, the reasons and the metrics."""
-    want, found = reference.pages(), {path: _read(path) for path in reference.FOLDER.iterdir()}
+    """docs/api and the page of configuration keys have exactly what `make proto` generates."""
+    want, found = reference.pages(), {path: _read(path) for path in (*reference.FOLDER.iterdir(), reference.KEYS)}
     assert [path.name for path in want | found if want.get(path) != found.get(path)] == [], "run `make proto`"
 
 
@@ -170,14 +171,24 @@ def test_the_rights_on_the_api_server_are_described() -> None:
 
 
 def test_every_flag_is_described() -> None:
-    """docs/reference/configuration.md has each flag with its variable, and with its key in the file if it has one."""
-    rows = markdown.table(_read(DOCS / "reference" / "configuration.md"), "flag", "variable", "key in the file")
+    """The page of keys has each flag with its variable, and with its key in the file if it has one."""
+    rows = markdown.table(_read(reference.KEYS), "flag", "variable", "key in the file")
     names = [parameter.name or "" for parameter in serve.params if isinstance(parameter, click.Option)]
     keys = {key.lower(): key for key in FILE_SETTINGS}
     want = [
         [f"--{name.replace('_', '-')}", f"BERTH_{name.upper()}", keys.get(name.replace("_", ""), "")] for name in names
     ]
     assert [row[:3] for row in rows] == want
+
+
+def test_every_key_that_the_server_accepts_is_described() -> None:
+    """The snapshot of `make compat` finds the keys in another way: from the server's errors."""
+    surface = json.loads(_read(ROOT / "tools" / "compat" / "snapshots" / "config.json"))
+    paths = [name.split()[1:] for name, kind in surface.items() if kind == "key" and name != "file"]
+    keys = [".".join(path).replace(".[0]", "[]") for path in paths]
+    assert "profiles[].plugins.NAME.weight" in keys
+    page = _read(reference.KEYS)
+    assert [key for key in keys if not re.search(rf"`{re.escape(key)}\W", page)] == []
 
 
 def test_every_metric_named_exists() -> None:
