@@ -352,7 +352,7 @@ sdk-floor: venv ## Import the SDK on the oldest versions of its dependencies
 	  python -W error -c 'import berth; print("sdk-floor: ok,", berth.manifest({"kind": "Run"}).WhichOneof("item"))'
 
 .PHONY: test-wheel
-test-wheel: venv ## Build the wheel, install it with pip into an empty environment, and use it as a new user does
+test-wheel: venv ## Install into empty environments with pip and the docs' own lines, and use it as a new user does
 	@$(BIN)/python -m testkit.e2e.wheel
 
 .PHONY: ci

@@ -1,6 +1,6 @@
 """The one error about a missing extra. It imports nothing, so that it works in any installation."""
 
-INSTALL = "to install everything, run `pip install '.[all]'` in a clone of Berth"
+INSTALL = "in a clone of Berth, run `pipx install --force '.[all]'`, or `pip install '.[all]'` in a virtual environment"
 
 
 def missing(what: str, extra: str) -> str:

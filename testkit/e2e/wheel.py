@@ -1,5 +1,6 @@
-"""Tests a pip install of the wheel, and of the sources by a git URL: `make test-wheel`. Needs a package index."""
+"""Tests installs of the wheel, of a git URL and by the lines of the docs: `make test-wheel`. Needs a package index."""
 
+import shlex
 import signal
 import subprocess
 import sys
@@ -10,6 +11,7 @@ from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 from berth.channel import DEFAULT_TARGET
 from berth.extras import missing
 from testkit.chart.binaries import obtain
+from testkit.e2e import install_lines
 from testkit.e2e.process import DEADLINE, ROOT, environment, serving, short_directory
 from testkit.markdown import blocks
 from testkit.ui.browser import ui
@@ -50,17 +52,19 @@ def main() -> None:
         _run(home, "bin/pip", "install", "--no-compile", f"{wheel}[cli,server]")
         sys.stdout.write(f"wheel[cli,server], Berth's chart on the demo:\n{_first_run(home)}")
         _run(home, "bin/pip", "uninstall", "--yes", "berth-scheduler")
-        _run(home, "bin/pip", "install", "--no-compile", f"berth-scheduler[all] @ {_git_url(home)}")
+        _run(home, "bin/pip", "install", "--no-compile", _git_requirement(home))
         sys.stdout.write(f"git URL, Berth's chart on the demo:\n{_first_run(home)}")
 
+    lines = install_lines.documented()
+    assert any(".whl" in line for line in lines), lines
+    for line in lines:
+        sys.stdout.write(f"{line}\n  kubectl berth why -A: {install_lines.install_and_ask(line).splitlines()[0]}\n")
 
-def _git_url(home: Path) -> str:
-    """Commit the working tree to a new repository, so that the test needs no history and sees uncommitted changes."""
-    git = ("git", f"--git-dir={home}/repository", "-c", "user.name=test", "-c", "user.email=test@example.com")
-    _run(home, "git", "init", "--quiet", "--bare", "repository")
-    _run(ROOT, *git, "--work-tree=.", "add", "client", "server", "pyproject.toml", "README.md", ".gitignore")
-    _run(ROOT, *git, "--work-tree=.", "commit", "--quiet", "--no-gpg-sign", "--message=Sources")
-    return f"git+file://localhost{home}/repository"
+
+def _git_requirement(home: Path) -> str:
+    """Return the documented git URL. The pip of a new environment is older, and stricter, than that of pipx."""
+    (requirement,) = {word for line in install_lines.documented() for word in shlex.split(line) if "git+" in word}
+    return requirement.replace("$PWD", str(install_lines.clone(home)))
 
 
 def _first_run(home: Path) -> str:
