@@ -14,7 +14,7 @@ leaderElection:
 kinds:
   pod:
     mode: schedule
-    runtimePods: true
+    runtimePods: true  # otherwise Berth skips every Pod with the label `runtime`
     allocateDevices: true
 preemption:
   enabled: true

@@ -13,7 +13,8 @@ _MARK: Final = "# -- "
 _HEAD: Final = """\
 # Berth
 
-A gRPC placement service for Kubernetes. See [Install](../../docs/tasks/install.md) for how to use this chart.
+A gRPC placement service for Kubernetes. [Choose a set-up](../../docs/tasks/choose-a-setup.md) for a file of values to
+start from, and then [install](../../docs/tasks/install.md) it.
 
 ## Values
 

@@ -197,7 +197,7 @@ def test_the_commands_of_the_documentation_render(chart: Chart, tmp_path: Path) 
     commands = re.findall(r"^ *\$ helm install berth charts/berth (.*)$", page, re.MULTILINE)
     leases = set()
     for command in commands:
-        flags = command.replace("--create-namespace", "").split()
+        flags = command.replace("--create-namespace", "").replace("examples/", f"{CHART.parents[1]}/examples/").split()
         settings, _ = understood(Rendered(chart.run(["template", "berth", str(CHART), *flags])), tmp_path)
         leases.add(settings.lease_name)
     assert leases == {"berth", KRUNTIMES_LEASE}

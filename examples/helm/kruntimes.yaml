@@ -1,0 +1,10 @@
+# Berth in place of the scheduler of kruntimes. See docs/tasks/migrating.md.
+
+# Both schedulers share one Lease, so they never schedule at the same time.
+leaderElection:
+  leaseNamespace: kruntimes-system
+  leaseName: kruntimes-scheduler.kruntimes.com
+
+kinds:
+  run: {mode: schedule}
+  pod: {mode: "off"}

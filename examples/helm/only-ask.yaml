@@ -1,0 +1,4 @@
+# A server that answers questions about all Pods, and places nothing. See docs/tasks/choose-a-setup.md.
+kinds:
+  pod: {mode: read}
+  run: {mode: "off"}

@@ -1,0 +1,36 @@
+"""Each file of "Choose a set-up" grants only the writes that the page promises, and the notes warn of shared Nodes."""
+
+import os
+
+import pytest
+import yaml
+
+from testkit import markdown
+from testkit.chart.rendering import CHART
+
+PAGE = markdown.ROOT / "docs" / "tasks" / "choose-a-setup.md"
+FILES = {
+    (PAGE.parent / link).stem: PAGE.parent / link for link in markdown.links(PAGE.read_text()) if link.endswith(".yaml")
+}
+BIND, EVICT, ASSIGN = ("pods/binding", "create"), ("pods", "delete"), ("runs/status", "patch")
+SETUPS = {
+    "only-ask": (set(), ""),
+    "second-scheduler": ({BIND}, "Dedicate Nodes"),
+    "extender": ({BIND}, "bind through the extender"),
+    "replace-kube-scheduler": ({BIND, EVICT, ASSIGN}, ""),
+    "kruntimes": ({ASSIGN}, ""),
+}
+
+
+@pytest.mark.parametrize("name", FILES | SETUPS)
+def test_rights_and_warning(chart, name):
+    want_writes, want_remedy = SETUPS[name]
+    rights = chart.render(yaml.safe_load(FILES[name].read_text())).rights("ClusterRole", "berth")
+    writes = {(resource, verb) for _, resource, verb in rights if verb not in ("get", "list", "watch")}
+    assert writes & {BIND, EVICT, ASSIGN} == want_writes
+    assert any(resource.startswith("pods") for resource, _ in writes) == (BIND in want_writes)
+
+    flags = ["--dry-run=client", "--kubeconfig", os.devnull, "--values", str(FILES[name])]
+    notes = chart.run(["install", "berth", str(CHART), *flags]).split("\nNOTES:\n")[1]
+    assert ("WARNING: on Nodes that they share" in notes) == bool(want_remedy)
+    assert want_remedy in notes
