@@ -52,7 +52,7 @@ def _trust(context: ssl.SSLContext, authority: bytes) -> None:
 
 
 def _load_client_certificate(context: ssl.SSLContext, certificate: bytes, key: bytes | None) -> None:
-    """Load the client certificate. `ssl` reads only files, so this writes two into a private folder."""
+    """Load the client certificate. `ssl` reads only files, so they go into a private temporary folder."""
     try:
         with tempfile.TemporaryDirectory() as folder:  # Windows cannot open a NamedTemporaryFile a second time
             chain_file, key_file = Path(folder, "chain"), Path(folder, "key")
