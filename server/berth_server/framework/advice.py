@@ -48,6 +48,8 @@ class Shortage:
     """The copies of the item that the cycle's view has already, by the name of their candidate."""
     domain: tuple[str, str] | None = None
     """The label of the topology domain in which the item's group comes nearest to fitting."""
+    replacing: int = 0
+    """How many of the missing items come only after an earlier version has given up its place."""
 
 
 class KindAdvice(Protocol):

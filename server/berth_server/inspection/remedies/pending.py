@@ -25,7 +25,7 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.inspection.remedies import search
-from berth_server.inspection.remedies.rollouts import CurrentRollout, with_steps
+from berth_server.inspection.remedies.rollouts import CurrentRollout, may_create_more, with_steps
 from berth_server.inspection.remedies.simulated import additions, apply
 from berth_server.inspection.simulate.budget import LimitReachedError
 from berth_server.inspection.simulate.simulator import Simulation, Simulator
@@ -41,6 +41,7 @@ from berth_server.state.trial import Trial
 
 _MAX_TEMPLATES: Final = 8
 """The most kinds of members of one group among which the one that fits nowhere is looked for."""
+_NOT_REHEARSED: Final = "This is checked only for the Pods that are Pending now, not for the rest of the rollout."
 
 
 class Goal(NamedTuple):
@@ -89,6 +90,8 @@ class RemedyFinder:
         # Waiting decides the cause, so it is looked for first, and must not use up the effort for other remedies.
         self._effort_for_waiting = search.Effort(work, reader.clock, read)
         self._effort = search.Effort(work, reader.clock, read)
+        # Rehearsals need whole forks. They must not use up the effort for the remedies that need none.
+        self._effort_for_rollouts = search.Effort(work, reader.clock, read)
         self._pause = ShortSteps(reader.clock)
         self._terminating: list[Item] = []
         self._without_terminating: Trial | None = None
@@ -109,14 +112,23 @@ class RemedyFinder:
     async def changes(self, goal: Goal) -> search.Remedies:
         """Return the changes with which an item that does not fit would."""
         await self._scanned()
-        return await self._searched(goal, self._effort, partial(self._proposals, goal.domain))
+        census = await self._census_of(goal.item)
+        rollout = CurrentRollout.of(census, self._reader.state)
+        searched = partial(self._searched, goal, self._effort, partial(self._proposals, goal.domain))
+        found = await searched(rollout)
+        if rollout is None:
+            return _unrehearsed(found) if may_create_more(census) else found
+        if found.proven or not found.incomplete or rollout.is_outdated(goal.item):
+            return found
+        # The cluster or the workload is too large to rehearse.
+        return replace(_unrehearsed(await searched()), incomplete=True)
 
     async def facts_of_controller(self, item: Item) -> list[str]:
         """Return sentences about what the item's controller has to do with its wait."""
-        rollout = await self._rollout_of(item)
+        rollout = CurrentRollout.of(await self._census_of(item), self._reader.state)
         return list(rollout.facts(self._reader, item, self._read.profile)) if rollout else []
 
-    async def _rollout_of(self, item: Item) -> CurrentRollout | None:
+    async def _census_of(self, item: Item) -> Census | None:
         key, state = OwnerKey.of_item(item), self._reader.state
         if item.group or item.admitted is not None or key.kind not in CurrentRollout.KINDS:
             return None
@@ -125,14 +137,18 @@ class RemedyFinder:
             async for _ in self._pause.each(take_census(state, found, item.namespace)):
                 pass
             self._workloads |= found
-        return CurrentRollout.of(self._workloads.get(key), state)
+        return self._workloads.get(key)
 
     async def _searched(
-        self, goal: Goal, effort: search.Effort, propose: Callable[[_Request], tuple[Cycle, list[Ladder]]]
+        self,
+        goal: Goal,
+        effort: search.Effort,
+        propose: Callable[[_Request], tuple[Cycle, list[Ladder]]],
+        rollout: CurrentRollout | None = None,
     ) -> search.Remedies:
         try:
             effort.spend(len(self._reader.state.candidates))
-            request = await self._request(goal)
+            request = await self._request(goal, rollout)
             if request is None:
                 return search.Remedies()
             cycle, ladders = propose(request)
@@ -161,7 +177,7 @@ class RemedyFinder:
         is_alone = item.admitted is not None or item.is_daemon
         return "" if is_alone or not item.owners else revision_name(item)
 
-    async def _request(self, goal: Goal) -> _Request | None:
+    async def _request(self, goal: Goal, rollout: CurrentRollout | None) -> _Request | None:
         reader, item, ref = self._reader, goal.item, goal.ref
         if item.group:
             if not isinstance(ref, ExistingItem):
@@ -179,7 +195,7 @@ class RemedyFinder:
             if other.uid != item.uid and not is_held_back:
                 items.append(other)
         # They are evaluated as a gang, which is fast for equal items.
-        return _Request(item, ref, Leaf("", len(items), tuple(items)), rollout=await self._rollout_of(item))
+        return _Request(item, ref, Leaf("", len(items), tuple(items)), rollout=rollout)
 
     def _awaiting(self, trial: Trial, request: _Request) -> tuple[Cycle, list[Ladder]]:
         afterwards = self._reader.new_cycle(request.item, self._read.profile, trial)
@@ -194,7 +210,8 @@ class RemedyFinder:
         cycle = self._hardest(request.members) if item.group else reader.new_cycle(item, self._read.profile)
         if not len(cycle.view.columns):
             return cycle, []
-        shortage = Shortage(cycle, cycle.verdicts(), reader.state, request.missing, domain=domain)
+        replacing = min(rollout.replaced, request.missing - len(request.members)) if rollout else 0
+        shortage = Shortage(cycle, cycle.verdicts(), reader.state, request.missing, domain=domain, replacing=replacing)
         return cycle, [*(rollout.ladders() if rollout else ()), *reader.kind(cycle.item).advice.ladders(shortage)]
 
     def _hardest(self, members: list[Item]) -> Cycle:
@@ -208,6 +225,8 @@ class RemedyFinder:
         self, request: _Request, effort: search.Effort, proposal: Proposal, *, is_local: bool
     ) -> Remedy | None:
         item, rollout = request.item, request.rollout
+        if proposal.edit and rollout and rollout.is_kept_outdated(item):
+            return None  # it would correct a template that can no longer be edited
         if item.owners and not item.group:
             proposal = replace(proposal, remedy=replace(proposal.remedy, workload=controller_name(item)))
         is_rehearsed = rollout is not None and rollout.acts_on(proposal)
@@ -220,9 +239,8 @@ class RemedyFinder:
                 if not is_rehearsed:
                     return with_steps(proposal, item, request.members, rollout).placing(places)
             assert rollout is not None
-            effort.spend(rollout.size * (search.PER_CYCLE + len(self._reader.state.candidates)))
-            async with self._changed(request, effort, proposal, None) as simulation:
-                return await rollout.rehearse(simulation.survey, proposal)
+            async with self._changed(request, self._effort_for_rollouts, proposal, None) as simulation:
+                return await rollout.rehearse(simulation.survey, proposal, self._effort_for_rollouts)
         except PlacementError:  # the item or the candidate to copy was deleted meanwhile
             return None
         except LimitReachedError:
@@ -281,6 +299,10 @@ class RemedyFinder:
             return None
         candidates = [reader.state.candidates.get(placed.candidate) for placed in outcome.placed]
         return None if None in candidates else [candidate.name for candidate in candidates if candidate]
+
+
+def _unrehearsed(found: search.Remedies) -> search.Remedies:
+    return replace(found, proven=[replace(remedy, steps=[*remedy.steps, _NOT_REHEARSED]) for remedy in found.proven])
 
 
 def _most_copies(cycle: Cycle) -> float:

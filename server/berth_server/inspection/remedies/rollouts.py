@@ -1,17 +1,21 @@
 """Tries a remedy under the controller of a Pod, and adds the steps without which that controller would ignore it."""
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from itertools import chain
-from typing import Final, Self
+from typing import Final, NamedTuple, Self
 
 from berth_server.framework.advice import Ladder, Proposal
+from berth_server.framework.contracts import CustomPluginError
+from berth_server.inspection.remedies import search
 from berth_server.inspection.simulate.forecast.rehearsal import Participant, Rehearsal
 from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.inspection.simulate.forecast.templates import NEW, pod_manifest
 from berth_server.kinds.pod.controllers.base import ControllerModel
 from berth_server.kinds.pod.controllers.census import Census, OwnerKey
 from berth_server.kinds.pod.controllers.chance import Chance
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.culprits import listed
 from berth_server.kinds.pod.simulation.admission.values import at, entries
 from berth_server.objects.advice import Remedy, RemedyKind
@@ -21,8 +25,22 @@ from berth_server.placement.context.reader import Reader
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
-_DEFAULT_LIMIT: Final = IntOrPercent(25, is_percent=True)
+_MAX_REHEARSALS: Final = 8
+_MAX_REHEARSED_PODS: Final = 48
+"""Bounds the repetitions. The more Pods a rollout has, the less one tie decides."""
+_KEEPS_OLD_PODS: Final = (
+    "Only its Deployment's old Pods are in the way. The rollout keeps them, as maxUnavailable says."
+)
 _NO_CHANGE: Final = Proposal(Remedy(RemedyKind.WAIT, "no change, as the rollout goes on"))
+
+
+class _Outcome(NamedTuple):
+    """What a user had to do in a rehearsal, and the Nodes that got Pods."""
+
+    partition: int | None
+    deleted: list[str]
+    max_unavailable: int
+    nodes: list[str]
 
 
 class CurrentRollout:
@@ -59,6 +77,11 @@ class CurrentRollout:
         return self.size - sum(bool(pod.node) and self._model.keeps(pod) for pod in self._model.active)
 
     @property
+    def replaced(self) -> int:
+        """The number of Pods that will give up their Node for the current template."""
+        return sum(bool(pod.node) and not self._model.keeps(pod) for pod in self._outdated)
+
+    @property
     def _uncreated(self) -> int:
         return max(self.size - len(self._model.active), 0) if self._is_ordinal else 0
 
@@ -66,18 +89,37 @@ class CurrentRollout:
         """Yield what the controller has to do with a Pod that does not fit. It takes no fork."""
         if (count := self._uncreated) and not self._model.policy.is_parallel:
             yield f"Its StatefulSet creates {count} more Pod{'s' * (count > 1)} once this one is ready."
+        if self.is_kept_outdated(item):
+            yield "It gets the current template only once updateStrategy.rollingUpdate.partition is lowered."
         old = [pod.item.uid for pod in self._outdated if pod.node]
-        if old and not self._is_ordinal and self._census.revision_of(item) == self._model.target:
-            without_old = reader.new_cycle(item, profile, Trial(reader.state, old))
-            if not without_old.filter().all():
-                yield "Only its Deployment's old Pods are in the way. The rollout keeps them, as maxUnavailable says."
+        if old and not self._is_ordinal and not self.is_outdated(item):
+            with suppress(CustomPluginError):  # it fails on a Node that only the old Pods kept it from
+                if not reader.new_cycle(item, profile, Trial(reader.state, old)).filter().all():
+                    yield _KEEPS_OLD_PODS
+
+    def is_outdated(self, item: Item) -> bool:
+        """Whether a Pod has an earlier template."""
+        return self._census.revision_of(item) != self._model.target
+
+    def is_kept_outdated(self, item: Item) -> bool:
+        """Whether a Pod has an earlier template on purpose, being below the partition."""
+        index = self._index_of_outdated(item)
+        return index is not None and 0 <= index < (self._model.policy.partition or 0)
+
+    def _index_of_outdated(self, item: Item) -> int | None:
+        first = self._model.policy.first_ordinal
+        return next((pod.slot - first for pod in self._outdated if pod.item.uid == item.uid), None)
 
     def successor(self, reader: Reader, item: Item) -> Item:
         """Return a Pod of the current template in place of an outdated one, whose own needs no longer matter."""
-        target, stored = self._model.target, self._census.stored.get(self._model.target)
-        if self._census.revision_of(item) == target or stored is None or not stored.spec.template:
+        target, index = self._model.target, self._index_of_outdated(item)
+        stored = self._census.stored.get(target)
+        if index is None or self.is_kept_outdated(item) or stored is None or not stored.spec.template:
             return item
-        return reader.hypothetical(pod_manifest(stored.manifest(item.namespace), target), "template", is_copy=True)
+        manifest = pod_manifest(stored.manifest(item.namespace), target)
+        if self._is_ordinal and manifest.numbered and not needs_of(item).ephemeral:
+            manifest = manifest.numbered(index)[0]  # it inherits the claims, and so their zone
+        return reader.hypothetical(manifest, "template", is_copy=True)
 
     def has_claim_template(self, item: Item, claim: str) -> bool:
         """Whether the controller has created this claim of a Pod, and creates one like it for other Pods."""
@@ -94,64 +136,92 @@ class CurrentRollout:
         """Whether the controller would create or delete Pods after the change, so the pending ones prove little."""
         if self._model.policy.is_paused or proposal.related or proposal.remedy.awaited:
             return False
-        if proposal.edit is not None:
-            return self._is_ordinal or any(pod.node for pod in self._model.active)
-        return self.is_updating or bool(self._uncreated)
+        if self.is_updating or self._uncreated:
+            return True
+        return proposal.edit is not None and (self._is_ordinal or self.unplaced < self.size)
 
-    async def rehearse(self, survey: Survey, proposal: Proposal) -> Remedy | None:
-        """Return the remedy with its steps, or None if Pods would still wait. The fork must have the change."""
+    def _rehearsals(self, proposal: Proposal) -> int:
+        """Return how often to rehearse. Where Pods make room for others, ties and timing can decide the end."""
+        stops_pods = self.replaced or (proposal.edit and self.unplaced < self.size)
+        return max(min(_MAX_REHEARSED_PODS // max(self.size, 1), _MAX_REHEARSALS), 1) if stops_pods else 1
+
+    async def rehearse(self, survey: Survey, proposal: Proposal, effort: search.Effort) -> Remedy | None:
+        """Return the remedy with its steps, or None if Pods might still wait. The fork must have the change."""
         survey.never_preempts = True
         await survey.take(self._census.key.namespace)
-        rehearsal = Rehearsal(survey, Chance())
+        reset, outcomes = survey.checkpoint(), []
+        for number in range(self._rehearsals(proposal)):
+            effort.spend(self.size * (search.PER_CYCLE + len(survey.fork.candidates)))
+            await reset()
+            chance = Chance(number, ties=number > 0, timing=number % 2 == 1)
+            if (outcome := await self._play(Rehearsal(survey, chance), proposal)) is None:
+                return None
+            outcomes.append(outcome)
+        return self._worded(proposal.remedy, max(outcomes, key=lambda one: (one.max_unavailable, len(one.deleted))))
+
+    async def _play(self, rehearsal: Rehearsal, proposal: Proposal) -> _Outcome | None:
         owner = await rehearsal.join(self._census.key)
         owner.is_asked_about, model = True, owner.model
         running = {pod for pod in model.active if pod.node}
-        is_unchanged = proposal.remedy.kind is RemedyKind.WAIT
+        is_unchanged, is_edit = proposal.remedy.kind is RemedyKind.WAIT, proposal.edit is not None
         if proposal.edit is not None:
             owner.factory.derive(NEW, model.target, proposal.edit)
-            model.apply(self._policy_of_next_rollout(), model.wanted, NEW)
+            # The ReplicaSets show maxSurge, but not maxUnavailable, so the remedy has to work with the lowest.
+            policy = model.policy if self._is_ordinal else replace(model.policy, max_unavailable=IntOrPercent(0))
+            model.apply(policy, model.wanted, NEW)
         await rehearsal.settle()
 
         # Do what a user would do next, as long as the rollout is stuck.
-        deleted, max_unavailable = await _delete_outdated(rehearsal, owner), 0
-        if not model.is_complete and not self._is_ordinal and (is_unchanged or proposal.edit):
-            max_unavailable = await _allow_one_more_unavailable(rehearsal, owner)
+        partition, max_unavailable = None, 0
+        if self._is_ordinal and (is_edit or model.policy.partition is None):
+            partition = await _lower_partition(rehearsal, owner)
+        deleted = await _delete_outdated(rehearsal, owner)
+        if not model.is_complete and not self._is_ordinal and (is_unchanged or is_edit):
+            max_unavailable = model.limits[1] + 1
+            await _set_policy(rehearsal, owner, replace(model.policy, max_unavailable=IntOrPercent(max_unavailable)))
 
-        placed = [pod for pod in model.active if pod not in running]
+        nodes = [pod.node for pod in model.active if pod not in running]
         # A Pod that does not become ready, or a quota, is another problem. But no Pod may be stopped in vain.
-        has_helped = bool(placed) and all(pod.node for pod in placed) and not rehearsal.unattached
+        has_helped = bool(nodes) and all(nodes) and not rehearsal.unattached and rehearsal.dead.isdisjoint(nodes)
         must_complete = max_unavailable or (is_unchanged and not deleted)
         if not (model.is_complete or (has_helped and not must_complete)):
             return None
-        remedy = replace(proposal.remedy, delete_pods=deleted, max_unavailable=max_unavailable)
-        remedy = self._worded(remedy, is_unchanged=is_unchanged).placing([pod.node for pod in placed])
-        return remedy if placed else replace(remedy, items=model.wanted)
+        return _Outcome(partition, deleted, max_unavailable, nodes)
 
-    def _policy_of_next_rollout(self) -> UpdatePolicy:
-        """The ReplicaSets show maxSurge, but not maxUnavailable. Beside a changed maxSurge, that is mostly 0."""
-        policy = self._model.policy
-        if self._is_ordinal:
-            return policy
-        is_default = policy.max_surge.amount == _DEFAULT_LIMIT.of(self.size, round_up=True)
-        likely = _DEFAULT_LIMIT.of(self.size, round_up=False) if is_default else 0
-        # A rollout that has stopped has used up its limit.
-        limit = min(likely, policy.max_unavailable.amount) if self.is_updating else likely
-        return replace(policy, max_unavailable=IntOrPercent(limit))
-
-    def _worded(self, remedy: Remedy, *, is_unchanged: bool) -> Remedy:
-        if remedy.delete_pods:
-            if is_unchanged:
-                message = f"the current template: delete {_pods(remedy.delete_pods)}"
-                return replace(remedy, kind=RemedyKind.DELETE, message=message)
-            return _deleting(remedy, remedy.delete_pods, self._census.key.kind)
-        if not remedy.max_unavailable:
+    def _worded(self, remedy: Remedy, outcome: _Outcome) -> Remedy:
+        partition, deleted, max_unavailable, nodes = outcome
+        is_unchanged = remedy.kind is RemedyKind.WAIT
+        remedy = remedy.placing(nodes) if nodes else replace(remedy, items=self.size)
+        remedy = replace(remedy, delete_pods=deleted, max_unavailable=max_unavailable)
+        if partition is not None:
+            setting = f"updateStrategy.rollingUpdate.partition to {partition}"
+            remedy = replace(remedy, steps=[f"First set {setting}, or a new Pod gets the earlier template."])
+        if deleted and is_unchanged:
+            return replace(remedy, kind=RemedyKind.DELETE, message=f"the current template: delete {_pods(deleted)}")
+        if deleted:
+            return _deleting(remedy, deleted, self._census.key.kind)
+        if not max_unavailable:
             return remedy
-        setting = f"strategy.rollingUpdate.maxUnavailable at {remedy.max_unavailable}"
-        if remedy.max_unavailable >= self.size:
-            setting += " (no Pod is available meanwhile)"
+        setting = f"strategy.rollingUpdate.maxUnavailable at {max_unavailable}"
+        outage = " (no Pod is available meanwhile)" * (max_unavailable >= self.size)
         if is_unchanged:
-            return replace(remedy, kind=RemedyKind.STRATEGY, message=f"the Deployment's {setting}")
-        return replace(remedy, steps=[f"The rollout of this change needs {setting}."])
+            return replace(remedy, kind=RemedyKind.STRATEGY, message=f"the Deployment's {setting}{outage}")
+        # To its ReplicaSets, Recreate looks like a maxSurge of 0.
+        other = "" if self._model.limits[0] else ", or the strategy Recreate"
+        step = f"The rollout of this change needs {setting} or more{outage}{other}. Berth cannot see that setting."
+        return replace(remedy, steps=[step])
+
+
+async def _lower_partition(rehearsal: Rehearsal, owner: Participant) -> int | None:
+    """Let a StatefulSet give its Pending Pods the current template. Return the partition, if that takes another."""
+    model, policy = owner.model, owner.model.policy
+    stuck = [pod.slot - policy.first_ordinal for pod in model.active if not pod.node and pod.revision != model.target]
+    if not stuck or (policy.partition is not None and policy.partition <= max(min(stuck), 0)):
+        return None
+    # Without a partition, the controller keeps as many ordinals on the earlier template as have it now.
+    partition = 0 if policy.partition is None else max(min(stuck), 0)
+    await _set_policy(rehearsal, owner, replace(policy, partition=partition))
+    return partition
 
 
 async def _delete_outdated(rehearsal: Rehearsal, owner: Participant) -> list[str]:
@@ -163,13 +233,15 @@ async def _delete_outdated(rehearsal: Rehearsal, owner: Participant) -> list[str
     return [pod.item.name for pod in stuck]
 
 
-async def _allow_one_more_unavailable(rehearsal: Rehearsal, owner: Participant) -> int:
-    model = owner.model
-    limit = model.limits[1] + 1
-    model.apply(replace(model.policy, max_unavailable=IntOrPercent(limit)), model.wanted, model.target)
+async def _set_policy(rehearsal: Rehearsal, owner: Participant, policy: UpdatePolicy) -> None:
+    owner.model.apply(policy, owner.model.wanted, owner.model.target)
     rehearsal.wake(owner)
     await rehearsal.settle()
-    return limit
+
+
+def may_create_more(census: Census | None) -> bool:
+    """Tell from its Pods alone whether a controller may hold further Pods back until these are ready."""
+    return census is not None and (census.key.kind == "StatefulSet" or len(census.by_revision) > 1)
 
 
 def with_steps(proposal: Proposal, item: Item, pending: Sequence[Item], rollout: CurrentRollout | None) -> Remedy:
@@ -190,7 +262,7 @@ def with_steps(proposal: Proposal, item: Item, pending: Sequence[Item], rollout:
 
 def _deleting(remedy: Remedy, names: Sequence[str], controller: str) -> Remedy:
     step = f"Then delete {_pods(names)}, which the {controller} does not replace by itself."
-    return replace(remedy, delete_pods=names, steps=[step])
+    return replace(remedy, delete_pods=names, steps=[*remedy.steps, step])
 
 
 def _pods(names: Sequence[str]) -> str:

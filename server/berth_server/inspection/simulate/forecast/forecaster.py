@@ -60,7 +60,7 @@ class Forecaster:
         self._drained = frozenset(editor.drained)
         self._steps = steps
         self._place_others = place_others
-        self._resets = survey.fork.checkpoint(), survey.creator.checkpoint(), survey.preemptor.checkpoint()
+        self._reset = survey.checkpoint()
         self._last: Ending | None = None
         self._longest = 0.0
 
@@ -114,9 +114,7 @@ class Forecaster:
     async def _rehearse(self, number: int, steps: Sequence[Step], *, in_full: bool = False) -> Ending:
         survey, others = self._survey, list[StepResult]()
         started = survey.budget.clock.monotonic()
-        for reset in self._resets:
-            async for _ in survey.budget.pause.each(reset() or ()):
-                pass
+        await self._reset()
         rehearsal = Rehearsal(survey, _chance(number))
         for key in survey.restless:
             await rehearsal.join(key)

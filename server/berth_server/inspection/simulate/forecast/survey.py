@@ -1,6 +1,6 @@
 """What all rehearsals of one simulation share: the cluster as it is before the first, and the means to change it."""
 
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 
 from berth_server.inspection.simulate.budget import SimulationLimits
@@ -60,6 +60,17 @@ class Survey:
             async for item in each(census.items):
                 if item.kind == POD and item.stage is not Stage.TERMINAL:
                     self._note(item, census.key)
+
+    def checkpoint(self) -> Callable[[], Awaitable[None]]:
+        """Return a function that undoes all that rehearsals do from now on."""
+        resets = self.fork.checkpoint(), self.creator.checkpoint(), self.preemptor.checkpoint()
+
+        async def reset() -> None:
+            for steps in resets:
+                async for _ in self.budget.pause.each(steps() or ()):
+                    pass
+
+        return reset
 
     def _note(self, pod: Item, key: OwnerKey) -> None:
         if not pod.assigned or pod.terminating or (pod.assigned_name in self.unwell and not pod.is_daemon):

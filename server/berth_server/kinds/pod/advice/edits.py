@@ -138,7 +138,7 @@ def lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[L
     usable = ~rejections.besides([*CAPACITY, _SOON]) | (placed > 0)
     if not (usable & rejections.of(CAPACITY)).any() and shortage.missing == 1:
         return
-    requests, wanted = dict(rejections.counted), shortage.missing + int(placed.sum())
+    requests, wanted = dict(rejections.counted), shortage.missing - shortage.replacing + int(placed.sum())
     if not requests.keys() <= view.columns.resources.keys():
         return
     # The copies that are placed already would get the lower request too.

@@ -64,7 +64,9 @@ def _recovered(kind: RemedyKind, nodes: Sequence[Candidate]) -> Proposal:
     changed = []
     for node in nodes:
         taints = tuple(taint for taint in facts_of(node).taints if taint.role not in lifted)
-        changed.append(replace(node, status=replace(facts_of(node), taints=taints, unschedulable=False)))
+        conditions = () if is_repair else facts_of(node).conditions
+        status = replace(facts_of(node), taints=taints, unschedulable=False, conditions=conditions)
+        changed.append(replace(node, status=status))
     verb = "uncordoned"
     if is_repair:
         verb = "repaired and uncordoned" if any(facts_of(node).unschedulable for node in nodes) else "repaired"
