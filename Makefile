@@ -173,6 +173,14 @@ lint: venv ## Format, lint, types, layers, spelling, generated code, lock, compa
 docs: venv ## Build the manual as a site in build/site; fails on a broken link
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict 2>&1 | { grep -v '^INFO' || true; }
 
+.PHONY: docs-update
+docs-update: venv ## Rewrite the manual's copies of examples, and the outputs of its berth commands
+	@GOLDEN=update $(BIN)/pytest -q -n 0 tests/unit/docs
+
+.PHONY: diagrams
+diagrams: ## Draw docs/images/*.dot as SVG; needs Graphviz
+	@for source in docs/images/*.dot; do dot -Tsvg "$$source" -o "$${source%.dot}.svg"; done
+
 .PHONY: compat
 compat: venv ## Fail when something released was removed or changed, or an addition is not in the snapshots
 	@$(BIN)/python -m tools.compat

@@ -18,8 +18,7 @@ extra_css: [site.css]
 plugins: [search]
 markdown_extensions:
   - pymdownx.highlight
-  - pymdownx.superfences:
-      custom_fences: [{name: mermaid, class: mermaid}]
+  - pymdownx.superfences
   - toc: {permalink: true}
 not_in_nav: |
   /api/

@@ -1,5 +1,6 @@
 """A minimal Markdown parser for the documentation tests: links, headings, tables and fenced blocks."""
 
+import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -36,6 +37,22 @@ def anchors(text: str) -> set[str]:
 def blocks(text: str, *languages: str) -> list[str]:
     """Return the contents of all fenced blocks of these languages, in their order."""
     return [body for found, body in _FENCE.findall(text) if found in languages]
+
+
+def transcript(block: str) -> list[tuple[str, str]]:
+    """Split a `console` block into its commands, each with the output that it shows."""
+    parts = (part.partition("\n") for part in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:])
+    return [(command, output) for command, _, output in parts]
+
+
+def correct(document: Path, head: str, shown: str, actual: str) -> None:
+    """Replace outdated text below the line `head` if GOLDEN is `update`. Otherwise fail with both versions."""
+    if os.environ.get("GOLDEN") != "update":
+        raise AssertionError(f"{name_of(document)}: {head}\n{shown}is now\n{actual}GOLDEN=update rewrites the page")
+    outdated = re.escape(f"{head}\n{shown}") + r"(?=\$ |```)"
+    text, count = re.subn(outdated, lambda _: f"{head}\n{actual}", document.read_text(encoding="utf-8"), count=1)
+    assert count, f"correct the output of `{head}` in {name_of(document)} by hand:\n{actual}"
+    document.write_text(text, encoding="utf-8")
 
 
 def table(text: str, *head: str) -> list[list[str]]:

@@ -72,7 +72,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The use of a Runtime Pod or Node exceeds its capacity.
-          description: Its capacity was lowered, or a second scheduler assigns to it. `berth get candidates -A` shows which one.
+          description: Its capacity was lowered, or a second scheduler assigns to it. `berth get nodes` or `berth get candidates -A` shows which one.
       - alert: BerthGroupIsPartlyBound
         expr: max(berth_partly_bound_oldest_age_seconds{job="berth-metrics",namespace="berth"}) > 600
         labels: {severity: warning}

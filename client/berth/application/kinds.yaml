@@ -1,4 +1,4 @@
-# Where custom kinds keep their Pod templates, counts and minimum. docs/tasks/simulate.md describes the format.
+# Where custom kinds keep their Pod templates, counts and minimum. docs/reference/workload-kinds.md has the format.
 kinds:
   - group: jobset.x-k8s.io
     kind: JobSet

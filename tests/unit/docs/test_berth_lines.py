@@ -1,7 +1,7 @@
 """Run every `berth` command in the docs as written, and compare its output with the documented output.
 
 A command that starts a server starts it in this process, and later commands call that server. Generations and
-ids differ from run to run, and are masked.
+ids differ from run to run, and are masked. `make docs-update` rewrites the outputs that differ.
 """
 
 import asyncio
@@ -13,6 +13,7 @@ import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
@@ -45,6 +46,8 @@ class Line:
 
     command: str
     want: str | None
+    want_code: int = 0
+    """What a following `echo $?` shows."""
 
 
 def lines(document: Path) -> Iterator[Line]:
@@ -54,16 +57,16 @@ def lines(document: Path) -> Iterator[Line]:
         if not block.startswith("$ "):
             yield from (Line(line, None) for line in block.splitlines() if _BERTH.search(line))
             continue
-        for part in block.removeprefix("$ ").split("\n$ "):
-            command, _, output = part.partition("\n")
+        for (command, output), (following, code) in pairwise([*markdown.transcript(block), ("", "")]):
             if _BERTH.search(command):
-                yield Line(command, output)
+                yield Line(command, output, int(code) if following == "echo $?" else 0)
 
 
 class Page:
     """Runs the commands of one page in order, with this checkout's `berth` and an in-process server."""
 
-    def __init__(self, stack: AsyncExitStack, folder: Path) -> None:
+    def __init__(self, document: Path, stack: AsyncExitStack, folder: Path) -> None:
+        self._document = document
         self._stack = stack
         self._environment = {**os.environ, "HOME": str(folder), "PATH": f"{folder}:{os.environ['PATH']}"}
         program = folder / "berth"
@@ -74,7 +77,7 @@ class Page:
         kubectl.chmod(0o755)
 
     async def run(self, line: Line) -> None:
-        """Run a command, and check that it succeeds and prints the documented output."""
+        """Run a command, and check its exit code and output."""
         if line.command.startswith(_SERVER):
             words = shlex.split(line.command.removeprefix(_SERVER))
             driver = words[2:] != ["--driver", "off"]
@@ -85,9 +88,9 @@ class Page:
             )
             return
         code, output, errors = await asyncio.to_thread(self._do, line.command)
-        assert code == 0, f"{line.command}: {errors}"
-        if line.want is not None:
-            assert masked(output) == masked(line.want), line.command
+        assert code == line.want_code, f"{line.command}: {errors}"
+        if line.want is not None and masked(output) != masked(line.want):
+            markdown.correct(self._document, line.command, line.want, output)
 
     def _do(self, command: str) -> tuple[int, str, str]:
         """Run a command in bash if it uses shell syntax, and in this process otherwise."""
@@ -127,7 +130,7 @@ async def page(document: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     # On a busy machine a group's evaluation would pause, and replay skips a decision during which the state changed.
     monkeypatch.setattr(steps, "STEP_SECONDS", float("inf"))
     async with AsyncExitStack() as stack:
-        opened = Page(stack, tmp_path)
+        opened = Page(document, stack, tmp_path)
         await opened.run(Line(_SERVER + _CLUSTERS.get(document.name, _QUICKSTART), None))
         yield opened
 

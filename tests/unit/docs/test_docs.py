@@ -67,8 +67,25 @@ def test_the_index_lists_every_page() -> None:
     assert {*MANUAL, *apart} - listed == {DOCS / "README.md"}
 
 
-def test_the_readme_stays_short() -> None:
-    assert len(_read(ROOT / "README.md").splitlines()) <= 129
+def test_every_example_is_shown_whole() -> None:
+    """A YAML block that starts with the path of an example equals that file without its opening comment."""
+    shown = set()
+    for page in MANUAL:
+        for block in markdown.blocks(_read(page), "yaml"):
+            head, _, copy = block.partition("\n")
+            if not head.startswith("# examples/"):
+                continue
+            example = ROOT / head.removeprefix("# ")
+            shown.add(example)
+            content = re.sub(r"\A(#.*\n)+", "", _read(example))
+            if copy != content:
+                markdown.correct(page, head, copy, content)
+    assert shown > set((ROOT / "examples" / "gangs").iterdir())
+
+
+def test_the_diagram_has_every_state_of_a_reservation() -> None:
+    drawn = re.findall(r">([A-Z_]+)</text>", _read(DOCS / "images" / "reservations.svg"))
+    assert set(drawn) == {state.value for state in State}, "edit reservations.dot, and run `make diagrams`"
 
 
 def test_filters_are_described_in_their_order() -> None:

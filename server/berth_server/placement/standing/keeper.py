@@ -1,4 +1,4 @@
-"""Creates, moves and ends standing reservations. docs/concepts/queue.md describes the policy.
+"""Creates, moves and ends standing reservations. docs/design/queue.md describes the policy.
 
 The owner of a reservation is a key of the queue: an item or a tree of groups. A lone item is evaluated as a tree with
 one member. Nothing is stored in the cluster: a new leader derives the reservations again.

@@ -1,0 +1,15 @@
+apiVersion: batch/v1
+kind: Job
+metadata: {name: train}
+spec:
+  parallelism: 4
+  completions: 4
+  template:
+    metadata:
+      labels: {berth.dev/pod-group-name: train}
+      annotations: {berth.dev/min-count: all}
+    spec:
+      schedulerName: berth
+      restartPolicy: Never
+      containers:
+        - {name: main, image: "busybox:1.37", command: [sleep, "600"], resources: {requests: {cpu: "1"}}}
