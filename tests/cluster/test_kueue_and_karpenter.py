@@ -8,6 +8,8 @@ import pytest
 from berth_server.config.preemption import PreemptionConfig
 from berth_server.kube.memory.mergepatch import merge_patch
 from testkit.cluster.berth import until
+from testkit.cluster.terminal import Terminal
+from testkit.markdown import ROOT
 from testkit.neighbours.site import CONFIG, SCHEDULERS, example, site
 from testkit.pods import pod_json
 
@@ -15,9 +17,13 @@ pytestmark = [
     pytest.mark.cluster,
     pytest.mark.neighbours,
     pytest.mark.timeout(600),
-    pytest.mark.parametrize("scheduler", SCHEDULERS),
 ]
 ZONE, RACK = "topology.kubernetes.io/zone", "example.com/rack"
+
+
+@pytest.fixture(params=SCHEDULERS)
+def scheduler(request):
+    return request.param
 
 
 def deployment(name, replicas, cpu, **spec):
@@ -120,6 +126,12 @@ async def test_kueue_preempts_for_an_urgent_job_and_resumes_the_other(tmp_path, 
         assert not await here.pods("low", "Running")
         await succeed(here, urgent)
         await here.running("low", 6)
+
+
+async def test_the_guide_works_as_printed(tmp_path):
+    async with site(tmp_path, "berth", with_kueue=True) as here:
+        await here.kubelet.add_node("n1", {"cpu": "8"})
+        await Terminal(here.cluster, tmp_path).follow(ROOT / "docs/tasks/kueue-and-autoscalers.md")
 
 
 async def test_partial_admission(tmp_path, scheduler):

@@ -1,0 +1,134 @@
+"""The manual's tasks, followed as printed on a real API server."""
+
+import asyncio
+import json
+import sys
+
+import pytest
+import trustme
+
+from berth_server.config.file import Config
+from berth_server.config.groups import GroupsConfig
+from berth_server.config.kinds import PodsConfig
+from testkit import markdown
+from testkit.cluster.berth import serving
+from testkit.cluster.controllers import controlling
+from testkit.cluster.gates import admission_flags, workload_flags
+from testkit.cluster.kubelet import fake_kubelet
+from testkit.cluster.processes import install_crd
+from testkit.cluster.terminal import Terminal
+from testkit.declared_gangs import COSCHEDULING, crd_of
+from testkit.e2e.process import ANY_PORT, process
+
+pytestmark = pytest.mark.cluster
+TASKS = markdown.ROOT / "docs" / "tasks"
+FLAGS = (*admission_flags("ServiceAccount"), "--advertise-address=127.0.0.1")
+
+
+async def test_each_gang_starts(bare_cluster_of, tmp_path):
+    """The cluster has only the gates and the CRD that the page asks for."""
+    versions, gates = workload_flags({"GenericWorkload", "WorkloadWithJob"})
+    cluster = bare_cluster_of("1.38", flags=(*FLAGS, versions, gates))
+    install_crd(cluster, crd_of(COSCHEDULING, has_status=True))
+    config = Config(pods=PodsConfig(mode="schedule"), groups=GroupsConfig("v1beta1"))
+    with controlling(cluster, "job", "statefulset", flags=(gates,)):
+        async with fake_kubelet(cluster) as kubelet, serving(cluster.kubeconfig(), config=config):
+            await kubelet.add_node("node-1", {"cpu": "16"})
+            await Terminal(cluster, tmp_path).follow(TASKS / "training-gang.md")
+
+
+async def test_the_gate_stops_only_an_upgrade_that_gets_stuck(bare_cluster_of, tmp_path):
+    cluster = bare_cluster_of("1.38", flags=FLAGS)
+    terminal = Terminal(cluster, tmp_path)
+    terminal.environment |= {"RELEASE": "web", "CHART": "./chart", "NAMESPACE": "default"}
+    (gate,) = markdown.blocks((TASKS / "forecast.md").read_text(), "bash")
+    (role,) = markdown.blocks((TASKS / "pending-pod.md").read_text(), "yaml")
+    (tmp_path / "role.yaml").write_text(role)
+    config = Config(pods=PodsConfig(mode="schedule", scheduler_names=("default-scheduler",)))
+    with controlling(cluster, "deployment", "replicaset"):
+        async with fake_kubelet(cluster) as kubelet, serving(cluster.kubeconfig(), config=config):
+            for name in ("node-1", "node-2"):
+                await kubelet.add_node(name, {"cpu": "4"})
+            await terminal.output("""
+                sed s/1.29/1.28/ examples/upgrade/web.yaml | kubectl apply -f -
+                kubectl rollout status deployment/web
+                mkdir -p chart/templates
+                echo '{apiVersion: v2, name: web, version: 1.0.0}' > chart/Chart.yaml
+                sed 's/: 0}/: {{ .Values.unavailable }} }/' examples/upgrade/web.yaml > chart/templates/web.yaml
+                kubectl apply -f role.yaml
+                kubectl create serviceaccount ci
+                kubectl create clusterrolebinding ci --clusterrole berth-why --serviceaccount default:ci
+            """)
+            await act_as(terminal, "default", "ci")
+            for unavailable, want_code in ((0, 3), (1, 0)):
+                (tmp_path / "values.yaml").write_text(f"unavailable: {unavailable}")
+                done = await terminal.run(gate)
+                assert done.returncode == want_code, done.stdout + done.stderr
+
+
+async def test_the_controller_holds_and_binds(bare_cluster_of, tmp_path):
+    """No container runs here, so the test starts the Pod's command, with the Pod's files and account."""
+    cluster = bare_cluster_of("1.38", flags=FLAGS)
+    terminal = Terminal(cluster, tmp_path)
+    set_up, session = markdown.blocks((TASKS / "hold-capacity.md").read_text(), "sh", "console")
+    (apply, want_created), (_, want_log) = markdown.transcript(session)
+    with process(*await install_berth(terminal, tmp_path)) as server:
+        address = server.until_serving()
+        async with fake_kubelet(cluster) as kubelet:
+            await kubelet.add_node("node-1", {"cpu": "4"})
+            await terminal.output(set_up)
+            assert await terminal.output(apply) == want_created
+
+            spec = json.loads(await terminal.output("kubectl -n team-a get pod controller -o json"))["spec"]
+            await project_volume(terminal, spec, tmp_path / "app")
+            await act_as(terminal, "team-a", spec["serviceAccountName"])
+            (container,) = spec["containers"]
+            command = [sys.executable, "-u", *container["command"][1:], *container["args"], f"--server={address}"]
+            controller = await asyncio.create_subprocess_exec(
+                *command, cwd=tmp_path / "app", env=terminal.environment, stdout=asyncio.subprocess.PIPE
+            )
+            log = ""
+            async for line in controller.stdout:
+                log += line.decode()
+                if log.endswith("bound\n"):
+                    controller.kill()
+            await controller.wait()
+    assert log.endswith(want_log)
+
+
+async def install_berth(terminal, folder):
+    """Create the chart's Secret, and return the flags of a server with the chart's TLS and authorization."""
+    authority, pair, config = trustme.CA(), str(folder / "tls.pem"), folder / "berth.yaml"
+    authority.cert_pem.write_to_path(folder / "authority.pem")
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(pair)
+    config.write_text("kinds: {pod: {mode: schedule}}")
+    await terminal.output("""
+        kubectl create namespace berth
+        kubectl -n berth create secret generic berth-tls --from-file=ca.crt=authority.pem
+    """)
+    return (
+        *("--kubeconfig", terminal.environment["KUBECONFIG"], "--config", str(config), "--auth", "kubernetes"),
+        *("--listen", ANY_PORT, "--metrics-listen", "off", "--tls-cert-file", pair, "--tls-key-file", pair),
+    )
+
+
+async def project_volume(terminal, spec, folder):
+    """Write the Pod's ConfigMap and token to a folder, as its kubelet would."""
+    first, second = spec["volumes"][0]["projected"]["sources"]
+    config_map, token = first["configMap"]["name"], second["serviceAccountToken"]
+    files = json.loads(await terminal.output(f"kubectl -n team-a get configmap {config_map} -o json"))["data"]
+    request = f"kubectl -n team-a create token {spec['serviceAccountName']} --audience {token['audience']}"
+    files[token["path"]] = await terminal.output(request)
+    folder.mkdir()
+    for name, content in files.items():
+        (folder / name).write_text(content)
+
+
+async def act_as(terminal, namespace, account):
+    """Give later commands only the rights of a ServiceAccount."""
+    await terminal.output(f"""
+        cp "$KUBECONFIG" account.yaml
+        token=$(kubectl -n {namespace} create token {account})
+        kubectl --kubeconfig account.yaml config set-credentials admin --token "$token"
+    """)
+    terminal.environment["KUBECONFIG"] = f"{terminal.environment['HOME']}/account.yaml"
