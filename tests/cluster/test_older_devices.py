@@ -71,4 +71,4 @@ async def test_claims_in_v1beta1_are_read_but_not_allocated(bare_cluster_of):
 
     words = ("why", "pod/many", "-n", "ns", "--cluster", "kubernetes")
     said = await asyncio.to_thread(berth, *words, KUBECONFIG=str(cluster.kubeconfig()))
-    assert "needs 2 devices of class gpu, free 1" in said.output
+    assert "needs 2 devices of class gpu, 1 free" in said.output

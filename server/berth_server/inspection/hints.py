@@ -42,6 +42,8 @@ def held_for_nominees(state: ClusterState, cycle: Cycle) -> str:
 def _for_rejections(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
     verdicts = cycle.verdicts()
     against = np.count_nonzero(verdicts, axis=0)
+    if not against.all():
+        return []  # a rehearsal leaves some Pods Pending although they fit, such as the members of a gang
     # Any Runtime Pod of the pool is meant for a Run, but of the Nodes only the one that shows the cause surely is.
     rows = np.flatnonzero(against == 1)
     if kind.advice.proposes or not len(rows):

@@ -123,7 +123,7 @@ def _shortage(demand: Demand, row: int) -> str:
     worst = max(supplies, key=lambda supply: supply.distance[0])
     option, free = worst.option, worst.obstacles[""]
     wanted = _many(option.count, "device") if option.count else "all devices"
-    text = f"{worst.claim.title}, request {option.name}: needs {wanted} of class {option.device_class}, free {free}"
+    text = f"{worst.claim.title}, request {option.name}: needs {wanted} of class {option.device_class}, {free} free"
     notes = [f"{count} {obstacle}" for obstacle, count in sorted(worst.obstacles.items()) if obstacle]
     if unmatched := worst.of_class - worst.obstacles.total():
         notes.append(f"{unmatched} not matching {_short(' && '.join(option.selectors))}")

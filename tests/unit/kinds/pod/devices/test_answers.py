@@ -108,7 +108,7 @@ BY_NODE = {"schedulingConstraints": {"topology": [{"key": "kubernetes.io/hostnam
 @pytest.mark.parametrize(
     ("needs", "want"),
     [
-        pytest.param({"resourceClaims": from_template("t")}, "needs 1 device of class gpu, free 0", id="device"),
+        pytest.param({"resourceClaims": from_template("t")}, "needs 1 device of class gpu, 0 free", id="device"),
         pytest.param({"volumes": mounts("x")}, "no free volume for claim x", id="volume"),
     ],
 )

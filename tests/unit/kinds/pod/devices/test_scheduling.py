@@ -304,13 +304,13 @@ SMALL = {"attributes": {"model": {"string": "small"}}}
         pytest.param(
             [device_slice("n1"), device_slice("n2", 3), allocated(device_claim("b"), "n2"), *user("a", 3)],
             "n2",
-            "claim ns/a, request gpu: needs 3 devices of class gpu, free 2 (1 in use)",
+            "claim ns/a, request gpu: needs 3 devices of class gpu, 2 free (1 in use)",
             id="too few",
         ),
         pytest.param(
             [device_slice("n3", 2, **SMALL), *user("a", selectors=selectors(LARGE))],
             "n3",
-            f"claim ns/a, request gpu: needs 1 device of class gpu, free 0 (2 not matching {LARGE})",
+            f"claim ns/a, request gpu: needs 1 device of class gpu, 0 free (2 not matching {LARGE})",
             id="selector",
         ),
         pytest.param(
@@ -331,7 +331,7 @@ SMALL = {"attributes": {"model": {"string": "small"}}}
         pytest.param(
             [device_slice("n2"), extended_user("a", 2)],
             "n2",
-            "extended resource example.com/gpu, request container-0-request-0: needs 2 devices of class gpu, free 1",
+            "extended resource example.com/gpu, request container-0-request-0: needs 2 devices of class gpu, 1 free",
             id="extended resource",
         ),
     ],
