@@ -175,6 +175,78 @@ func (PendingState) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{1}
 }
 
+// What a report means for the wait.
+type ReportMeaning int32
+
+const (
+	ReportMeaning_REPORT_MEANING_UNSPECIFIED ReportMeaning = 0
+	// A warning of any program.
+	ReportMeaning_REPORT_MEANING_WARNING ReportMeaning = 1
+	// Work is under way, such as the pull of an image.
+	ReportMeaning_REPORT_MEANING_PROGRESS ReportMeaning = 2
+	// An autoscaler is adding a Node. If the Pod needs one, the reason of its cause is `NodeComing`.
+	ReportMeaning_REPORT_MEANING_NODE_COMING ReportMeaning = 3
+	// An autoscaler asked for a Node more than 15 minutes ago, and the Pod still waits.
+	ReportMeaning_REPORT_MEANING_NODE_OVERDUE ReportMeaning = 4
+	// An autoscaler cannot add a Node that would help.
+	ReportMeaning_REPORT_MEANING_NODE_REFUSED ReportMeaning = 5
+	// Karpenter expects the Pod to fit on an existing Node, and so adds none.
+	ReportMeaning_REPORT_MEANING_NODE_EXISTS ReportMeaning = 6
+	// Kueue has not admitted the workload, or has evicted it.
+	ReportMeaning_REPORT_MEANING_NOT_ADMITTED ReportMeaning = 7
+)
+
+// Enum value maps for ReportMeaning.
+var (
+	ReportMeaning_name = map[int32]string{
+		0: "REPORT_MEANING_UNSPECIFIED",
+		1: "REPORT_MEANING_WARNING",
+		2: "REPORT_MEANING_PROGRESS",
+		3: "REPORT_MEANING_NODE_COMING",
+		4: "REPORT_MEANING_NODE_OVERDUE",
+		5: "REPORT_MEANING_NODE_REFUSED",
+		6: "REPORT_MEANING_NODE_EXISTS",
+		7: "REPORT_MEANING_NOT_ADMITTED",
+	}
+	ReportMeaning_value = map[string]int32{
+		"REPORT_MEANING_UNSPECIFIED":  0,
+		"REPORT_MEANING_WARNING":      1,
+		"REPORT_MEANING_PROGRESS":     2,
+		"REPORT_MEANING_NODE_COMING":  3,
+		"REPORT_MEANING_NODE_OVERDUE": 4,
+		"REPORT_MEANING_NODE_REFUSED": 5,
+		"REPORT_MEANING_NODE_EXISTS":  6,
+		"REPORT_MEANING_NOT_ADMITTED": 7,
+	}
+)
+
+func (x ReportMeaning) Enum() *ReportMeaning {
+	p := new(ReportMeaning)
+	*p = x
+	return p
+}
+
+func (x ReportMeaning) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReportMeaning) Descriptor() protoreflect.EnumDescriptor {
+	return file_berth_v1_inspection_service_proto_enumTypes[2].Descriptor()
+}
+
+func (ReportMeaning) Type() protoreflect.EnumType {
+	return &file_berth_v1_inspection_service_proto_enumTypes[2]
+}
+
+func (x ReportMeaning) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReportMeaning.Descriptor instead.
+func (ReportMeaning) EnumDescriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{2}
+}
+
 // Selects Runs.
 type ListRunsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -457,7 +529,9 @@ type ListPodsRequest struct {
 	// An optional label selector, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,6,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
 	// If set, list only the Pods that use capacity on the Node with this name.
-	Candidate     string `protobuf:"bytes,7,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	Candidate string `protobuf:"bytes,7,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	// If set, list only the members of the PodGroup or CompositePodGroup with this name in `namespace`.
+	Group         string `protobuf:"bytes,8,opt,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -537,6 +611,13 @@ func (x *ListPodsRequest) GetLabelSelector() string {
 func (x *ListPodsRequest) GetCandidate() string {
 	if x != nil {
 		return x.Candidate
+	}
+	return ""
+}
+
+func (x *ListPodsRequest) GetGroup() string {
+	if x != nil {
+		return x.Group
 	}
 	return ""
 }
@@ -2072,8 +2153,11 @@ type ExplainResponse struct {
 	Remedies []*Remedy `protobuf:"bytes,31,rep,name=remedies,proto3" json:"remedies,omitempty"`
 	// True if the search for remedies reached its limit, so that others may exist.
 	RemediesIncomplete bool `protobuf:"varint,32,opt,name=remedies_incomplete,json=remediesIncomplete,proto3" json:"remedies_incomplete,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// What other programs say about a Pod that is not ready, its claims and its owners: at most 8 reports, without those
+	// that are stale or repeat Berth's own finding. `notes` says if some could not be read.
+	Reports       []*Report `protobuf:"bytes,33,rep,name=reports,proto3" json:"reports,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExplainResponse) Reset() {
@@ -2218,6 +2302,121 @@ func (x *ExplainResponse) GetRemediesIncomplete() bool {
 	return false
 }
 
+func (x *ExplainResponse) GetReports() []*Report {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
+// What another program has said, in an Event or in a condition of Kueue's Workload. A caller gets only those that it
+// may list on the API server itself.
+type Report struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Meaning ReportMeaning          `protobuf:"varint,1,opt,name=meaning,proto3,enum=berth.v1.ReportMeaning" json:"meaning,omitempty"`
+	// The program, such as `kubelet` or `karpenter`. Empty if it gave no name.
+	Source string `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
+	// The kind of the object that it is about, which is in the namespace of the answer.
+	Kind string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	// The program's own word, such as `FailedMount`.
+	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The program's own text on one line, cut after 1024 characters.
+	Message string `protobuf:"bytes,6,opt,name=message,proto3" json:"message,omitempty"`
+	// How often it has happened.
+	Count int32 `protobuf:"varint,7,opt,name=count,proto3" json:"count,omitempty"`
+	// The time since an Event last happened. Unset for a condition.
+	Age           *durationpb.Duration `protobuf:"bytes,8,opt,name=age,proto3" json:"age,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Report) Reset() {
+	*x = Report{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Report) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Report) ProtoMessage() {}
+
+func (x *Report) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Report.ProtoReflect.Descriptor instead.
+func (*Report) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *Report) GetMeaning() ReportMeaning {
+	if x != nil {
+		return x.Meaning
+	}
+	return ReportMeaning_REPORT_MEANING_UNSPECIFIED
+}
+
+func (x *Report) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *Report) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Report) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Report) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Report) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *Report) GetCount() int32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Report) GetAge() *durationpb.Duration {
+	if x != nil {
+		return x.Age
+	}
+	return nil
+}
+
 // The rejected candidate that the fewest filters reject.
 type NearestCandidate struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -2230,7 +2429,7 @@ type NearestCandidate struct {
 
 func (x *NearestCandidate) Reset() {
 	*x = NearestCandidate{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2242,7 +2441,7 @@ func (x *NearestCandidate) String() string {
 func (*NearestCandidate) ProtoMessage() {}
 
 func (x *NearestCandidate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2255,7 +2454,7 @@ func (x *NearestCandidate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearestCandidate.ProtoReflect.Descriptor instead.
 func (*NearestCandidate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *NearestCandidate) GetCandidate() *CandidateRef {
@@ -2280,6 +2479,7 @@ type ExplainPendingRequest struct {
 	// An optional label selector, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,2,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
 	// If set, only the Pods of this workload, as `Kind/name`: `Deployment/web`. The kind is not case-sensitive.
+	// With a namespace, `PodGroup/name` stands for the workload that has yet to create members of that group.
 	Workload string `protobuf:"bytes,3,opt,name=workload,proto3" json:"workload,omitempty"`
 	// How many items and workloads each cause names. Defaults to 100; at most 1000.
 	MaxNames      int32        `protobuf:"varint,4,opt,name=max_names,json=maxNames,proto3" json:"max_names,omitempty"`
@@ -2290,7 +2490,7 @@ type ExplainPendingRequest struct {
 
 func (x *ExplainPendingRequest) Reset() {
 	*x = ExplainPendingRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2302,7 +2502,7 @@ func (x *ExplainPendingRequest) String() string {
 func (*ExplainPendingRequest) ProtoMessage() {}
 
 func (x *ExplainPendingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2315,7 +2515,7 @@ func (x *ExplainPendingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainPendingRequest.ProtoReflect.Descriptor instead.
 func (*ExplainPendingRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ExplainPendingRequest) GetNamespace() string {
@@ -2368,7 +2568,7 @@ type PendingWorkload struct {
 
 func (x *PendingWorkload) Reset() {
 	*x = PendingWorkload{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2380,7 +2580,7 @@ func (x *PendingWorkload) String() string {
 func (*PendingWorkload) ProtoMessage() {}
 
 func (x *PendingWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2393,7 +2593,7 @@ func (x *PendingWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingWorkload.ProtoReflect.Descriptor instead.
 func (*PendingWorkload) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PendingWorkload) GetNamespace() string {
@@ -2450,7 +2650,7 @@ type PendingCause struct {
 
 func (x *PendingCause) Reset() {
 	*x = PendingCause{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2462,7 +2662,7 @@ func (x *PendingCause) String() string {
 func (*PendingCause) ProtoMessage() {}
 
 func (x *PendingCause) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2475,7 +2675,7 @@ func (x *PendingCause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingCause.ProtoReflect.Descriptor instead.
 func (*PendingCause) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PendingCause) GetKind() string {
@@ -2543,15 +2743,18 @@ type Stalled struct {
 	Name  string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	Cause *Cause `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
 	// For a workload, the number of Pods that its controller has not created, and the number that it wants.
-	Missing       int32 `protobuf:"varint,5,opt,name=missing,proto3" json:"missing,omitempty"`
-	Wanted        int32 `protobuf:"varint,6,opt,name=wanted,proto3" json:"wanted,omitempty"`
+	// Both are 0 for a workload without Pods that Berth knows only from reports.
+	Missing int32 `protobuf:"varint,5,opt,name=missing,proto3" json:"missing,omitempty"`
+	Wanted  int32 `protobuf:"varint,6,opt,name=wanted,proto3" json:"wanted,omitempty"`
+	// What other programs say about the workload and its controller.
+	Reports       []*Report `protobuf:"bytes,7,rep,name=reports,proto3" json:"reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2563,7 +2766,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2576,7 +2779,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Stalled) GetNamespace() string {
@@ -2621,6 +2824,13 @@ func (x *Stalled) GetWanted() int32 {
 	return 0
 }
 
+func (x *Stalled) GetReports() []*Report {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
 // The causes for which Pods and Runs are Pending.
 type ExplainPendingResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2648,7 +2858,7 @@ type ExplainPendingResponse struct {
 
 func (x *ExplainPendingResponse) Reset() {
 	*x = ExplainPendingResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2660,7 +2870,7 @@ func (x *ExplainPendingResponse) String() string {
 func (*ExplainPendingResponse) ProtoMessage() {}
 
 func (x *ExplainPendingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2673,7 +2883,7 @@ func (x *ExplainPendingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainPendingResponse.ProtoReflect.Descriptor instead.
 func (*ExplainPendingResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ExplainPendingResponse) GetCauses() []*PendingCause {
@@ -2754,7 +2964,7 @@ type ExpectedStart struct {
 
 func (x *ExpectedStart) Reset() {
 	*x = ExpectedStart{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2766,7 +2976,7 @@ func (x *ExpectedStart) String() string {
 func (*ExpectedStart) ProtoMessage() {}
 
 func (x *ExpectedStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2779,7 +2989,7 @@ func (x *ExpectedStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedStart.ProtoReflect.Descriptor instead.
 func (*ExpectedStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ExpectedStart) GetEarliest() *timestamppb.Timestamp {
@@ -2812,7 +3022,7 @@ type GetServerInfoRequest struct {
 
 func (x *GetServerInfoRequest) Reset() {
 	*x = GetServerInfoRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2824,7 +3034,7 @@ func (x *GetServerInfoRequest) String() string {
 func (*GetServerInfoRequest) ProtoMessage() {}
 
 func (x *GetServerInfoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2837,7 +3047,7 @@ func (x *GetServerInfoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerInfoRequest.ProtoReflect.Descriptor instead.
 func (*GetServerInfoRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{31}
 }
 
 // One plugin of a profile.
@@ -2853,7 +3063,7 @@ type PluginInfo struct {
 
 func (x *PluginInfo) Reset() {
 	*x = PluginInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2865,7 +3075,7 @@ func (x *PluginInfo) String() string {
 func (*PluginInfo) ProtoMessage() {}
 
 func (x *PluginInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2878,7 +3088,7 @@ func (x *PluginInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PluginInfo.ProtoReflect.Descriptor instead.
 func (*PluginInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PluginInfo) GetName() string {
@@ -2914,7 +3124,7 @@ type ProfileInfo struct {
 
 func (x *ProfileInfo) Reset() {
 	*x = ProfileInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2926,7 +3136,7 @@ func (x *ProfileInfo) String() string {
 func (*ProfileInfo) ProtoMessage() {}
 
 func (x *ProfileInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2939,7 +3149,7 @@ func (x *ProfileInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProfileInfo.ProtoReflect.Descriptor instead.
 func (*ProfileInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ProfileInfo) GetName() string {
@@ -2979,7 +3189,7 @@ type ViewInfo struct {
 
 func (x *ViewInfo) Reset() {
 	*x = ViewInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2991,7 +3201,7 @@ func (x *ViewInfo) String() string {
 func (*ViewInfo) ProtoMessage() {}
 
 func (x *ViewInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3004,7 +3214,7 @@ func (x *ViewInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewInfo.ProtoReflect.Descriptor instead.
 func (*ViewInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{33}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ViewInfo) GetKind() string {
@@ -3079,7 +3289,7 @@ type GetServerInfoResponse struct {
 
 func (x *GetServerInfoResponse) Reset() {
 	*x = GetServerInfoResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3091,7 +3301,7 @@ func (x *GetServerInfoResponse) String() string {
 func (*GetServerInfoResponse) ProtoMessage() {}
 
 func (x *GetServerInfoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3104,7 +3314,7 @@ func (x *GetServerInfoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerInfoResponse.ProtoReflect.Descriptor instead.
 func (*GetServerInfoResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{34}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetServerInfoResponse) GetVersion() string {
@@ -3199,7 +3409,7 @@ type ClusterInfo struct {
 
 func (x *ClusterInfo) Reset() {
 	*x = ClusterInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3211,7 +3421,7 @@ func (x *ClusterInfo) String() string {
 func (*ClusterInfo) ProtoMessage() {}
 
 func (x *ClusterInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3224,7 +3434,7 @@ func (x *ClusterInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterInfo.ProtoReflect.Descriptor instead.
 func (*ClusterInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{35}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ClusterInfo) GetName() string {
@@ -3279,7 +3489,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"d\n" +
 	"\x10ListRunsResponse\x12(\n" +
 	"\x04runs\x18\x01 \x03(\v2\x14.berth.v1.RunSummaryR\x04runs\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xde\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xf4\x01\n" +
 	"\x0fListPodsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06phases\x18\x02 \x03(\tR\x06phases\x12\x1b\n" +
@@ -3288,7 +3498,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
 	"\x05names\x18\x05 \x03(\tR\x05names\x12%\n" +
 	"\x0elabel_selector\x18\x06 \x01(\tR\rlabelSelector\x12\x1c\n" +
-	"\tcandidate\x18\a \x01(\tR\tcandidate\"\x81\x03\n" +
+	"\tcandidate\x18\a \x01(\tR\tcandidate\x12\x14\n" +
+	"\x05group\x18\b \x01(\tR\x05group\"\x81\x03\n" +
 	"\n" +
 	"PodSummary\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyR\x03key\x12\x14\n" +
@@ -3429,7 +3640,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\afilters\x18\x01 \x03(\tR\afilters\x12\x16\n" +
 	"\x06scores\x18\x02 \x03(\tR\x06scores\x12'\n" +
 	"\x04rows\x18\x03 \x03(\v2\x13.berth.v1.MatrixRowR\x04rows\x12\x19\n" +
-	"\bleft_out\x18\x04 \x01(\x05R\aleftOut\"\xa5\x05\n" +
+	"\bleft_out\x18\x04 \x01(\x05R\aleftOut\"\xd1\x05\n" +
 	"\x0fExplainResponse\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12*\n" +
@@ -3449,7 +3660,17 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\averdict\x18\x16 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12%\n" +
 	"\x05cause\x18\x1e \x01(\v2\x0f.berth.v1.CauseR\x05cause\x12,\n" +
 	"\bremedies\x18\x1f \x03(\v2\x10.berth.v1.RemedyR\bremedies\x12/\n" +
-	"\x13remedies_incomplete\x18  \x01(\bR\x12remediesIncomplete\"y\n" +
+	"\x13remedies_incomplete\x18  \x01(\bR\x12remediesIncomplete\x12*\n" +
+	"\areports\x18! \x03(\v2\x10.berth.v1.ReportR\areports\"\xf0\x01\n" +
+	"\x06Report\x121\n" +
+	"\ameaning\x18\x01 \x01(\x0e2\x17.berth.v1.ReportMeaningR\ameaning\x12\x16\n" +
+	"\x06source\x18\x02 \x01(\tR\x06source\x12\x12\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x18\n" +
+	"\amessage\x18\x06 \x01(\tR\amessage\x12\x14\n" +
+	"\x05count\x18\a \x01(\x05R\x05count\x12+\n" +
+	"\x03age\x18\b \x01(\v2\x19.google.protobuf.DurationR\x03age\"y\n" +
 	"\x10NearestCandidate\x124\n" +
 	"\tcandidate\x18\x01 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12/\n" +
 	"\areasons\x18\x02 \x03(\v2\x15.berth.v1.ReasonCountR\areasons\"\xc0\x01\n" +
@@ -3472,14 +3693,15 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05items\x18\x05 \x03(\v2\x13.berth.v1.ObjectKeyR\x05items\x127\n" +
 	"\tworkloads\x18\x06 \x03(\v2\x19.berth.v1.PendingWorkloadR\tworkloads\x123\n" +
 	"\aexample\x18\a \x01(\v2\x19.berth.v1.ExplainResponseR\aexample\x12$\n" +
-	"\runschedulable\x18\b \x01(\bR\runschedulable\"\xa8\x01\n" +
+	"\runschedulable\x18\b \x01(\bR\runschedulable\"\xd4\x01\n" +
 	"\aStalled\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12%\n" +
 	"\x05cause\x18\x04 \x01(\v2\x0f.berth.v1.CauseR\x05cause\x12\x18\n" +
 	"\amissing\x18\x05 \x01(\x05R\amissing\x12\x16\n" +
-	"\x06wanted\x18\x06 \x01(\x05R\x06wanted\"\xc9\x02\n" +
+	"\x06wanted\x18\x06 \x01(\x05R\x06wanted\x12*\n" +
+	"\areports\x18\a \x03(\v2\x10.berth.v1.ReportR\areports\"\xc9\x02\n" +
 	"\x16ExplainPendingResponse\x12.\n" +
 	"\x06causes\x18\x01 \x03(\v2\x16.berth.v1.PendingCauseR\x06causes\x12\x18\n" +
 	"\apending\x18\x02 \x01(\x05R\apending\x12\x1a\n" +
@@ -3563,7 +3785,16 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x17PENDING_STATE_IN_FLIGHT\x10\x04\x12\x1d\n" +
 	"\x19PENDING_STATE_RETRY_DELAY\x10\x05\x12!\n" +
 	"\x1dPENDING_STATE_OTHER_SCHEDULER\x10\x06\x12\x1c\n" +
-	"\x18PENDING_STATE_NOT_QUEUED\x10\a2\xf6\a\n" +
+	"\x18PENDING_STATE_NOT_QUEUED\x10\a*\x8b\x02\n" +
+	"\rReportMeaning\x12\x1e\n" +
+	"\x1aREPORT_MEANING_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16REPORT_MEANING_WARNING\x10\x01\x12\x1b\n" +
+	"\x17REPORT_MEANING_PROGRESS\x10\x02\x12\x1e\n" +
+	"\x1aREPORT_MEANING_NODE_COMING\x10\x03\x12\x1f\n" +
+	"\x1bREPORT_MEANING_NODE_OVERDUE\x10\x04\x12\x1f\n" +
+	"\x1bREPORT_MEANING_NODE_REFUSED\x10\x05\x12\x1e\n" +
+	"\x1aREPORT_MEANING_NODE_EXISTS\x10\x06\x12\x1f\n" +
+	"\x1bREPORT_MEANING_NOT_ADMITTED\x10\a2\xf6\a\n" +
 	"\x11InspectionService\x12A\n" +
 	"\bListRuns\x12\x19.berth.v1.ListRunsRequest\x1a\x1a.berth.v1.ListRunsResponse\x12A\n" +
 	"\bListPods\x12\x19.berth.v1.ListPodsRequest\x1a\x1a.berth.v1.ListPodsResponse\x12G\n" +
@@ -3592,172 +3823,178 @@ func file_berth_v1_inspection_service_proto_rawDescGZIP() []byte {
 	return file_berth_v1_inspection_service_proto_rawDescData
 }
 
-var file_berth_v1_inspection_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_berth_v1_inspection_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(GroupState)(0),                   // 0: berth.v1.GroupState
 	(PendingState)(0),                 // 1: berth.v1.PendingState
-	(*ListRunsRequest)(nil),           // 2: berth.v1.ListRunsRequest
-	(*RunSummary)(nil),                // 3: berth.v1.RunSummary
-	(*ListRunsResponse)(nil),          // 4: berth.v1.ListRunsResponse
-	(*ListPodsRequest)(nil),           // 5: berth.v1.ListPodsRequest
-	(*PodSummary)(nil),                // 6: berth.v1.PodSummary
-	(*ListPodsResponse)(nil),          // 7: berth.v1.ListPodsResponse
-	(*ListGroupsRequest)(nil),         // 8: berth.v1.ListGroupsRequest
-	(*GroupSummary)(nil),              // 9: berth.v1.GroupSummary
-	(*ListGroupsResponse)(nil),        // 10: berth.v1.ListGroupsResponse
-	(*ListCandidatesRequest)(nil),     // 11: berth.v1.ListCandidatesRequest
-	(*ResourceUse)(nil),               // 12: berth.v1.ResourceUse
-	(*CandidateSummary)(nil),          // 13: berth.v1.CandidateSummary
-	(*ListCandidatesResponse)(nil),    // 14: berth.v1.ListCandidatesResponse
-	(*ListReservationsRequest)(nil),   // 15: berth.v1.ListReservationsRequest
-	(*ListReservationsResponse)(nil),  // 16: berth.v1.ListReservationsResponse
-	(*ListPendingRequest)(nil),        // 17: berth.v1.ListPendingRequest
-	(*PendingItem)(nil),               // 18: berth.v1.PendingItem
-	(*ListPendingResponse)(nil),       // 19: berth.v1.ListPendingResponse
-	(*ExplainRequest)(nil),            // 20: berth.v1.ExplainRequest
-	(*QueuePlace)(nil),                // 21: berth.v1.QueuePlace
-	(*MatrixRow)(nil),                 // 22: berth.v1.MatrixRow
-	(*Matrix)(nil),                    // 23: berth.v1.Matrix
-	(*ExplainResponse)(nil),           // 24: berth.v1.ExplainResponse
-	(*NearestCandidate)(nil),          // 25: berth.v1.NearestCandidate
-	(*ExplainPendingRequest)(nil),     // 26: berth.v1.ExplainPendingRequest
-	(*PendingWorkload)(nil),           // 27: berth.v1.PendingWorkload
-	(*PendingCause)(nil),              // 28: berth.v1.PendingCause
-	(*Stalled)(nil),                   // 29: berth.v1.Stalled
-	(*ExplainPendingResponse)(nil),    // 30: berth.v1.ExplainPendingResponse
-	(*ExpectedStart)(nil),             // 31: berth.v1.ExpectedStart
-	(*GetServerInfoRequest)(nil),      // 32: berth.v1.GetServerInfoRequest
-	(*PluginInfo)(nil),                // 33: berth.v1.PluginInfo
-	(*ProfileInfo)(nil),               // 34: berth.v1.ProfileInfo
-	(*ViewInfo)(nil),                  // 35: berth.v1.ViewInfo
-	(*GetServerInfoResponse)(nil),     // 36: berth.v1.GetServerInfoResponse
-	(*ClusterInfo)(nil),               // 37: berth.v1.ClusterInfo
-	nil,                               // 38: berth.v1.RunSummary.RequestsEntry
-	nil,                               // 39: berth.v1.PodSummary.RequestsEntry
-	nil,                               // 40: berth.v1.CandidateSummary.ResourcesEntry
-	nil,                               // 41: berth.v1.CandidateSummary.LabelsEntry
-	nil,                               // 42: berth.v1.PluginInfo.ArgumentsEntry
-	nil,                               // 43: berth.v1.GetServerInfoResponse.CountsEntry
-	(*ObjectKey)(nil),                 // 44: berth.v1.ObjectKey
-	(*CandidateRef)(nil),              // 45: berth.v1.CandidateRef
-	(*timestamppb.Timestamp)(nil),     // 46: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 47: google.protobuf.Duration
-	(*Reservation)(nil),               // 48: berth.v1.Reservation
-	(*Item)(nil),                      // 49: berth.v1.Item
-	(*ReadOptions)(nil),               // 50: berth.v1.ReadOptions
-	(*Rejection)(nil),                 // 51: berth.v1.Rejection
-	(*PluginScore)(nil),               // 52: berth.v1.PluginScore
-	(*PlanResponse)(nil),              // 53: berth.v1.PlanResponse
-	(*Verdict)(nil),                   // 54: berth.v1.Verdict
-	(*Cause)(nil),                     // 55: berth.v1.Cause
-	(*Remedy)(nil),                    // 56: berth.v1.Remedy
-	(*ReasonCount)(nil),               // 57: berth.v1.ReasonCount
-	(*SimulateRequest)(nil),           // 58: berth.v1.SimulateRequest
-	(*PreviewPreemptionRequest)(nil),  // 59: berth.v1.PreviewPreemptionRequest
-	(*WatchDecisionsRequest)(nil),     // 60: berth.v1.WatchDecisionsRequest
-	(*DumpRequest)(nil),               // 61: berth.v1.DumpRequest
-	(*SimulateResponse)(nil),          // 62: berth.v1.SimulateResponse
-	(*PreviewPreemptionResponse)(nil), // 63: berth.v1.PreviewPreemptionResponse
-	(*WatchDecisionsResponse)(nil),    // 64: berth.v1.WatchDecisionsResponse
-	(*DumpResponse)(nil),              // 65: berth.v1.DumpResponse
+	(ReportMeaning)(0),                // 2: berth.v1.ReportMeaning
+	(*ListRunsRequest)(nil),           // 3: berth.v1.ListRunsRequest
+	(*RunSummary)(nil),                // 4: berth.v1.RunSummary
+	(*ListRunsResponse)(nil),          // 5: berth.v1.ListRunsResponse
+	(*ListPodsRequest)(nil),           // 6: berth.v1.ListPodsRequest
+	(*PodSummary)(nil),                // 7: berth.v1.PodSummary
+	(*ListPodsResponse)(nil),          // 8: berth.v1.ListPodsResponse
+	(*ListGroupsRequest)(nil),         // 9: berth.v1.ListGroupsRequest
+	(*GroupSummary)(nil),              // 10: berth.v1.GroupSummary
+	(*ListGroupsResponse)(nil),        // 11: berth.v1.ListGroupsResponse
+	(*ListCandidatesRequest)(nil),     // 12: berth.v1.ListCandidatesRequest
+	(*ResourceUse)(nil),               // 13: berth.v1.ResourceUse
+	(*CandidateSummary)(nil),          // 14: berth.v1.CandidateSummary
+	(*ListCandidatesResponse)(nil),    // 15: berth.v1.ListCandidatesResponse
+	(*ListReservationsRequest)(nil),   // 16: berth.v1.ListReservationsRequest
+	(*ListReservationsResponse)(nil),  // 17: berth.v1.ListReservationsResponse
+	(*ListPendingRequest)(nil),        // 18: berth.v1.ListPendingRequest
+	(*PendingItem)(nil),               // 19: berth.v1.PendingItem
+	(*ListPendingResponse)(nil),       // 20: berth.v1.ListPendingResponse
+	(*ExplainRequest)(nil),            // 21: berth.v1.ExplainRequest
+	(*QueuePlace)(nil),                // 22: berth.v1.QueuePlace
+	(*MatrixRow)(nil),                 // 23: berth.v1.MatrixRow
+	(*Matrix)(nil),                    // 24: berth.v1.Matrix
+	(*ExplainResponse)(nil),           // 25: berth.v1.ExplainResponse
+	(*Report)(nil),                    // 26: berth.v1.Report
+	(*NearestCandidate)(nil),          // 27: berth.v1.NearestCandidate
+	(*ExplainPendingRequest)(nil),     // 28: berth.v1.ExplainPendingRequest
+	(*PendingWorkload)(nil),           // 29: berth.v1.PendingWorkload
+	(*PendingCause)(nil),              // 30: berth.v1.PendingCause
+	(*Stalled)(nil),                   // 31: berth.v1.Stalled
+	(*ExplainPendingResponse)(nil),    // 32: berth.v1.ExplainPendingResponse
+	(*ExpectedStart)(nil),             // 33: berth.v1.ExpectedStart
+	(*GetServerInfoRequest)(nil),      // 34: berth.v1.GetServerInfoRequest
+	(*PluginInfo)(nil),                // 35: berth.v1.PluginInfo
+	(*ProfileInfo)(nil),               // 36: berth.v1.ProfileInfo
+	(*ViewInfo)(nil),                  // 37: berth.v1.ViewInfo
+	(*GetServerInfoResponse)(nil),     // 38: berth.v1.GetServerInfoResponse
+	(*ClusterInfo)(nil),               // 39: berth.v1.ClusterInfo
+	nil,                               // 40: berth.v1.RunSummary.RequestsEntry
+	nil,                               // 41: berth.v1.PodSummary.RequestsEntry
+	nil,                               // 42: berth.v1.CandidateSummary.ResourcesEntry
+	nil,                               // 43: berth.v1.CandidateSummary.LabelsEntry
+	nil,                               // 44: berth.v1.PluginInfo.ArgumentsEntry
+	nil,                               // 45: berth.v1.GetServerInfoResponse.CountsEntry
+	(*ObjectKey)(nil),                 // 46: berth.v1.ObjectKey
+	(*CandidateRef)(nil),              // 47: berth.v1.CandidateRef
+	(*timestamppb.Timestamp)(nil),     // 48: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 49: google.protobuf.Duration
+	(*Reservation)(nil),               // 50: berth.v1.Reservation
+	(*Item)(nil),                      // 51: berth.v1.Item
+	(*ReadOptions)(nil),               // 52: berth.v1.ReadOptions
+	(*Rejection)(nil),                 // 53: berth.v1.Rejection
+	(*PluginScore)(nil),               // 54: berth.v1.PluginScore
+	(*PlanResponse)(nil),              // 55: berth.v1.PlanResponse
+	(*Verdict)(nil),                   // 56: berth.v1.Verdict
+	(*Cause)(nil),                     // 57: berth.v1.Cause
+	(*Remedy)(nil),                    // 58: berth.v1.Remedy
+	(*ReasonCount)(nil),               // 59: berth.v1.ReasonCount
+	(*SimulateRequest)(nil),           // 60: berth.v1.SimulateRequest
+	(*PreviewPreemptionRequest)(nil),  // 61: berth.v1.PreviewPreemptionRequest
+	(*WatchDecisionsRequest)(nil),     // 62: berth.v1.WatchDecisionsRequest
+	(*DumpRequest)(nil),               // 63: berth.v1.DumpRequest
+	(*SimulateResponse)(nil),          // 64: berth.v1.SimulateResponse
+	(*PreviewPreemptionResponse)(nil), // 65: berth.v1.PreviewPreemptionResponse
+	(*WatchDecisionsResponse)(nil),    // 66: berth.v1.WatchDecisionsResponse
+	(*DumpResponse)(nil),              // 67: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
-	44, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
-	45, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
-	38, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
-	46, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
-	3,  // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
-	44, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
-	45, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
-	39, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
-	46, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
-	6,  // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
-	44, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
+	46, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
+	47, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
+	40, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
+	48, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
+	4,  // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
+	46, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
+	47, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
+	41, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
+	48, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
+	7,  // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
+	46, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
 	0,  // 11: berth.v1.GroupSummary.state:type_name -> berth.v1.GroupState
-	47, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
-	46, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
-	9,  // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
-	45, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
-	40, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
-	41, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
-	13, // 18: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
-	48, // 19: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
-	44, // 20: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
+	49, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
+	48, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
+	10, // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
+	47, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
+	42, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
+	43, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
+	14, // 18: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
+	50, // 19: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
+	46, // 20: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
 	1,  // 21: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
-	46, // 22: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
-	47, // 23: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
-	46, // 24: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
-	18, // 25: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
-	49, // 26: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
-	50, // 27: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
-	18, // 28: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
-	45, // 29: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
-	51, // 30: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
-	52, // 31: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
-	22, // 32: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
-	53, // 33: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
-	46, // 34: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
-	46, // 35: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
-	21, // 36: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
-	23, // 37: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
-	31, // 38: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
-	25, // 39: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
-	54, // 40: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
-	55, // 41: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
-	56, // 42: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
-	45, // 43: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
-	57, // 44: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
-	50, // 45: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
-	44, // 46: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
-	27, // 47: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
-	24, // 48: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
-	55, // 49: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
-	28, // 50: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
-	54, // 51: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
-	29, // 52: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
-	46, // 53: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	46, // 54: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	42, // 55: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
-	33, // 56: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	47, // 57: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
-	35, // 58: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
-	34, // 59: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	43, // 60: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	46, // 61: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	37, // 62: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
-	12, // 63: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	2,  // 64: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	5,  // 65: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	8,  // 66: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	11, // 67: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	15, // 68: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	17, // 69: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	20, // 70: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	26, // 71: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
-	58, // 72: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	59, // 73: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
-	32, // 74: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	60, // 75: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	61, // 76: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	4,  // 77: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	7,  // 78: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	10, // 79: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	14, // 80: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	16, // 81: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	19, // 82: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	24, // 83: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	30, // 84: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	62, // 85: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	63, // 86: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
-	36, // 87: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	64, // 88: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	65, // 89: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	77, // [77:90] is the sub-list for method output_type
-	64, // [64:77] is the sub-list for method input_type
-	64, // [64:64] is the sub-list for extension type_name
-	64, // [64:64] is the sub-list for extension extendee
-	0,  // [0:64] is the sub-list for field type_name
+	48, // 22: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
+	49, // 23: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
+	48, // 24: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
+	19, // 25: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
+	51, // 26: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
+	52, // 27: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
+	19, // 28: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
+	47, // 29: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
+	53, // 30: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
+	54, // 31: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
+	23, // 32: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
+	55, // 33: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
+	48, // 34: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
+	48, // 35: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
+	22, // 36: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
+	24, // 37: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
+	33, // 38: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
+	27, // 39: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
+	56, // 40: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
+	57, // 41: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
+	58, // 42: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
+	26, // 43: berth.v1.ExplainResponse.reports:type_name -> berth.v1.Report
+	2,  // 44: berth.v1.Report.meaning:type_name -> berth.v1.ReportMeaning
+	49, // 45: berth.v1.Report.age:type_name -> google.protobuf.Duration
+	47, // 46: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
+	59, // 47: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
+	52, // 48: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
+	46, // 49: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
+	29, // 50: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
+	25, // 51: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
+	57, // 52: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
+	26, // 53: berth.v1.Stalled.reports:type_name -> berth.v1.Report
+	30, // 54: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
+	56, // 55: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
+	31, // 56: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
+	48, // 57: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	48, // 58: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	44, // 59: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	35, // 60: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
+	49, // 61: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	37, // 62: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
+	36, // 63: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
+	45, // 64: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	48, // 65: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	39, // 66: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
+	13, // 67: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	3,  // 68: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	6,  // 69: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	9,  // 70: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	12, // 71: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	16, // 72: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	18, // 73: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	21, // 74: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	28, // 75: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	60, // 76: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	61, // 77: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	34, // 78: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	62, // 79: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	63, // 80: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	5,  // 81: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	8,  // 82: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	11, // 83: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	15, // 84: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	17, // 85: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	20, // 86: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	25, // 87: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	32, // 88: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	64, // 89: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	65, // 90: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	38, // 91: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	66, // 92: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	67, // 93: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	81, // [81:94] is the sub-list for method output_type
+	68, // [68:81] is the sub-list for method input_type
+	68, // [68:68] is the sub-list for extension type_name
+	68, // [68:68] is the sub-list for extension extendee
+	0,  // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }
@@ -3775,8 +4012,8 @@ func file_berth_v1_inspection_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_inspection_service_proto_rawDesc), len(file_berth_v1_inspection_service_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   42,
+			NumEnums:      3,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, utils
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from berth_server.objects.access import API_GROUP, Right
+from berth_server.objects.access import Right
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.processes import Cluster
 
@@ -33,7 +33,7 @@ async def grant(api: Api, account: JSON, right: Right, name: str) -> str:
     subject = {"kind": "ServiceAccount", "namespace": metadata["namespace"], "name": metadata["name"]}
     kind, where = ("Role", f"{_RBAC}/namespaces/{right.namespace}") if right.namespace else ("ClusterRole", _RBAC)
     name = f"{metadata['namespace']}-{name}"
-    rule = {"apiGroups": [API_GROUP], "resources": [right.resource], "verbs": [right.verb]}
+    rule = {"apiGroups": [right.group], "resources": [right.resource], "verbs": [right.verb]}
     await api.send("POST", f"{where}/{kind.lower()}s", {"metadata": {"name": name}, "rules": [rule]})
     reference = {"apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": name}
     binding = {"metadata": {"name": name}, "roleRef": reference, "subjects": [subject]}

@@ -8,6 +8,7 @@
 """
 
 import asyncio
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -83,6 +84,17 @@ class Site:
         """Return the values of a label on the Nodes of these Pods."""
         labels = {node["metadata"]["name"]: node["metadata"]["labels"] for node in await self.objects.listed("Node")}
         return {labels[pod["spec"]["nodeName"]][key] for pod in pods}
+
+    async def why(self, subject: str, words: str, *flags: str) -> str:
+        """Wait until `berth why`, without a server, says these words. Return all that it says."""
+        source = "--cluster", "kubernetes", "--kubeconfig", self.cluster.kubeconfig(), "-n", "default"
+
+        async def ask() -> str:
+            command = Path(sys.executable).with_name("berth"), "why", subject, *flags, *source
+            process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
+            return (await process.communicate())[0].decode()
+
+        return await self.until(f"`why {subject}` to say {words!r}", ask, lambda text: words in text)
 
     async def until(self, what: str, read: Callable[[], Awaitable[T]], holds: Callable[[T], object]) -> T:
         """Return the first value of `read` that `holds` accepts. A failure shows the last Events."""

@@ -152,3 +152,48 @@ async def test_topology_aware_scheduling(tmp_path, scheduler):
             await here.kubelet.add_node(name, {"cpu": cpu}, labels={RACK: name[0]})
         await here.apply(*example("kueue"), queued("train", 6, topology=RACK))
         assert await here.domains(await here.running("train", 6), RACK) == {"b"}
+
+
+async def test_why_gives_kueues_reason(tmp_path, scheduler):
+    typo = merge_patch(queued("typo", 2), {"metadata": {"labels": {"kueue.x-k8s.io/queue-name": "other"}}})
+    async with site(tmp_path, scheduler, with_kueue=True) as here:
+        await here.kubelet.add_node("n1", {"cpu": "32"})
+        await here.apply(*quota_only(), queued("first", 6))
+        await here.running("first", 6)
+        await here.apply(queued("second", 6), queued("huge", 20), typo)
+        for subject in ("job/second", "group/second", "-A"):
+            text = await here.why(subject, "insufficient unused quota for cpu in flavor general, 4 more needed")
+        assert "it is suspended" not in text
+        await here.why("job/huge", "maximum capacity")
+        await here.why("job/typo", "Kueue has not admitted it: LocalQueue other doesn't exist")
+        await here.apply(queued("urgent", 6, priority="urgent"))
+        await here.why("job/first", "Preempted to accommodate")
+
+
+async def test_why_says_what_karpenter_does(tmp_path, scheduler):
+    """A new Node never ends its start-up, because nothing removes its taint."""
+    node_class, pool = example("node-pool")
+    starting = {"spec": {"template": {"spec": {"startupTaints": [{"key": "starting", "effect": "NoSchedule"}]}}}}
+    async with site(tmp_path, scheduler, with_karpenter=True) as here:
+        await here.kubelet.add_node("small", {"cpu": "1"})
+        await here.apply(
+            node_class, merge_patch(pool, starting), deployment("web", 1, "3"), deployment("huge", 1, "30")
+        )
+        text = await here.why("deployment/web", "Pod should schedule on: nodeclaim/general-")
+        assert "a Node is coming" in text.partition("\n")[0]
+        assert "REMEDY_KIND_REQUESTS" not in await here.why("deployment/web", "NodeComing", "-o", "json")
+        text = await here.why("deployment/huge", "karpenter will add no Node (FailedScheduling")
+        assert "no instance type" in text
+
+
+async def test_why_says_that_karpenter_counts_on_an_existing_node(tmp_path, scheduler):
+    """The Pod's own scheduler has a rule that Karpenter does not know. The test writes its refusal."""
+    refusal = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "no licence"}
+    async with site(tmp_path, scheduler, with_karpenter=True) as here:
+        await here.apply(*example("node-pool"), deployment("service", 1, "1"))
+        await here.running("service", 1)
+        await here.apply(deployment("web", 1, "1", scheduler="picky"))
+        (pod,) = await here.until("a Pod", lambda: here.pods("web", "Pending"), bool)
+        await here.objects.patch(pod, {"status": {"conditions": [refusal]}}, "/status")
+        text = await here.why("deployment/web", "karpenter will add no Node, because it counts on an existing one")
+        assert "a Node is coming" not in text

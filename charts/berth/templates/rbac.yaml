@@ -58,6 +58,12 @@ rules:
   - apiGroups: [scheduling.x-k8s.io, scheduling.volcano.sh]
     resources: [podgroups]
     verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
+  - apiGroups: [kueue.x-k8s.io]
+    resources: [workloads]
+    verbs: [list]
   {{- end }}
   {{- if ne .Values.groups.podGroup "off" }}
   - apiGroups: [scheduling.k8s.io]

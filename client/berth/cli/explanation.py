@@ -4,14 +4,14 @@ This module imports gRPC, so verbs import it only when they are about to call a 
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from berth.cli import advice_text, group_text, groups, item_text, pending_text, preemption_text, previews
 from berth.cli.all_clear import all_clear
-from berth.cli.failures import ServerError
+from berth.cli.failures import ServerError, is_not_watched, optional
 from berth.cli.lines import as_line
-from berth.cli.lookup import first_kind
+from berth.cli.lookup import first_kind, listed_kinds
 from berth.cli.options import ANY_GROUP
 from berth.cli.printing import fields_of
 from berth.cli.session import Session
@@ -31,7 +31,8 @@ from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 
 _MAX_NAMES: Final = 1000
 _MEMBER_OF_GROUP: Final = "MemberOfGroup"
-_ADVICE: Final = ("cause", "remedies", "remediesIncomplete")
+_REPORTS: Final = ("reports", "notes")
+_ADVICE: Final = ("cause", "remedies", "remediesIncomplete", *_REPORTS)
 """The JSON fields that the answer for a group takes from that for a member."""
 
 
@@ -190,7 +191,53 @@ async def _of_member(
 async def _of_group(
     client: Client, session: Session, what: groups.Named | PlanGroupRequest, profile: str
 ) -> Explanation:
-    plan = await groups.planned(client, session, what, profile)
+    try:
+        plan = await groups.planned(client, session, what, profile)
+    except (BerthError, ServerError) as error:
+        if not isinstance(what, tuple) or not (error.reason == "UNKNOWN_ITEM" or is_not_watched(error)):
+            raise
+        # A gang that labels declare does not exist before its first Pod.
+        if uncreated := await _uncreated_members(client, session, what[1]):
+            return uncreated
+        if is_not_watched(error) and "Pod" in listed_kinds(await client.server_info()):
+            missing = f"there is no group {session.settings.namespace}/{what[1]}: no Pod has a label that names it"
+            raise ServerError("UNKNOWN_ITEM", f"{missing}, and Berth reads no PodGroups here.") from None
+        raise
+    explanation = await _of_plan(client, session, what, plan, profile)
+    if not isinstance(what, tuple) or not (uncreated := await _uncreated_members(client, session, what[1])):
+        return explanation
+    lines = [*(line for line in uncreated.lines if line not in explanation.lines), *explanation.lines]
+    return replace(explanation, lines=lines, data=explanation.data | {"stalled": uncreated.data["stalled"]})
+
+
+async def _uncreated_members(client: Client, session: Session, group: str) -> Explanation | None:
+    """Explain the workload that has yet to create members of the group, if there is one and the caller may see it."""
+    with optional([], "its workload"):
+        answer = await client.explain_pending(namespace=session.settings.namespace, workload=f"PodGroup/{group}")
+        if answer.stalled:
+            lines = [*pending_text.stalled(answer, namespaces=False), *map(as_line, answer.notes)]
+            return Explanation(lines, fields_of(answer), verdict_of(answer))
+    return None
+
+
+async def _reports_of_member(client: Client, session: Session, group: str) -> tuple[list[str], dict[str, Any]]:
+    """Return the lines and JSON fields of the reports on a member that is Pending although it is gated or bound."""
+    with optional([], "its Pods"):
+        page = await client.list_pods(
+            namespace=session.settings.namespace, group=group, phases=["Pending"], page_size=1
+        )
+        if page.pods:
+            name = page.pods[0].key.name
+            member = await session.explain(client, session.item("Pod", name))
+            said = [*item_text.cause(member, name), *item_text.reports(member, name)] if member.reports else []
+            data = {field: value for field, value in fields_of(member).items() if field in _REPORTS}
+            return [*said, *map(as_line, member.notes)], data
+    return [], {}
+
+
+async def _of_plan(
+    client: Client, session: Session, what: groups.Named | PlanGroupRequest, plan: PlanGroupResponse, profile: str
+) -> Explanation:
     preview = await previews.summary(client, session, what, profile) if _lacks_capacity(plan) else None
     lines, data = list(group_text.paragraph(plan)), fields_of(plan) | _data(preview)
     waiting = [member for member in group_text.members_of(plan) if not member.scheduled]
@@ -204,10 +251,12 @@ async def _of_group(
         if member.cause.reason == _MEMBER_OF_GROUP:
             member.ClearField("cause")  # the group's own lines start with it
         return Explanation(_framed(lines, _summary(preview), member, item), data, verdict_of(plan), preview=preview)
-    if not isinstance(what, tuple):
+    if isinstance(what, tuple):
+        reports, advice = await _reports_of_member(client, session, what[1])
+        lines += reports
+    else:
         lines, advice = await _with_simulated_advice(client, what, plan, lines, profile)
-        data |= advice
-    return Explanation([*lines, *_summary(preview)], data, verdict_of(plan), preview=preview)
+    return Explanation([*lines, *_summary(preview)], data | advice, verdict_of(plan), preview=preview)
 
 
 async def _with_simulated_advice(
@@ -235,4 +284,6 @@ def _framed(lines: Sequence[str], preview: Sequence[str], member: ExplainRespons
     """Put a member's cause before the group's lines, and the remedies, the preview and its status after them."""
     cause = item_text.cause(member, _name(item)) if member.HasField("cause") else ()
     advice = item_text.advice(member, _namespace(item), "The group")
-    return [*cause, *lines, *advice, *preview, *item_text.status(member)]
+    reports, notes = item_text.reports(member, _name(item) if cause else ""), map(as_line, member.notes)
+    findings = [*cause, *reports, *lines] if cause else [*lines, *reports]
+    return [*findings, *advice, *preview, *notes, *item_text.status(member)]

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
-from berth.cli import advice_text
+from berth.cli import advice_text, report_text
 from berth.cli.lines import Count, Line, bullets, indented
 from berth.cli.table import printable
 from berth.durations import span
@@ -38,6 +38,7 @@ def paragraph(
         yield from cause(answer, name)
     elif not rejected or answer.reason != diagnosis.reasons[0].reason:
         yield headline(answer)
+    yield from reports(answer, name)
     if held is not None:
         yield f"Reservation: {held.id}"
     elif isinstance(outcome, outcomes.Fits) and (answer.cause.reason or answer.reason) in _WITHOUT_CANDIDATE:
@@ -69,6 +70,11 @@ def cause(answer: "inspection_pb.ExplainResponse", name: str) -> Iterator[str]:
     return advice_text.cause(
         f"{subject} is {answer.phase}" if answer.phase else f"{subject} does not fit", answer.cause
     )
+
+
+def reports(answer: "inspection_pb.ExplainResponse", name: str) -> Iterator[str]:
+    """Yield what other programs say about the Pod with this name, unless its cause quotes that."""
+    return report_text.lines(answer.reports, f"pod/{name}", answer.cause.message)
 
 
 def advice(answer: "inspection_pb.ExplainResponse", namespace: str, subject: str = "") -> Iterator[str]:

@@ -4,7 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
-from berth.cli import advice_text
+from berth.cli import advice_text, report_text
 from berth.cli.item_text import caveat, nearest, remedies
 from berth.cli.lines import indented
 from berth.cli.table import printable, some
@@ -54,8 +54,10 @@ def stalled(answer: "pb.ExplainPendingResponse", *, namespaces: bool) -> Iterato
     """Yield the cause of each workload that lacks Pods, and of each running Pod that waits for a resize."""
     for entry in answer.stalled:
         name = f"{entry.kind.lower()}/{entry.name}" + (f" in {entry.namespace}" if namespaces else "")
-        state = f"lacks {entry.missing} of {counted(entry.wanted, 'Pod')}" if entry.missing else "is Running"
+        otherwise = "is Running" if entry.kind == "Pod" else "has no Pods"
+        state = f"lacks {entry.missing} of {counted(entry.wanted, 'Pod')}" if entry.missing else otherwise
         yield from advice_text.cause(f"{name} {state}", entry.cause)
+        yield from indented(report_text.lines(entry.reports, f"{entry.kind.lower()}/{entry.name}", entry.cause.message))
     if left_out := answer.stalled_count - len(answer.stalled):
         yield f"{left_out} more lack Pods or wait for a resize. Select fewer with -n or -l."
 
@@ -122,6 +124,7 @@ def _of_pod(cause: "pb.PendingCause") -> Iterator[str]:
     if example.cause.reason in _WITH_AMOUNTS:
         yield f"{example.cause.message[:1].upper()}{example.cause.message[1:]}."
     yield from example.cause.facts
+    yield from report_text.lines(example.reports, f"pod/{key.name}", cause.summary)
     is_member = example.plan.unschedulable.group or example.plan.fits.group
     # The heading counts the Pods of the cause, and a remedy those of one workload.
     differs = len(cause.workloads) > 1 or any(remedy.items != cause.count for remedy in example.remedies[:1])

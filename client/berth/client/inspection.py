@@ -158,10 +158,12 @@ class InspectionCalls(Transport):
         candidate: str = "",
         page_size: int = 0,
         page_token: str = "",
+        group: str = "",
     ) -> inspection_pb.ListPodsResponse:
-        """List one page of Pods. An empty `namespace`, `phases`, `names` or `candidate` selects all."""
+        """List one page of Pods. An empty `namespace`, `phases`, `names`, `candidate` or `group` selects all."""
         request = inspection_pb.ListPodsRequest(
             namespace=namespace,
+            group=group,
             phases=phases,
             names=names,
             label_selector=label_selector,

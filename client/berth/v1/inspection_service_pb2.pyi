@@ -115,6 +115,48 @@ PENDING_STATE_NOT_QUEUED: PendingState.ValueType  # 7
 """Not in the queue, for example because of scheduling gates. Listed only with `include_unqueued`."""
 Global___PendingState: _TypeAlias = PendingState  # noqa: Y015
 
+class _ReportMeaning:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _ReportMeaningEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ReportMeaning.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    REPORT_MEANING_UNSPECIFIED: _ReportMeaning.ValueType  # 0
+    REPORT_MEANING_WARNING: _ReportMeaning.ValueType  # 1
+    """A warning of any program."""
+    REPORT_MEANING_PROGRESS: _ReportMeaning.ValueType  # 2
+    """Work is under way, such as the pull of an image."""
+    REPORT_MEANING_NODE_COMING: _ReportMeaning.ValueType  # 3
+    """An autoscaler is adding a Node. If the Pod needs one, the reason of its cause is `NodeComing`."""
+    REPORT_MEANING_NODE_OVERDUE: _ReportMeaning.ValueType  # 4
+    """An autoscaler asked for a Node more than 15 minutes ago, and the Pod still waits."""
+    REPORT_MEANING_NODE_REFUSED: _ReportMeaning.ValueType  # 5
+    """An autoscaler cannot add a Node that would help."""
+    REPORT_MEANING_NODE_EXISTS: _ReportMeaning.ValueType  # 6
+    """Karpenter expects the Pod to fit on an existing Node, and so adds none."""
+    REPORT_MEANING_NOT_ADMITTED: _ReportMeaning.ValueType  # 7
+    """Kueue has not admitted the workload, or has evicted it."""
+
+class ReportMeaning(_ReportMeaning, metaclass=_ReportMeaningEnumTypeWrapper):
+    """What a report means for the wait."""
+
+REPORT_MEANING_UNSPECIFIED: ReportMeaning.ValueType  # 0
+REPORT_MEANING_WARNING: ReportMeaning.ValueType  # 1
+"""A warning of any program."""
+REPORT_MEANING_PROGRESS: ReportMeaning.ValueType  # 2
+"""Work is under way, such as the pull of an image."""
+REPORT_MEANING_NODE_COMING: ReportMeaning.ValueType  # 3
+"""An autoscaler is adding a Node. If the Pod needs one, the reason of its cause is `NodeComing`."""
+REPORT_MEANING_NODE_OVERDUE: ReportMeaning.ValueType  # 4
+"""An autoscaler asked for a Node more than 15 minutes ago, and the Pod still waits."""
+REPORT_MEANING_NODE_REFUSED: ReportMeaning.ValueType  # 5
+"""An autoscaler cannot add a Node that would help."""
+REPORT_MEANING_NODE_EXISTS: ReportMeaning.ValueType  # 6
+"""Karpenter expects the Pod to fit on an existing Node, and so adds none."""
+REPORT_MEANING_NOT_ADMITTED: ReportMeaning.ValueType  # 7
+"""Kueue has not admitted the workload, or has evicted it."""
+Global___ReportMeaning: _TypeAlias = ReportMeaning  # noqa: Y015
+
 @_typing.final
 class ListRunsRequest(_message.Message):
     """Selects Runs."""
@@ -278,6 +320,7 @@ class ListPodsRequest(_message.Message):
     NAMES_FIELD_NUMBER: _builtins.int
     LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
     CANDIDATE_FIELD_NUMBER: _builtins.int
+    GROUP_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """The namespace to list, or empty for all namespaces."""
     page_size: _builtins.int
@@ -288,6 +331,8 @@ class ListPodsRequest(_message.Message):
     """An optional label selector, in the syntax of `kubectl -l`."""
     candidate: _builtins.str
     """If set, list only the Pods that use capacity on the Node with this name."""
+    group: _builtins.str
+    """If set, list only the members of the PodGroup or CompositePodGroup with this name in `namespace`."""
     @_builtins.property
     def phases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """If set, list only objects with one of these values of status.phase."""
@@ -306,10 +351,11 @@ class ListPodsRequest(_message.Message):
         names: _abc.Iterable[_builtins.str] | None = ...,
         label_selector: _builtins.str = ...,
         candidate: _builtins.str = ...,
+        group: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "label_selector", b"label_selector", "names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token", "phases", b"phases"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "group", b"group", "label_selector", b"label_selector", "names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token", "phases", b"phases"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1127,6 +1173,7 @@ class ExplainResponse(_message.Message):
     CAUSE_FIELD_NUMBER: _builtins.int
     REMEDIES_FIELD_NUMBER: _builtins.int
     REMEDIES_INCOMPLETE_FIELD_NUMBER: _builtins.int
+    REPORTS_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
     """One word, chosen by the order of precedence in docs/api/Explain.md."""
     message: _builtins.str
@@ -1185,6 +1232,12 @@ class ExplainResponse(_message.Message):
         controller, or its group fits. Empty for callers who may not list Nodes.
         """
 
+    @_builtins.property
+    def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___Report]:
+        """What other programs say about a Pod that is not ready, its claims and its owners: at most 8 reports, without those
+        that are stale or repeat Berth's own finding. `notes` says if some could not be read.
+        """
+
     def __init__(
         self,
         *,
@@ -1204,14 +1257,67 @@ class ExplainResponse(_message.Message):
         cause: _resources_pb2.Cause | None = ...,
         remedies: _abc.Iterable[_resources_pb2.Remedy] | None = ...,
         remedies_incomplete: _builtins.bool = ...,
+        reports: _abc.Iterable[Global___Report] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "nearest", b"nearest", "now", b"now", "plan", b"plan", "queue", b"queue", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "message", b"message", "nearest", b"nearest", "notes", b"notes", "now", b"now", "phase", b"phase", "plan", b"plan", "queue", b"queue", "reason", b"reason", "remedies", b"remedies", "remedies_incomplete", b"remedies_incomplete", "verdict", b"verdict", "would_fit_if", b"would_fit_if"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "created_at", b"created_at", "expected_start", b"expected_start", "matrix", b"matrix", "message", b"message", "nearest", b"nearest", "notes", b"notes", "now", b"now", "phase", b"phase", "plan", b"plan", "queue", b"queue", "reason", b"reason", "remedies", b"remedies", "remedies_incomplete", b"remedies_incomplete", "reports", b"reports", "verdict", b"verdict", "would_fit_if", b"would_fit_if"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ExplainResponse: _TypeAlias = ExplainResponse  # noqa: Y015
+
+@_typing.final
+class Report(_message.Message):
+    """What another program has said, in an Event or in a condition of Kueue's Workload. A caller gets only those that it
+    may list on the API server itself.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MEANING_FIELD_NUMBER: _builtins.int
+    SOURCE_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    AGE_FIELD_NUMBER: _builtins.int
+    meaning: Global___ReportMeaning.ValueType
+    source: _builtins.str
+    """The program, such as `kubelet` or `karpenter`. Empty if it gave no name."""
+    kind: _builtins.str
+    """The kind of the object that it is about, which is in the namespace of the answer."""
+    name: _builtins.str
+    reason: _builtins.str
+    """The program's own word, such as `FailedMount`."""
+    message: _builtins.str
+    """The program's own text on one line, cut after 1024 characters."""
+    count: _builtins.int
+    """How often it has happened."""
+    @_builtins.property
+    def age(self) -> _duration_pb2.Duration:
+        """The time since an Event last happened. Unset for a condition."""
+
+    def __init__(
+        self,
+        *,
+        meaning: Global___ReportMeaning.ValueType = ...,
+        source: _builtins.str = ...,
+        kind: _builtins.str = ...,
+        name: _builtins.str = ...,
+        reason: _builtins.str = ...,
+        message: _builtins.str = ...,
+        count: _builtins.int = ...,
+        age: _duration_pb2.Duration | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["age", b"age"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "count", b"count", "kind", b"kind", "meaning", b"meaning", "message", b"message", "name", b"name", "reason", b"reason", "source", b"source"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Report: _TypeAlias = Report  # noqa: Y015
 
 @_typing.final
 class NearestCandidate(_message.Message):
@@ -1257,7 +1363,9 @@ class ExplainPendingRequest(_message.Message):
     label_selector: _builtins.str
     """An optional label selector, in the syntax of `kubectl -l`."""
     workload: _builtins.str
-    """If set, only the Pods of this workload, as `Kind/name`: `Deployment/web`. The kind is not case-sensitive."""
+    """If set, only the Pods of this workload, as `Kind/name`: `Deployment/web`. The kind is not case-sensitive.
+    With a namespace, `PodGroup/name` stands for the workload that has yet to create members of that group.
+    """
     max_names: _builtins.int
     """How many items and workloads each cause names. Defaults to 100; at most 1000."""
     @_builtins.property
@@ -1383,15 +1491,22 @@ class Stalled(_message.Message):
     CAUSE_FIELD_NUMBER: _builtins.int
     MISSING_FIELD_NUMBER: _builtins.int
     WANTED_FIELD_NUMBER: _builtins.int
+    REPORTS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     kind: _builtins.str
     """Pod, or the kind of the top-level controller."""
     name: _builtins.str
     missing: _builtins.int
-    """For a workload, the number of Pods that its controller has not created, and the number that it wants."""
+    """For a workload, the number of Pods that its controller has not created, and the number that it wants.
+    Both are 0 for a workload without Pods that Berth knows only from reports.
+    """
     wanted: _builtins.int
     @_builtins.property
     def cause(self) -> _resources_pb2.Cause: ...
+    @_builtins.property
+    def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___Report]:
+        """What other programs say about the workload and its controller."""
+
     def __init__(
         self,
         *,
@@ -1401,10 +1516,11 @@ class Stalled(_message.Message):
         cause: _resources_pb2.Cause | None = ...,
         missing: _builtins.int = ...,
         wanted: _builtins.int = ...,
+        reports: _abc.Iterable[Global___Report] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "kind", b"kind", "missing", b"missing", "name", b"name", "namespace", b"namespace", "wanted", b"wanted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "kind", b"kind", "missing", b"missing", "name", b"name", "namespace", b"namespace", "reports", b"reports", "wanted", b"wanted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

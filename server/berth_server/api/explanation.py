@@ -1,15 +1,20 @@
 """The requests and results of Explain and ExplainPending, as plain values without protobuf."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from enum import Enum
 
 from berth_server.api.requests import ExistingItem, ItemRef, ReadOptions
 from berth_server.api.results import PendingItem, PlanResult, ReasonCount, Rejection, ScoredCandidate
 from berth_server.api.verdict import PLACED, Verdict
 from berth_server.objects.advice import Cause, Remedy
 from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.followed import Api
 from berth_server.objects.selectors import EVERYTHING, Selector
+
+MayList = Callable[[Api, str], Awaitable[bool]]
+"""Whether the caller may list a resource of the API server in a namespace. Raises PlacementError."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +27,35 @@ class ExplainRequest:
     item: ItemRef
     read: ReadOptions = field(default_factory=ReadOptions)
     matrix_rows: int = 0
+    may_list: MayList | None = None
+    """None if the caller may see all that the server can read."""
+
+
+class ReportMeaning(Enum):
+    """What a report means for the wait. `inspection_service.proto` describes each."""
+
+    WARNING = "Warning"
+    PROGRESS = "Progress"
+    NODE_COMING = "NodeComing"
+    NODE_OVERDUE = "NodeOverdue"
+    NODE_REFUSED = "NodeRefused"
+    NODE_EXISTS = "NodeExists"
+    NOT_ADMITTED = "NotAdmitted"
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """What the program `source` has said about the object `kind`/`name`, in an Event or a condition."""
+
+    meaning: ReportMeaning
+    source: str
+    kind: str
+    name: str
+    reason: str
+    message: str
+    count: int = 1
+    age: float | None = None
+    """The seconds since an Event last happened."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +128,7 @@ class ExplainResult:
     cause: Cause | None = None
     remedies: Sequence[Remedy] = ()
     remedies_incomplete: bool = False
+    reports: Sequence[Report] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +140,8 @@ class ExplainPendingRequest:
     workload: str = ""
     max_names: int = 100
     read: ReadOptions = field(default_factory=ReadOptions)
+    may_list: MayList | None = None
+    """As in `ExplainRequest`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +179,7 @@ class Stalled:
     cause: Cause
     missing: int = 0
     wanted: int = 0
+    reports: Sequence[Report] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,6 +35,8 @@ class ListQuery:
     include_labels: bool = False
     include_unqueued: bool = False
     """Whether the items that wait outside the queue follow those in it."""
+    group: str = ""
+    """The name of the group in `namespace` whose members are listed, with those of its descendants."""
 
     def selects(self, namespace: str, name: str, labels: Mapping[str, str] | None) -> bool:
         """Whether an object has the namespace, one of the names and the labels that are asked for."""
@@ -44,7 +46,7 @@ class ListQuery:
 
     def scope(self, listing: str) -> str:
         """Return the scope of this query's page tokens in the named list."""
-        chosen = "/".join([*sorted(self.phases), "", self.candidate, *sorted(self.names)])
+        chosen = "/".join([*sorted(self.phases), self.group, self.candidate, *sorted(self.names)])
         return f"{listing}/{self.kind}/{self.namespace}/{self.pool}/{sha256(chosen.encode()).hexdigest()[:16]}"
 
 

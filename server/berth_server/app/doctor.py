@@ -35,6 +35,7 @@ from berth_server.kube.client.library import LibraryClient
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.objects.clock import SECOND
 from berth_server.objects.followed import Api, Followed, Role
+from berth_server.objects.reports import LIMITATIONS
 from berth_server.objects.timestamps import micros
 
 KRUNTIMES_LEASE: Final = "kruntimes-scheduler.kruntimes.com"
@@ -159,12 +160,13 @@ async def _cluster(
         if config.pods.mode == "schedule" and not await _has_workload_api(connection):
             yield _NO_WORKLOAD_API
         unlisted = set()
+        limitations = LIMITATIONS | {kind: followed.limitation for kind, followed in kinds.followed.items()}
         for right in needed_rights(settings, config, kinds, namespace):
             granted = await checkup.may(right)
             if not granted and right.verb == "list":
                 unlisted.add(right.api)
             # An optional resource that can be listed but not watched would go stale, so that is a failure.
-            limitation = kinds.followed[right.api.name].limitation if right.api in unlisted else ""
+            limitation = limitations[right.api.name] if right.api in unlisted else ""
             target = kinds.followed.get(right.api.name)
             if target is not None and (right.verb, right.subresource) in target.writes:
                 limitation = target.write_limitation

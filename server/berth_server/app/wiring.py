@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from prometheus_client import CollectorRegistry
 
-from berth_server.api.ports import NoEvents, Recorder, Store
+from berth_server.api.ports import Lookup, NoEvents, Recorder, Store
 from berth_server.api.server_info import ClusterInfo
 from berth_server.app.decision_log import log_decisions
 from berth_server.app.demo.kubelet import Kubelet
@@ -43,6 +43,7 @@ from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.election.election import Election
 from berth_server.kube.election.elector import Elector
 from berth_server.kube.memory.bundles import LoadReporter
+from berth_server.kube.memory.lookup import FileLookup
 from berth_server.kube.memory.manifests import LoadedCluster, load_cluster
 from berth_server.kube.memory.stamps import brought_to
 from berth_server.kube.memory.store import EmbeddedStore
@@ -114,6 +115,7 @@ class ClusterAccess:
     background: Mapping[str, Background] = field(default_factory=dict)
     named: ClusterInfo = field(default_factory=ClusterInfo)
     """What `info` returns if there is no connection."""
+    lookup: Lookup | None = None
 
     def info(self) -> ClusterInfo:
         """Describe the cluster. A connection must be open."""
@@ -241,7 +243,7 @@ def build_parts(
         background["decision log"] = lambda: log_decisions(service, log)
     return Parts(
         service,
-        Inspector(service, config, cluster.standing_at, RECORDS, cluster.info),
+        Inspector(service, config, cluster.standing_at, RECORDS, cluster.info, cluster.lookup),
         metrics,
         registry,
         cluster.origin,
@@ -297,6 +299,7 @@ def _kubernetes(
     from berth_server.kube.client.credentials import Source  # noqa: PLC0415
     from berth_server.kube.cluster import KubernetesStore  # noqa: PLC0415
     from berth_server.kube.election.lease import LeaseClient  # noqa: PLC0415
+    from berth_server.kube.lookup import ClusterLookup  # noqa: PLC0415
     from berth_server.kube.recorder import EventRecorder  # noqa: PLC0415
 
     source = Source(settings.kubeconfig, settings.context)
@@ -325,19 +328,13 @@ def _kubernetes(
     store = KubernetesStore(connection, scheme, metrics, log, clock, write_timeout=timeout)
     candidacy = None if elector is None else Candidacy(elector, replica, store.newest, boot, log, store.last_change)
     origin = f"the cluster of {source}"
+    access = ClusterAccess(store, origin, connection=connection, candidacy=candidacy, lookup=ClusterLookup(connection))
     if not settings.events or reads_only:
-        return ClusterAccess(store, origin, connection=connection, candidacy=candidacy)
+        return access
     recorder = EventRecorder(
         connection, scheme, metrics, replica.instance, lambda: datetime.now(UTC), clock.monotonic, store.busy
     )
-    return ClusterAccess(
-        store,
-        origin,
-        connection=connection,
-        candidacy=candidacy,
-        recorder=recorder,
-        background={EVENTS: recorder.run},
-    )
+    return replace(access, recorder=recorder, background={EVENTS: recorder.run})
 
 
 def _from_files(
@@ -358,7 +355,7 @@ def _from_files(
         background["kubelet"] = Kubelet(store, clock, duration=settings.play).run
     standing_at = None if loaded.live else loaded.as_of
     origin, named = _origin(settings, loaded), ClusterInfo(settings.cluster)
-    return ClusterAccess(store, origin, standing_at, play, background=background, named=named)
+    return ClusterAccess(store, origin, standing_at, play, background=background, named=named, lookup=FileLookup(store))
 
 
 def _tracer(settings: Settings) -> OtelTracer | None:

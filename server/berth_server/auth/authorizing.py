@@ -32,6 +32,7 @@ from berth_server.auth.redaction import (
 from berth_server.objects.access import Right
 from berth_server.objects.advice import Cause, Remedy
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.followed import Api
 
 Rows = TypeVar("Rows", results.FilterResult, results.ScoreResult)
 
@@ -190,7 +191,7 @@ class AuthorizingInspection(Inspection):
     async def explain(self, request: explanation.ExplainRequest) -> explanation.ExplainResult:
         """A caller who may not list candidates gets only the reason and counts."""
         await self._authorizer.check(rights.READ.within(request.item.namespace))
-        answer = await self._inspection.explain(request)
+        answer = await self._inspection.explain(replace(request, may_list=self._may_list_itself))
         return await self._of_item(answer) if await self._may_list(answer.plan.pool) else explained(answer)
 
     @override
@@ -198,7 +199,7 @@ class AuthorizingInspection(Inspection):
         """The result lists items, and each cause is redacted as in `explain`."""
         await self._authorizer.check(rights.READ.within(request.namespace))
         await self._authorizer.check(rights.ITEMS.within(request.namespace))
-        answer = await self._inspection.explain_pending(request)
+        answer = await self._inspection.explain_pending(replace(request, may_list=self._may_list_itself))
         causes = [
             replace(pending, example=await self._of_item(pending.example))
             if await self._may_list(pending.example.plan.pool)
@@ -233,6 +234,10 @@ class AuthorizingInspection(Inspection):
         """Victims and budgets are named only where the caller may list items."""
         await self._authorizer.check(rights.READ.within(request.what.namespace))
         return await self._of_preview(await self._inspection.preview_preemption(request))
+
+    async def _may_list_itself(self, api: Api, namespace: str) -> bool:
+        """Events and Kueue's Workloads are quoted whole, so they need the caller's own right on the API server."""
+        return await self._authorizer.allows(Right("list", api.plural, namespace, api.group))
 
     async def _of_step(self, step: simulation.StepResult) -> simulation.StepResult:
         step = replace(step, cause=await self._of_cause(step.cause))

@@ -13,12 +13,13 @@ from berth_server.api import group_results, paging, preemption, results, simulat
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, ExplainRequest, ExplainResult
 from berth_server.api.paging import ListQuery
-from berth_server.api.ports import Inspection
+from berth_server.api.ports import Inspection, Lookup
 from berth_server.api.requests import ReadOptions
 from berth_server.api.server_info import ClusterInfo, PluginInfo, ProfileInfo, ServerInfo, ViewInfo
 from berth_server.config.file import Config
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import Profile
+from berth_server.groups.model.assembly import members_below
 from berth_server.groups.model.rank import rank_of
 from berth_server.inspection import scope
 from berth_server.inspection.explain.explainer import Explainer
@@ -27,11 +28,14 @@ from berth_server.inspection.group_list import summaries
 from berth_server.inspection.remedies.simulated import simulate_with_remedies
 from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.registry import Registry
+from berth_server.inspection.reports.step import ReportStep
+from berth_server.inspection.reports.subjects import workload_for
 from berth_server.inspection.simulate.simulator import Simulator
 from berth_server.inspection.standing import standing_rows
 from berth_server.kinds.pod.devices.conflicts import conflicts
 from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.objects.candidate import Candidate, CandidateRef
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.steps import ShortSteps
@@ -59,6 +63,7 @@ class Inspector(Inspection):
         as_of: datetime | None,
         dump_records: Registry,
         cluster: Callable[[], ClusterInfo] = ClusterInfo,
+        lookup: Lookup | None = None,
     ) -> None:
         """`as_of` is the frozen time of a cluster loaded from files. Dumps include `config`, for replay."""
         self._service = service
@@ -69,14 +74,16 @@ class Inspector(Inspection):
         self._simulator = Simulator(service.reader, self._preemption_planner)
         self._explainer = Explainer(service.reader, service.reservations, service.queue, service.binding.health, as_of)
         self._pending = PendingExplainer(service, self._explainer)
+        self._reports = ReportStep(service.reader, lookup, None if as_of is None else micros(format_time(as_of)))
 
     @override
     async def explain(self, request: ExplainRequest) -> ExplainResult:
-        return await self._pending.explain_one(request)
+        return await self._reports.of_item(request, await self._pending.explain_one(request))
 
     @override
     async def explain_pending(self, request: ExplainPendingRequest) -> ExplainPendingResult:
-        answer = await self._pending.explain(request)
+        request = replace(request, workload=workload_for(self._service.state, request.namespace, request.workload))
+        answer = await self._reports.of_pending(request, await self._pending.explain(request))
         unseen = list(scope.blind_spots(self._service, request.namespace, has_items=answer.selected > 0))
         kinds = scope.listed_kinds(self._service)
         return replace(answer, notes=[*unseen, *answer.notes], kinds=kinds, incomplete=bool(unseen))
@@ -107,7 +114,7 @@ class Inspector(Inspection):
             in_phase = not phases or (item.phase or "Pending") in phases
             return item.kind == query.kind and in_phase and query.selects(item.namespace, item.name, item.labels)
 
-        every = self._scan(self._service.state.items.values())
+        every = self._scan(self._members(query) if query.group else self._service.state.items.values())
         items, following = await paging.smallest(every, _by_name, wants, query, "items")
         return results.Page([self._item(item) async for item in self._scan(items)], following)
 
@@ -242,6 +249,12 @@ class Inspector(Inspection):
         self._service.reader.check_view(ReadOptions())
         as_of = None if self._as_of is None else micros(format_time(self._as_of))
         return dump.write(await dump.take(self._service, self._config, as_of, redact=redact), self._dump_records)
+
+    def _members(self, query: ListQuery) -> list[Item]:
+        state = self._service.state
+        groups = (state.groups.named(kind, query.namespace, query.group) for kind in (POD_GROUP, COMPOSITE_POD_GROUP))
+        uids = {uid for group in filter(None, groups) for uid in members_below(state, group)}
+        return [state.items[uid] for uid in uids]
 
     def _scan(self, things: Iterable[T]) -> AsyncIterator[T]:
         """Iterate over a copy in short steps. An object may be outdated when its turn comes."""

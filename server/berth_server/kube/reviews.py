@@ -9,7 +9,7 @@ import msgspec
 
 from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.connection import Connection
-from berth_server.objects.access import API_GROUP, Right, User
+from berth_server.objects.access import Right, User
 from berth_server.objects.followed import Api
 
 AUDIENCE: Final = "berth"
@@ -66,7 +66,7 @@ class Reviews:
 
     async def allows(self, user: User, right: Right) -> bool:
         """Whether the user has the right."""
-        attributes = {"group": API_GROUP, "verb": right.verb, "resource": right.resource}
+        attributes = {"group": right.group, "verb": right.verb, "resource": right.resource}
         if right.namespace:
             attributes["namespace"] = right.namespace
         asked = {

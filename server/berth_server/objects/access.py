@@ -20,11 +20,12 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class Right:
-    """A verb on a virtual resource. An empty `namespace` means the cluster scope, which includes every namespace."""
+    """A verb on a resource. An empty `namespace` means the cluster scope, which includes every namespace."""
 
     verb: str
     resource: str
     namespace: str = ""
+    group: str = API_GROUP
 
     def within(self, namespace: str) -> "Right":
         """Return this right, scoped to `namespace`."""
@@ -33,4 +34,4 @@ class Right:
     def __str__(self) -> str:
         """Format the right as kubectl does in a Forbidden error."""
         where = f'in the namespace "{self.namespace}"' if self.namespace else "at the cluster scope"
-        return f'{self.verb} resource "{self.resource}" in API group "{API_GROUP}" {where}'
+        return f'{self.verb} resource "{self.resource}" in API group "{self.group}" {where}'

@@ -73,7 +73,7 @@ async def show(source: Source, query: Query) -> Page:
 async def _read(source: Source, namespace: str, named: groups.Named) -> Tree:
     session = source.session_in(namespace)
     tree = Tree(await groups.planned(source.client, session, named, ""))
-    if tree.plan.outcome == pb.GROUP_OUTCOME_UNSCHEDULABLE:
+    if tree.plan.outcome != pb.GROUP_OUTCOME_FITS:
         why = await explained(source.client, session, named)
         tree.lines, tree.preview = why.lines, why.preview
     root = tree.plan.root

@@ -1,4 +1,4 @@
-"""The interfaces through which the scheduler uses Kubernetes: `Store`, `Writer`, `Recorder` and their errors.
+"""The interfaces through which the scheduler uses Kubernetes: `Store`, `Lookup`, `Writer`, `Recorder` and their errors.
 
 A version is a resourceVersion.
 """
@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Protocol
 
-from msgspec import Struct
+from msgspec import Raw, Struct
 from typing_extensions import override
 
 from berth_server.objects.decode import Undecodable
-from berth_server.objects.followed import Absence, OlderApi
+from berth_server.objects.followed import Absence, Api, OlderApi
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.writes import ObjectWrite, StatusPatch, Write
 
@@ -187,6 +187,26 @@ class Store(Protocol):
 
         Raises a KubeError. ConflictError means that the version is outdated or that the name is taken.
         """
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """The JSON of the first objects of a list, and whether these are all."""
+
+    objects: Sequence[Raw | bytes]
+    is_complete: bool = True
+
+
+class Lookup(Protocol):
+    """Reads resources that are not watched, for explanations. Both methods raise a KubeError."""
+
+    async def serves(self, api: Api) -> bool:
+        """Whether the cluster may have objects of that resource and version."""
+        ...
+
+    async def find(self, api: Api, namespace: str, selectors: Mapping[str, str]) -> Found:
+        """Return one page. `selectors` are parameters of the list, and other objects may be returned too."""
         ...
 
 

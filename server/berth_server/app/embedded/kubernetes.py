@@ -1,6 +1,6 @@
 """An embedded server on a snapshot of a real cluster, for `berth --cluster kubernetes`.
 
-The connection to the API server refuses writes, and is closed before the first question.
+The connection to the API server refuses writes. It stays open, because explanations read Events on demand.
 """
 
 import time
@@ -28,6 +28,7 @@ from berth_server.kube.client.about import cluster_uid, version_and_clock
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.discovery import serves
+from berth_server.kube.lookup import ClusterLookup
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.snapshot import Lister, RetryingConnection, SnapshotStore
 from berth_server.objects.followed import Absence, Api
@@ -89,27 +90,28 @@ async def serving(
     question = Question.of(subjects, namespace)
     async with AsyncExitStack() as stack:
         try:
-            async with RetryingConnection(source, _USER_AGENT, may_write=lambda _: False) as connection:
-                progress(f"connecting to {connection.server}")
-                as_of = await _server_time(connection)
-                config = replace(given, groups=await _served_groups(connection))
-                connection.accepts_gzip = await _is_far(connection)
-                kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
-                lister = Lister(connection, Scheme(kinds.followed, kinds.decoder), namespace, seconds, count)
-                async with aclosing(SnapshotStore(lister)) as store:
-                    named = ClusterInfo(connection.context, connection.server)
-                    cluster = ClusterAccess(store, f"a snapshot of {source}", as_of, named=named)
-                    parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=cluster)
-                    service = parts.service
-                    stack.push_async_callback(service.stop)
-                    stack.push_async_callback(service.drain)
-                    deferred = question.deferred(kinds.followed)
-                    store.request(kind for kind in kinds.followed if kind not in deferred)
-                    server = await stack.enter_async_context(listening(parts, grace=1.0))
-                    needed = question.needed(deferred, service.state)
-                    store.request(needed)
-                    for kind in needed:
-                        await service.ingest.relist(kind)
+            connection = RetryingConnection(source, _USER_AGENT, may_write=lambda _: False)
+            await stack.enter_async_context(connection)
+            progress(f"connecting to {connection.server}")
+            as_of = await _server_time(connection)
+            config = replace(given, groups=await _served_groups(connection))
+            connection.accepts_gzip = await _is_far(connection)
+            kinds = Kinds(kinds_of(_SETTINGS, config), groups_of(_SETTINGS, config))
+            lister = Lister(connection, Scheme(kinds.followed, kinds.decoder), namespace, seconds, count)
+            async with aclosing(SnapshotStore(lister)) as store:
+                named, lookup = ClusterInfo(connection.context, connection.server), ClusterLookup(connection)
+                cluster = ClusterAccess(store, f"a snapshot of {source}", as_of, named=named, lookup=lookup)
+                parts = build_parts(_SETTINGS, config, StdlibLog(), cluster=cluster)
+                service = parts.service
+                stack.push_async_callback(service.stop)
+                stack.push_async_callback(service.drain)
+                deferred = question.deferred(kinds.followed)
+                store.request(kind for kind in kinds.followed if kind not in deferred)
+                server = await stack.enter_async_context(listening(parts, grace=1.0))
+                needed = question.needed(deferred, service.state)
+                store.request(needed)
+                for kind in needed:
+                    await service.ingest.relist(kind)
             gaps = Gaps(kinds, store.listed, question.subjects)
             warnings += gaps.warnings()
         except (CredentialsError, GapError) as error:

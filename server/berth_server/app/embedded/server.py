@@ -25,6 +25,7 @@ from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.errors import IsDumpError, ManifestError
+from berth_server.kube.memory.lookup import FileLookup
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
@@ -140,7 +141,7 @@ def _build(
     reporter.progress(f"evaluating {len(loaded.objects):,} objects")
     store = EmbeddedStore(scheme)
     store.load(loaded.objects)
-    cluster = ClusterAccess(store, ", ".join(sources), loaded.as_of)
+    cluster = ClusterAccess(store, ", ".join(sources), loaded.as_of, lookup=FileLookup(store))
     parts = build_parts(settings, config, StdlibLog(), cluster=cluster)
     for warning in filter_warnings(parts.service.reader.engines):
         reporter.note(warning)

@@ -22,6 +22,7 @@ from berth_server.kube.memory.errors import IsDumpError, ManifestError
 from berth_server.kube.memory.split import split
 from berth_server.kube.memory.unpack import JSON, ManifestObject, Unpacker
 from berth_server.kube.scheme import Scheme
+from berth_server.objects.reports import CORE_EVENTS
 
 _DUMP: Final = re.compile(rb'\s*\{\s*"berthDump"')
 _LOG_START: Final = b"\n==== START logs for "
@@ -163,7 +164,7 @@ class BundleReader:
                 else:
                     yield from self.unpacker.unpack(document.where, value, implied)
                 continue
-            is_needed = bool(implied) or damage.may_be_needed(document)
+            is_needed = self.scheme.is_needed(implied.get("kind", "")) or damage.may_be_needed(document)
             if is_needed is None and file.is_member:
                 skipped.append(file.name)
             elif is_needed is False:
@@ -182,7 +183,8 @@ class BundleReader:
     def _kind_named(self, plural: str) -> str:
         plural = plural.replace("-", "")
         plural = _SHORT_NAMES.get(plural, plural)
-        return next((followed.kind for followed in self.scheme.followed.values() if followed.api.plural == plural), "")
+        apis = (CORE_EVENTS, *(followed.api for followed in self.scheme.followed.values()))
+        return next((api.name for api in apis if api.plural == plural), "")
 
     def _with_kind(self, value: Any, file: File) -> Any:
         """Complete a list of an old `kubectl cluster-info dump`, in which only a link or the file names the kind."""

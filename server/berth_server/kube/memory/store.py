@@ -294,6 +294,16 @@ class EmbeddedStore(Store):
         """Return a copy of the object. Raises NotFoundError."""
         return _json(self._find(ref))
 
+    def has_any(self, kind: str) -> bool:
+        """Whether there is an object of this kind."""
+        return bool(self._objects.get(kind))
+
+    def sources(self, kind: str, namespace: str) -> Iterable[msgspec.Raw | bytes]:
+        """Yield the JSON of a namespace's objects. It may lack the metadata that the store has filled in."""
+        for (where, _), stored in self._objects.get(kind, {}).items():
+            if where == namespace:
+                yield stored.source if isinstance(stored, Verbatim) else stored.json
+
     # --- helpers -----------------------------------------------------------------------------------------------
 
     def _add_verbatim(self, new: Verbatim) -> None:

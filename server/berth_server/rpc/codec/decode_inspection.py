@@ -70,6 +70,7 @@ def list_query(request: ListRequest, kind: str = "") -> ListQuery:
         namespace=parts.namespace_of(request.namespace, "namespace", check),
         pool=fields.bounded(getattr(request, "runtime", ""), "runtime", check),
         candidate=fields.bounded(getattr(request, "candidate", ""), "candidate", check),
+        group=fields.bounded(getattr(request, "group", ""), "group", check),
         phases=frozenset(parts.names(getattr(request, "phases", ()), "phases", check)),
         names=frozenset(parts.names(getattr(request, "names", ()), "names", check)),
         page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),
@@ -78,6 +79,8 @@ def list_query(request: ListRequest, kind: str = "") -> ListQuery:
         include_labels=getattr(request, "include_labels", False),
         include_unqueued=getattr(request, "include_unqueued", False),
     )
+    if query.group and not query.namespace:
+        check.add("group", "needs a namespace")
     return check.passed(query)
 
 

@@ -62,7 +62,7 @@ def unhealthy_conditions(conditions: Iterable[NodeCondition]) -> tuple[str, ...]
     )
 
 
-def shortened(message: object) -> str:
+def shortened(message: object, longest: int = _LONGEST) -> str:
     """Return the message of another component on one line of bounded length."""
-    text = " ".join(str(message or "")[: 2 * _LONGEST].split())
-    return text if len(text) <= _LONGEST else f"{text[:_LONGEST]}..."
+    text = " ".join(str(message or "")[: 2 * longest].split())
+    return text if len(text) <= longest else f"{text[:longest]}..."

@@ -1,0 +1,42 @@
+"""Formats what other programs have reported. It must not call a server or print."""
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from berth.cli.lines import Line, indented
+from berth.durations import span
+
+if TYPE_CHECKING:
+    from berth.v1.inspection_service_pb2 import Report
+
+
+def lines(reports: Sequence["Report"], subject: str, said: str = "") -> Iterator[str]:
+    """Yield each report that `said` does not quote. `subject` is the `kind/name` that needs no mention."""
+    for report in reports:
+        if report.message and said.endswith(report.message):
+            continue
+        about = f"{report.kind.lower()}/{report.name}"
+        details = [report.reason, "" if about == subject else about]
+        if report.count > 1:
+            details.append(f"{report.count} times")
+        if report.HasField("age"):
+            details.append(f"{'last ' * (report.count > 1)}{span(report.age.seconds)} ago")
+        # A CSI provisioner appends its host and a UUID to its name.
+        source = report.source.partition("_")[0] or "A program"
+        heading = f"{source} {_predicate(report)} ({', '.join(filter(None, details))})"
+        if report.message:
+            yield from (Line(f"{heading}:"), *indented([report.message]))
+        else:
+            yield Line(f"{heading}.")
+
+
+def _predicate(report: "Report") -> str:
+    from berth.v1 import inspection_service_pb2 as pb  # noqa: PLC0415 - imports protobuf
+
+    return {
+        pb.REPORT_MEANING_WARNING: "warns",
+        pb.REPORT_MEANING_NODE_COMING: "is adding a Node",
+        pb.REPORT_MEANING_NODE_OVERDUE: "asked for a Node, which has not helped",
+        pb.REPORT_MEANING_NODE_REFUSED: "will add no Node",
+        pb.REPORT_MEANING_NODE_EXISTS: "will add no Node, because it counts on an existing one",
+    }.get(report.meaning, "reports")

@@ -1,0 +1,151 @@
+"""Adds the reports of one namespace to the answer for a Pod or for a workload that lacks Pods."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from berth_server.api.explanation import ExplainResult, PendingCause, Report, ReportMeaning, Stalled
+from berth_server.api.requests import ExistingItem
+from berth_server.api.results import Unschedulable
+from berth_server.api.verdict import VerdictCode
+from berth_server.inspection.reports import autoscalers, events, kueue, subjects
+from berth_server.inspection.reports.reading import NamespaceReading
+from berth_server.kinds.pod.model.controllers import NOT_CREATED, SUSPENDED
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.objects.advice import REFUSED, Cause, MissingReplicas
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.reports import CORE_EVENTS, Event
+from berth_server.state.cluster import ClusterState
+
+MAX_REPORTS: Final = 8
+_MAX_MEMBERS: Final = 16
+"""The other members of a group that are looked up one by one."""
+_OF_BERTH: Final = "berth.dev/scheduler"
+
+
+class NamespaceReports:
+    """Completes answers. It changes a cause only where another program knows better than Berth."""
+
+    def __init__(self, state: ClusterState, reading: NamespaceReading, now: int, *, is_stopped: bool) -> None:
+        self._state = state
+        self._reading = reading
+        self._clock_time = now
+        self._is_stopped = is_stopped
+
+    @property
+    def _now(self) -> int:
+        # The time of files is a guess, and an Event may have been repeated since.
+        return max(self._clock_time, self._reading.newest) if self._is_stopped else self._clock_time
+
+    async def of_pod(self, ref: ExistingItem, answer: ExplainResult) -> ExplainResult:
+        """Complete the answer for an item. Nothing is read unless it is a Pod that has not become ready."""
+        pod = self._state.items.get(ref.uid or self._state.item_uids.get((ref.kind, ref.namespace, ref.name), ""))
+        if pod is None or pod.kind != POD or not _has_trouble(pod):
+            return answer
+        around = subjects.around(self._state, pod)
+        listed = await self._reading.events(around)
+        reports = [
+            events.report_of(event, self._now)
+            for subject, of_subject in zip(around, listed, strict=True)
+            for event in events.current(of_subject, self._now)
+            if not (autoscalers.is_of_autoscaler(event) or events.is_outdated(event, subject, pod))
+            and not _repeats(event, answer, pod)
+        ]
+        cause = answer.cause
+        if cause and cause.reason == events.CREATING:
+            self._reading.call.note_if_without_events()
+        if cause and kueue.ADMISSION_GATE in pod.gates:
+            if held := await kueue.held(self._reading, around, pod.labels):
+                answer = replace(answer, cause=_gated_by(held, cause, pod))
+                reports = [*held.reports, *reports]
+        elif is_waiting(pod):
+            reports = [*await self._decisions(pod, listed[0]), *reports]
+            others = [report for report in reports if report.meaning is not ReportMeaning.NODE_COMING]
+            if not _needs_node(answer, pod):
+                reports = others
+            elif cause and others != reports:
+                answer = autoscalers.led_by_coming_node(answer, cause, "its group" if pod.group else "it")
+        return replace(answer, reports=self._bounded(reports))
+
+    async def of_cause(self, pending: PendingCause) -> PendingCause:
+        """Complete the example of a cause. Its summary must stay true of the other items, which are not read."""
+        first = pending.items[0]
+        example = await self.of_pod(first, pending.example)
+        summary, cause = pending.summary, example.cause
+        if cause and cause.reason == autoscalers.NODE_COMING:
+            whom = "" if pending.count == 1 else f" for pod/{first.name}"
+            summary = f"a Node is coming{whom} ({summary})"
+        elif cause and cause != pending.example.cause and pending.count == 1:
+            summary = cause.message
+        return replace(pending, summary=summary, example=example)
+
+    async def of_workload(self, entry: Stalled, lack: MissingReplicas | None) -> Stalled:
+        """Complete the entry of a workload. `lack` is what its controller says, if Berth has that."""
+        titles = lack.owners if lack else [f"{entry.kind}/{entry.name}"]
+        owners = [subjects.titled(self._state, entry.namespace, title) for title in reversed(titles)]
+        cause, reports = entry.cause, list[Report]()
+        # Berth cannot see whether a custom resource is suspended.
+        if cause.reason == SUSPENDED or not entry.wanted:
+            held = await kueue.held(self._reading, owners, lack.labels if lack else {})
+            if held is not None:
+                cause, reports = Cause(SUSPENDED, held.message, held.facts), list(held.reports)
+        for of_owner in await self._reading.events(owners):
+            reports += [events.report_of(event, self._now) for event in events.current(of_owner, self._now)]
+        refusal = next((report for report in reports if report.reason == REFUSED), None)
+        if refusal is not None and cause.reason in (NOT_CREATED, REFUSED):
+            # A ReplicaSet's condition keeps the first refusal, while its Events have the latest.
+            cause = Cause(REFUSED, f"the API server refuses them: {refusal.message}")
+        return replace(entry, cause=cause, reports=self._bounded(reports))
+
+    async def _decisions(self, pod: Item, own: Sequence[Event]) -> Sequence[Report]:
+        """Return what the autoscalers have decided for a Pod or, if it has one, for its group."""
+        uids = self._state.groups.naming(pod.namespace, pod.group) - {pod.uid} if pod.group else ()
+        members = (self._state.items[uid] for uid in uids)
+        others = sorted(subjects.itself(member) for member in members if member.kind == POD and is_waiting(member))
+        listed = [own, *await self._reading.events(self._reading.affordable(others, _MAX_MEMBERS))]
+
+        def node_named(name: str) -> Candidate | None:
+            return self._state.view(pod).candidate_named(name)
+
+        each = self._reading.call.pause.each(listed)
+        return autoscalers.of_group([autoscalers.decisions(of_one, self._now, node_named) async for of_one in each])
+
+    def _bounded(self, reports: Sequence[Report]) -> Sequence[Report]:
+        if len(reports) > MAX_REPORTS:
+            self._reading.call.note_limit(CORE_EVENTS)
+        return tuple(reports[:MAX_REPORTS])
+
+
+def _has_trouble(pod: Item) -> bool:
+    return not pod.terminating and (pod.phase in ("", "Pending") or (pod.phase == "Running" and pod.unready))
+
+
+def _needs_node(answer: ExplainResult, pod: Item) -> bool:
+    """Once the Pod or its group fits, the Node has come. Another scheduler may have rules that Berth cannot see."""
+    if pod.message and not routing_of(pod).is_ours:
+        return True
+    is_rejected = isinstance(answer.plan.result, Unschedulable) or answer.plan.verdict.code is VerdictCode.NOT_JUDGED
+    return is_rejected or (answer.cause is not None and answer.cause.reason == "MemberOfGroup")
+
+
+def _repeats(event: Event, answer: ExplainResult, pod: Item) -> bool:
+    """Whether the answer already says what the Event does."""
+    is_of_scheduler = event.program in ("", pod.scheduler, _OF_BERTH) or event.text == pod.message
+    # The Pod's condition has the scheduler's last word, which the answer quotes unless Berth has a finding of its own.
+    has_finding = pod.message or isinstance(answer.plan.result, Unschedulable)
+    if event.reason == events.FAILED_SCHEDULING and is_of_scheduler and has_finding:
+        return True
+    if answer.cause is None:
+        return False
+    text = events.plain_text(event.text).removeprefix("Error: ").removesuffix(".")
+    # A kubelet alternates between these two states, and announces each with its bare name.
+    if {text, answer.cause.reason} <= {"ErrImagePull", "ImagePullBackOff"}:
+        return True
+    return bool(text) and any(text in said for said in (answer.cause.message, *answer.cause.facts))
+
+
+def _gated_by(held: kueue.Held, cause: Cause, pod: Item) -> Cause:
+    facts = [*held.facts, f"It has the scheduling gate {', '.join(pod.gates)}.", *cause.facts]
+    return replace(cause, message=held.message, facts=facts, public=cause.public and held.message)

@@ -1,0 +1,90 @@
+"""Reads from a Pod's Events whether Karpenter or Cluster Autoscaler adds a Node for it."""
+
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Final
+
+from berth_server.api.explanation import ExplainResult, Report, ReportMeaning
+from berth_server.inspection.reports.events import FAILED_SCHEDULING, is_recent, report_of
+from berth_server.objects.advice import Cause, RemedyKind
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.clock import SECOND
+from berth_server.objects.reports import Event
+
+NODE_COMING: Final = "NodeComing"
+_ARRIVES_WITHIN: Final = 15 * 60 * SECOND
+"""By default, both autoscalers give up on a Node that has not registered after this time."""
+_TRIGGERED: Final = "TriggeredScaleUp"
+_FAILED: Final = "FailedScaleUp"
+_NOMINATED: Final = "Nominated"
+_NOMINEE: Final = re.compile(r"\b(node|nodeclaim|machine)/([^\s,]+)")
+_NEEDLESS: Final = (RemedyKind.REQUESTS, RemedyKind.ADD)
+NodeNamed = Callable[[str], Candidate | None]
+
+
+def is_of_autoscaler(event: Event) -> bool:
+    """Managed services run Karpenter under other names, so its words count too."""
+    if event.reason in (_NOMINATED, FAILED_SCHEDULING):
+        return "karpenter" in event.program or event.text.startswith(("Pod should schedule", "Failed to schedule pod,"))
+    return event.reason in (_TRIGGERED, _FAILED, "NotTriggerScaleUp")
+
+
+def decisions(events: Sequence[Event], now: int, node_named: NodeNamed) -> list[Report]:
+    """Return the last decision of each autoscaler about one Pod. `events` has the oldest first."""
+    last: dict[tuple[str, bool], Event] = {}
+    for event in events:
+        if not (is_of_autoscaler(event) and is_recent(event, now)):
+            continue
+        # Only a failure has the cloud's reason. It stays beside the retry or the backoff that follows it.
+        is_failure = event.reason == _FAILED
+        if is_failure:
+            last.pop((event.program, False), None)
+        last[event.program, is_failure] = event
+    return [report_of(event, now, _meaning(event, now, node_named)) for event in last.values()]
+
+
+def _meaning(event: Event, now: int, node_named: NodeNamed) -> ReportMeaning:
+    if event.reason == _FAILED:
+        return ReportMeaning.WARNING
+    if event.reason not in (_TRIGGERED, _NOMINATED):
+        return ReportMeaning.NODE_REFUSED
+    nominees = dict(_NOMINEE.findall(event.text))
+    if "node" in nominees and not _is_starting(node_named(nominees["node"])):
+        return ReportMeaning.NODE_EXISTS
+    is_overdue = event.last_seen and now - event.last_seen > _ARRIVES_WITHIN
+    return ReportMeaning.NODE_OVERDUE if is_overdue else ReportMeaning.NODE_COMING
+
+
+def _is_starting(node: Candidate | None) -> bool:
+    """Karpenter names a new Node as soon as it has registered, which may be minutes before it takes Pods."""
+    labels = (node.labels if node else None) or {}
+    return "karpenter.sh/nodepool" in labels and labels.get("karpenter.sh/initialized") != "true"
+
+
+def of_group(members: Sequence[Sequence[Report]]) -> Sequence[Report]:
+    """Return the decisions about the member that says most about its group. Autoscalers decide for each Pod alone."""
+
+    def rank(reports: Sequence[Report]) -> int:
+        meanings = {report.meaning for report in reports}
+        if ReportMeaning.NODE_COMING in meanings:
+            return 2
+        return 3 if meanings - {ReportMeaning.NODE_EXISTS} else len(meanings)
+
+    return max(members, key=rank)
+
+
+def led_by_coming_node(answer: ExplainResult, cause: Cause, whom: str) -> ExplainResult:
+    """Put a coming Node first, and drop the remedies that it makes needless."""
+    clause = f"a Node is coming for {whom}"
+    facts = [f"For now, {cause.message.removesuffix('.')}.", *cause.facts]
+    public = None if cause.public is None else f"{clause}; for now, {cause.public}"
+    remedies = [remedy for remedy in answer.remedies if remedy.kind not in _NEEDLESS]
+    return replace(
+        answer,
+        cause=Cause(NODE_COMING, clause, facts, cause.others, public=public),
+        remedies=remedies,
+        would_fit_if=[remedy.phrase for remedy in remedies],
+        remedies_incomplete=False,
+        expected_start=None,
+    )

@@ -1,0 +1,119 @@
+"""Decides which Events are current.
+
+Every warning counts, whoever wrote it, until it is an hour old or something shows that its trouble is over. The tables
+only say what shows that.
+"""
+
+import re
+from collections.abc import Hashable, Iterator, Sequence
+from typing import Final
+
+from berth_server.api.explanation import Report, ReportMeaning
+from berth_server.inspection.reports.subjects import Subject
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.kinds.pod.model.reports import shortened
+from berth_server.kinds.pod.volumes.facts import ClaimFacts
+from berth_server.objects.advice import REFUSED
+from berth_server.objects.clock import SECOND
+from berth_server.objects.item import Item
+from berth_server.objects.reports import Event
+
+_CURRENT_FOR: Final = 3600 * SECOND
+"""The API server's default lifetime of an Event. It cannot be less, because some warnings are never repeated."""
+_LONGEST: Final = 1024
+"""The limit of events.k8s.io. A refusal by Pod Security needs most of it."""
+CREATING: Final = "ContainerCreating"
+FAILED_SCHEDULING: Final = "FailedScheduling"
+_PULLING: Final = "Pulling"
+"""Not a warning, but all that a kubelet says while it fetches a large image."""
+_SANDBOX: Final = "FailedCreatePodSandBox"
+_OF_CONTAINERS: Final = (_PULLING, "Pulled", "Created", "Started")
+_OF_VOLUMES: Final = ("FailedAttachVolume", "FailedMount", "FailedMapVolume")
+_BEFORE_CONTAINERS: Final = (*_OF_VOLUMES, "NetworkNotReady", "FailedPrepareDynamicResources", _SANDBOX)
+_BEFORE_BINDING: Final = (FAILED_SCHEDULING, "FailedBinding", "FailedResourceClaimCreation", "ProvisioningFailed")
+_ENDED_BY: Final[dict[str, tuple[str, ...]]] = {
+    "FailedAttachVolume": ("SuccessfulAttachVolume",),
+    "ProvisioningFailed": ("ProvisioningSucceeded",),
+    REFUSED: ("SuccessfulCreate", "Suspended"),
+    _PULLING: ("Pulled", "Failed"),
+    "Failed": ("Started",),
+}
+"""The reasons of the later Events that end a warning about the same container, volume or object."""
+_ATTEMPTS: Final = (FAILED_SCHEDULING, REFUSED, _SANDBOX, "ProvisioningFailed")
+"""Each such Event is the result of a whole attempt, and replaces that of the one before."""
+_VOLUME: Final = re.compile(r'for volume "([^"]*)"')
+_GENERATED: Final = re.compile(r"[0-9a-f-]{16,}")
+
+
+def is_recent(event: Event, now: int) -> bool:
+    """Whether its age allows the Event to be current. One without a time is from a handwritten file."""
+    return not event.last_seen or now - event.last_seen <= _CURRENT_FOR
+
+
+def current(events: Sequence[Event], now: int) -> Iterator[Event]:
+    """Yield the current warnings among one object's Events, newest first. `events` has the oldest first."""
+    topics: set[Hashable] = set()
+    later: set[tuple[str | None, str]] = set()
+    has_reached_sandbox = False
+    for event in reversed(events):
+        part, topic = _part(event), _topic(event)
+        is_ended = any((reason, part) in later for reason in _ended_by(event))
+        is_passed = has_reached_sandbox and event.reason in _BEFORE_CONTAINERS
+        is_wanted = event.type == "Warning" or event.reason == _PULLING
+        if is_wanted and is_recent(event, now) and not (is_ended or is_passed or topic in topics):
+            yield event
+        topics.add(topic)
+        later.add((event.reason, part))
+        # A kubelet mounts the volumes, then creates the sandbox, and then the containers.
+        has_reached_sandbox |= event.reason in (_SANDBOX, *_OF_CONTAINERS)
+
+
+def _ended_by(event: Event) -> tuple[str, ...]:
+    # A kubelet has one reason for a failed pull and for what fails after a pull.
+    is_failed_pull = event.reason == "Failed" and "pull" in event.text.lower()
+    return ("Pulled",) if is_failed_pull else _ENDED_BY.get(event.reason or "", ())
+
+
+def _part(event: Event) -> str:
+    """Return the container or the volume that the Event is about, or "" for the whole object."""
+    volume = _VOLUME.search(event.text)
+    return event.about.field_path or (volume[1] if volume and "Attach" in (event.reason or "") else "")
+
+
+def _topic(event: Event) -> Hashable:
+    """Return what an Event shares with its repetitions, which may differ in the ID of a request."""
+    if event.reason in _ATTEMPTS:
+        return event.program, event.reason
+    return event.reason, tuple(_VOLUME.findall(event.text)), _GENERATED.sub("", event.text)
+
+
+def is_outdated(event: Event, subject: Subject, pod: Item) -> bool:
+    """Whether the present state of a Pod, or of its claim or owner, shows that a warning no longer holds."""
+    stored, stall = subject.stored, routing_of(pod).stall
+    if event.reason == REFUSED:
+        return subject.has_all_pods
+    if event.reason in _BEFORE_BINDING:
+        claim = stored.value if stored else None
+        return bool(claim.volume) if isinstance(claim, ClaimFacts) else pod.assigned
+    has_containers = stall is not None and stall.reason != CREATING
+    return has_containers and event.reason in (*_BEFORE_CONTAINERS, _PULLING)
+
+
+def plain_text(text: str | None) -> str:
+    """Return another program's text as one bounded line without control characters."""
+    printable = "".join(char if char.isprintable() else " " for char in (text or "")[: 2 * _LONGEST])
+    return shortened(printable, _LONGEST)
+
+
+def report_of(event: Event, now: int, meaning: ReportMeaning | None = None) -> Report:
+    """Quote an Event."""
+    return Report(
+        meaning or (ReportMeaning.PROGRESS if event.reason == _PULLING else ReportMeaning.WARNING),
+        source=plain_text(event.program),
+        kind=plain_text(event.about.kind),
+        name=plain_text(event.about.name),
+        reason=plain_text(event.reason),
+        message=plain_text(event.text),
+        count=event.occurrences,
+        age=max(now - event.last_seen, 0) // SECOND if event.last_seen else None,
+    )

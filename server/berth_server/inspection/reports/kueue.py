@@ -1,0 +1,68 @@
+"""Reads from a Workload why Kueue has not admitted its owner."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from berth_server.api.explanation import Report, ReportMeaning
+from berth_server.inspection.reports.events import plain_text
+from berth_server.inspection.reports.reading import NamespaceReading, field_selector
+from berth_server.inspection.reports.subjects import Subject
+from berth_server.objects.reports import KueueWorkload
+
+_PREFIX: Final = "kueue.x-k8s.io/"
+ADMISSION_GATE: Final = f"{_PREFIX}admission"
+
+
+class Held(NamedTuple):
+    """That Kueue holds something, as the message and the facts of a cause."""
+
+    message: str
+    facts: Sequence[str]
+    reports: Sequence[Report] = ()
+
+
+async def held(reading: NamespaceReading, owners: Sequence[Subject], labels: Mapping[str, str]) -> Held | None:
+    """Return why Kueue holds the first of `owners`, which has `labels`, or None if it does not."""
+    workloads = await reading.workloads(owners, _selector(owners[0], labels))
+    if not workloads:
+        queue = plain_text(labels.get(f"{_PREFIX}queue-name"))
+        fact = f"Berth sees no Workload for it: see `kubectl get workloads.kueue.x-k8s.io -n {reading.namespace}`."
+        return Held(f"it waits for Kueue to admit it from LocalQueue {queue}", [fact]) if queue else None
+    workload = max(workloads, key=lambda workload: workload.metadata.creation_timestamp or "")
+    if workload.condition("Admitted") and not workload.condition("Evicted"):
+        return None
+    name = plain_text(workload.metadata.name)
+    by_message = {plain_text(message or reason): plain_text(reason) for reason, message in _reasons(workload)}
+    reports = [
+        Report(ReportMeaning.NOT_ADMITTED, "kueue", "Workload", name, reason, message)
+        for message, reason in by_message.items()
+    ]
+    # Kueue writes no condition until the Workload has been at the head of its queue.
+    why = reports[0].message if reports else "it has not had its turn"
+    queue = plain_text(workload.spec.queue_name)
+    fact = f"Its Workload {name} names {f'LocalQueue {queue}' if queue else 'no LocalQueue'}."
+    return Held(f"Kueue has not admitted it: {why}", [fact], reports)
+
+
+def _selector(owner: Subject, labels: Mapping[str, str]) -> dict[str, str]:
+    if name := labels.get(f"{_PREFIX}prebuilt-workload-name") or labels.get(f"{_PREFIX}pod-group-name"):
+        return field_selector("metadata.name", name)
+    uid = labels.get("jobset.sigs.k8s.io/jobset-uid", owner.uid)
+    return {"labelSelector": f"{_PREFIX}job-uid={uid}"} if uid else {}
+
+
+def _reasons(workload: KueueWorkload) -> Iterator[tuple[str | None, str | None]]:
+    """Yield pairs of a reason and a message, the present obstacle first."""
+    if workload.spec.active is False:
+        yield "Deactivated", "its Workload is deactivated (spec.active is false)"
+    wanted = [("QuotaReserved", "False"), ("Evicted", "True")]
+    if workload.condition("QuotaReserved"):
+        checks = [check for check in workload.status.admission_checks or () if check.state != "Ready"]
+        for check in checks:
+            detail = f": {check.message}" if check.message else ""
+            yield check.state, f"admission check {check.name} is {check.state}{detail}"
+        if not checks:
+            wanted.append(("Admitted", "False"))
+    for name, status in wanted:
+        if condition := workload.condition(name, status):
+            yield condition.reason, condition.message

@@ -1,0 +1,139 @@
+"""The last step of Explain and ExplainPending. It is the only one that may ask the API server."""
+
+import asyncio
+from collections.abc import Container, Sequence
+from dataclasses import replace
+from typing import Final
+
+from berth_server.api.explanation import (
+    ExplainPendingRequest,
+    ExplainPendingResult,
+    ExplainRequest,
+    ExplainResult,
+    PendingCause,
+    Report,
+    Stalled,
+)
+from berth_server.api.ports import Lookup
+from berth_server.api.requests import ExistingItem
+from berth_server.api.verdict import Verdict, VerdictCode
+from berth_server.inspection.reports.answers import NamespaceReports
+from berth_server.inspection.reports.reading import NamespaceReading, Reading
+from berth_server.inspection.reports.subjects import lacking_controllers, titled
+from berth_server.kinds.pod.model.controllers import NOT_CREATED
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.objects.advice import REFUSED, Cause, MissingReplicas
+from berth_server.objects.group import POD_GROUP
+from berth_server.objects.related import Related
+from berth_server.objects.selectors import EVERYTHING
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.reader import Reader
+
+_SECONDS: Final = 3.0
+"""How long one call waits for the API server. It is also asked during outages, and must then answer without it."""
+
+
+class ReportStep:
+    """Adds reports to finished answers. Without a `lookup`, as for a dump, there are none."""
+
+    def __init__(self, reader: Reader, lookup: Lookup | None, stopped_at: int | None) -> None:
+        """`stopped_at` is the fixed time of files or of a snapshot, in wall microseconds."""
+        self._reader = reader
+        self._lookup = lookup
+        self._stopped_at = stopped_at
+
+    async def of_item(self, request: ExplainRequest, answer: ExplainResult) -> ExplainResult:
+        """Complete the result of Explain."""
+        if not isinstance(request.item, ExistingItem):
+            return answer
+        reading = self._reading(request)
+        answer = await self._within(reading, request.item.namespace).of_pod(request.item, answer)
+        return replace(answer, notes=[*answer.notes, *reading.notes])
+
+    async def of_pending(self, request: ExplainPendingRequest, answer: ExplainPendingResult) -> ExplainPendingResult:
+        """Complete the result of ExplainPending: each cause's example, and each workload that lacks Pods."""
+        reading = self._reading(request)
+        if request.workload and not (answer.selected or answer.stalled):
+            answer = await self._without_pods(reading, request, answer)
+        else:
+            answer = await self._completed(reading, request, answer)
+        return replace(answer, notes=[*answer.notes, *reading.notes])
+
+    async def _completed(
+        self, reading: Reading, request: ExplainPendingRequest, answer: ExplainPendingResult
+    ) -> ExplainPendingResult:
+        causes, stalled = list(answer.causes), list(answer.stalled)
+        lacking = lacking_controllers(self._reader.state) if stalled else {}
+
+        async def complete(namespace: str) -> None:
+            reports = self._within(reading, namespace)
+            await reading.pause()
+            for index, cause in enumerate(answer.causes):
+                if cause.items[0].namespace == namespace:
+                    causes[index] = await reports.of_cause(cause)
+            for index, entry in enumerate(answer.stalled):
+                if entry.namespace == namespace and entry.kind != POD:
+                    controllers = lacking.get((namespace, f"{entry.kind}/{entry.name}"), [])
+                    stalled[index] = await reports.of_workload(entry, _take_lack(controllers, entry, request))
+
+        namespaces = [*(cause.items[0].namespace for cause in causes), *(entry.namespace for entry in stalled)]
+        await asyncio.gather(*map(complete, dict.fromkeys(namespaces)))
+        shown = {(entry.namespace, report) for entry in stalled for report in entry.reports}
+        causes = [_without_reports(cause, shown) for cause in causes]
+        return replace(answer, causes=causes, stalled=stalled, verdict=_corrected(answer, stalled))
+
+    async def _without_pods(
+        self, reading: Reading, request: ExplainPendingRequest, answer: ExplainPendingResult
+    ) -> ExplainPendingResult:
+        """Look for a workload that only its reports show to be waiting, such as a custom resource that Kueue holds."""
+        kind, _, name = request.workload.partition("/")
+        kinds = self._reader.kinds
+        if POD not in kinds or not request.namespace or request.selector != EVERYTHING:
+            return answer
+        if watched := {known.lower(): known for known in (*kinds.followed, POD_GROUP)}.get(kind.lower()):
+            kind, subject = watched, titled(self._reader.state, request.namespace, f"{watched}/{name}")
+            if subject.stored is None or subject.has_all_pods:
+                return answer  # Events outlive their object and its trouble
+        unknown = Stalled(request.namespace, kind, name, Cause(NOT_CREATED, "none names it as its owner"))
+        entry = await self._within(reading, request.namespace).of_workload(unknown, None)
+        if entry == unknown:
+            return answer
+        return replace(answer, stalled=[entry], stalled_count=1, verdict=_verdict(entry))
+
+    def _reading(self, request: ExplainRequest | ExplainPendingRequest) -> Reading:
+        clock, deadline = self._reader.clock, request.read.deadline
+        seconds = _SECONDS if deadline is None else min(_SECONDS, (deadline - clock.monotonic()) / 2)
+        return Reading(self._lookup, request.may_list, seconds, ShortSteps(clock))
+
+    def _within(self, reading: Reading, namespace: str) -> NamespaceReports:
+        now, is_stopped = self._stopped_at or self._reader.clock.wall(), self._stopped_at is not None
+        return NamespaceReports(self._reader.state, NamespaceReading(reading, namespace), now, is_stopped=is_stopped)
+
+
+def _take_lack(controllers: list[Related], entry: Stalled, request: ExplainPendingRequest) -> MissingReplicas | None:
+    """Remove the entry's controller, and return what it lacks. A workload has an entry for each ReplicaSet or Job."""
+    for index, controller in enumerate(controllers):
+        lack = controller.missing_replicas
+        assert lack is not None
+        is_selected = request.workload.lower() in ("", *map(str.lower, lack.owners))
+        if is_selected and (lack.wanted, lack.wanted - lack.created) == (entry.wanted, entry.missing):
+            del controllers[index]
+            return lack
+    return None
+
+
+def _without_reports(cause: PendingCause, shown: Container[tuple[str, Report]]) -> PendingCause:
+    reports = tuple(report for report in cause.example.reports if (cause.items[0].namespace, report) not in shown)
+    return replace(cause, example=replace(cause.example, reports=reports))
+
+
+def _corrected(answer: ExplainPendingResult, completed: Sequence[Stalled]) -> Verdict:
+    """Return the answer's verdict. If that is about a workload, it gets the workload's new cause."""
+    pairs = zip(answer.stalled, completed, strict=True)
+    return next((_verdict(after) for before, after in pairs if _verdict(before) == answer.verdict), answer.verdict)
+
+
+def _verdict(workload: Stalled) -> Verdict:
+    code = VerdictCode.REFUSED if workload.cause.reason == REFUSED else VerdictCode.INELIGIBLE
+    subject = f"{workload.kind} {workload.namespace}/{workload.name}"
+    return Verdict(code, workload.cause.reason, f"{subject} lacks Pods: {workload.cause.message}")

@@ -1,0 +1,93 @@
+"""Finds the objects whose reports belong in an answer: a Pod, its claims and its owners."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.objects.gang_owners import progress_of
+from berth_server.objects.group import POD_GROUP
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related
+from berth_server.objects.reports import Event, Reference
+from berth_server.state.cluster import ClusterState
+
+_OF_NODE: Final = "Node/"
+
+
+class Subject(NamedTuple):
+    """An object in the namespace of an answer. `uid` is empty unless Berth has the object."""
+
+    kind: str
+    name: str
+    uid: str = ""
+    since: int = 0
+    """A time at which it existed, in wall microseconds. What is said later cannot be about a predecessor."""
+    stored: Related | None = None
+
+    @property
+    def has_all_pods(self) -> bool:
+        """Whether it is known to lack no Pod. The status of a Job or a DaemonSet does not always show that."""
+        is_counted = self.kind not in ("Job", "DaemonSet")
+        return is_counted and self.stored is not None and self.stored.missing_replicas is None
+
+    def is_named_by(self, reference: Reference) -> bool:
+        """Whether the reference may mean this object, and not an earlier one of the same name."""
+        is_other = self.uid and reference.uid and self.uid != reference.uid
+        return (reference.kind.lower(), reference.name) == (self.kind.lower(), self.name) and not is_other
+
+    def has(self, event: Event) -> bool:
+        """Whether the Event is about this object."""
+        is_identified = bool(self.uid and event.about.uid)
+        return self.is_named_by(event.about) and (is_identified or event.last_seen >= self.since)
+
+
+def titled(state: ClusterState, namespace: str, title: str, since: int = 0) -> Subject:
+    """Return the subject for a `Kind/name`."""
+    kind, _, name = title.partition("/")
+    stored = state.related.get((POD, kind, namespace, name))
+    return Subject(kind, name, stored.uid if stored else "", since, stored)
+
+
+def itself(pod: Item) -> Subject:
+    """Return the subject for a Pod. A kubelet knows a static Pod by another UID than the API server does."""
+    is_static = any(owner.startswith(_OF_NODE) for owner in pod.owners)
+    return Subject(POD, pod.name, "" if is_static else pod.uid, pod.arrival)
+
+
+def around(state: ClusterState, pod: Item) -> list[Subject]:
+    """Return the Pod, its claims, and its owners from the nearest one up."""
+    generated = [f"ResourceClaim/{name}" for _, name in routing_of(pod).made_claims if name]
+    owners = [owner for owner in reversed(pod.owners) if not owner.startswith(_OF_NODE)]
+    titles = dict.fromkeys([*pod.claim_names, *generated, *owners])
+    return [itself(pod), *(titled(state, pod.namespace, title, pod.arrival) for title in titles)]
+
+
+def lacking_controllers(state: ClusterState) -> dict[tuple[str, str], list[Related]]:
+    """Return the controllers that lack Pods, by the namespace and the `Kind/name` of their top owner."""
+    lacking = defaultdict(list)
+    for related in state.related.values():
+        if related.missing_replicas is not None:
+            lacking[related.namespace, related.missing_replicas.owners[0]].append(related)
+    return lacking
+
+
+def workload_for(state: ClusterState, namespace: str, title: str) -> str:
+    """Turn `PodGroup/name` into the workload that has yet to create members of that group. Return any other as is."""
+    kind, _, group = title.partition("/")
+    if kind.lower() != POD_GROUP.lower():
+        return title
+    return min(_workloads_owing(state, namespace, group), default=title)
+
+
+def _workloads_owing(state: ClusterState, namespace: str, group: str) -> Iterator[str]:
+    for (where, workload), controllers in lacking_controllers(state).items():
+        if where == namespace and group in map(_group_of, controllers):
+            yield workload
+
+
+def _group_of(controller: Related) -> str:
+    if job := progress_of(controller):
+        return job.target.partition("/")[2]
+    return controller.gang.name if controller.gang else ""

@@ -1,0 +1,46 @@
+"""Lists objects that Berth does not watch from an API server, when an explanation needs them."""
+
+import asyncio
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from typing_extensions import override
+
+from berth_server.api.ports import Found, Lookup
+from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.discovery import serves
+from berth_server.kube.informer.pages import page_of
+from berth_server.objects.followed import Api
+
+_NAMESPACE: Final = re.compile(r"[a-z0-9-]+")
+_PAGE: Final = 500
+_IN_FLIGHT: Final = 8
+"""For all callers together. The API server has no cache of Events, so each list reaches etcd."""
+
+
+class ClusterLookup(Lookup):
+    """Sends one GET for each call.
+
+    The caller limits the time. A short timeout of the request would make the connection restart its watches.
+    """
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._slots = asyncio.Semaphore(_IN_FLIGHT)
+
+    @override
+    async def serves(self, api: Api) -> bool:
+        if not api.group:
+            return True
+        async with self._slots:
+            return await serves(self._connection, api)
+
+    @override
+    async def find(self, api: Api, namespace: str, selectors: Mapping[str, str]) -> Found:
+        if not _NAMESPACE.fullmatch(namespace):
+            return Found(())  # it may be a caller's text, which must not choose the path
+        params = {"limit": str(_PAGE), **selectors}
+        async with self._slots:
+            page = page_of(await self._connection.request("GET", api.path(namespace), params=params))
+        return Found(page.items or (), is_complete=not page.metadata.continue_)

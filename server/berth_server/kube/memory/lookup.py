@@ -1,0 +1,30 @@
+"""Finds objects that Berth does not watch in a cluster from files."""
+
+from collections.abc import Mapping
+
+from typing_extensions import override
+
+from berth_server.api.ports import Found, Lookup
+from berth_server.kube.memory.store import EmbeddedStore
+from berth_server.kube.scheme import EVENTS
+from berth_server.objects.followed import Api
+from berth_server.objects.reports import CORE_EVENTS
+
+
+class FileLookup(Lookup):
+    """Returns a whole namespace at once, so it needs no selectors."""
+
+    def __init__(self, store: EmbeddedStore) -> None:
+        self._store = store
+
+    @override
+    async def serves(self, api: Api) -> bool:
+        return any(map(self._store.has_any, _store_names(api)))
+
+    @override
+    async def find(self, api: Api, namespace: str, selectors: Mapping[str, str]) -> Found:
+        return Found([raw for kind in _store_names(api) for raw in self._store.sources(kind, namespace)])
+
+
+def _store_names(api: Api) -> tuple[str, ...]:
+    return (api.name, EVENTS.name) if api == CORE_EVENTS else (api.name,)

@@ -1,0 +1,137 @@
+"""Events and Kueue's Workloads, in which other programs say why a Pod waits. Only explanations read them."""
+
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from berth_server.objects.followed import Api
+from berth_server.objects.timestamps import micros
+
+CORE_EVENTS: Final = Api("Event", plural="events", has_status=False)
+"""It also serves the Events of events.k8s.io, and is what `kubectl describe` reads."""
+KUEUE_WORKLOADS: Final = Api("Workload.kueue.x-k8s.io", "kueue.x-k8s.io", "v1beta2", "workloads")
+KUEUE_VERSIONS: Final = (KUEUE_WORKLOADS, replace(KUEUE_WORKLOADS, version="v1beta1"))
+LIMITATIONS: Final = {
+    CORE_EVENTS.name: "`why` leaves out what kubelets, controllers and autoscalers report",
+    KUEUE_WORKLOADS.name: "`why` leaves out Kueue's reasons",
+}
+"""What is lost if a resource cannot be listed."""
+
+
+class _Part(msgspec.Struct, frozen=True, gc=False, rename="camel"):
+    pass
+
+
+class Reference(_Part, frozen=True):
+    """The object that an Event is about, or an owner."""
+
+    kind: str = ""
+    name: str = ""
+    uid: str | None = None
+    field_path: str | None = None
+
+
+class _Meta(_Part, frozen=True):
+    name: str = ""
+    creation_timestamp: str | None = None
+    owner_references: tuple[Reference, ...] | None = None
+
+
+class _Source(_Part, frozen=True):
+    component: str | None = None
+
+
+class _Series(_Part, frozen=True):
+    count: int | None = None
+    last_observed_time: str | None = None
+
+
+class Event(_Part, frozen=True):
+    """An Event of core/v1 or events.k8s.io/v1. Writers fill in different fields, which the properties unite."""
+
+    metadata: _Meta
+    type: str | None = None
+    reason: str | None = None
+    series: _Series | None = None
+    event_time: str | None = None
+    # core/v1
+    involved_object: Reference | None = None
+    message: str | None = None
+    source: _Source | None = None
+    reporting_component: str | None = None
+    count: int | None = None
+    last_timestamp: str | None = None
+    # events.k8s.io/v1
+    regarding: Reference | None = None
+    note: str | None = None
+    deprecated_source: _Source | None = None
+    reporting_controller: str | None = None
+    deprecated_count: int | None = None
+    deprecated_last_timestamp: str | None = None
+
+    @property
+    def about(self) -> Reference:
+        """The object that it is about."""
+        return self.involved_object or self.regarding or Reference()
+
+    @property
+    def text(self) -> str:
+        """The message, without the prefix that client-go adds once a program has sent many like it."""
+        return (self.message or self.note or "").removeprefix("(combined from similar events): ")
+
+    @property
+    def program(self) -> str:
+        """The name of its writer, or empty."""
+        source = self.source or self.deprecated_source or _Source()
+        return source.component or self.reporting_component or self.reporting_controller or ""
+
+    @property
+    def occurrences(self) -> int:
+        """How often it has happened."""
+        return (self.series or _Series()).count or self.count or self.deprecated_count or 1
+
+    @property
+    def last_seen(self) -> int:
+        """When it last happened, in wall microseconds. 0 if it has no valid time."""
+        observed = (self.series or _Series()).last_observed_time
+        last = observed or self.last_timestamp or self.deprecated_last_timestamp or self.event_time
+        return micros(last) or micros(self.metadata.creation_timestamp) or 0
+
+
+class WorkloadCondition(_Part, frozen=True):
+    """One entry of `status.conditions`."""
+
+    type: str = ""
+    status: str = ""
+    reason: str | None = None
+    message: str | None = None
+
+
+class _AdmissionCheck(_Part, frozen=True):
+    name: str = ""
+    state: str = ""
+    message: str | None = None
+
+
+class _WorkloadSpec(_Part, frozen=True):
+    queue_name: str = ""
+    active: bool | None = None
+
+
+class _WorkloadStatus(_Part, frozen=True):
+    conditions: tuple[WorkloadCondition, ...] | None = None
+    admission_checks: tuple[_AdmissionCheck, ...] | None = None
+
+
+class KueueWorkload(_Part, frozen=True):
+    """What Kueue queues for a Job, a Pod or another owner."""
+
+    metadata: _Meta
+    spec: _WorkloadSpec = _WorkloadSpec()
+    status: _WorkloadStatus = _WorkloadStatus()
+
+    def condition(self, name: str, status: str = "True") -> WorkloadCondition | None:
+        """Return a condition if it has that status."""
+        conditions = self.status.conditions or ()
+        return next((entry for entry in conditions if (entry.type, entry.status) == (name, status)), None)

@@ -1,0 +1,116 @@
+"""The limits of reading reports, and the rights that it needs."""
+
+import asyncio
+
+import pytest
+
+from berth_server.api.explanation import ExplainPendingRequest, ExplainRequest
+from berth_server.api.ports import Found, KubeError, RefusedError
+from berth_server.auth.authorizing import AuthorizingInspection
+from berth_server.inspection.reports import reading, step
+from berth_server.inspection.reports.answers import MAX_REPORTS
+from berth_server.kube.lookup import ClusterLookup
+from berth_server.kube.memory.lookup import FileLookup
+from berth_server.objects.access import Right
+from berth_server.objects.reports import CORE_EVENTS
+from testkit.pods import named
+from testkit.reports import NOMINATED, UNKNOWN, event_json, workload_json
+from tests.unit.auth.test_redaction import Granting
+from tests.unit.inspection.reports.asking import CREATING, GATED, LARGE, NO_QUOTA, explained, inspector_of, thing
+
+HELD = GATED, workload_json(GATED, NO_QUOTA), event_json(GATED, UNKNOWN)
+EVENTS, WORKLOADS = Right("list", "events", "ns", ""), Right("list", "workloads", "ns", "kueue.x-k8s.io")
+LEFT_OUT = "Some events are left out: see `kubectl get events`."
+
+
+def recording(asked, *, is_crowded):
+    class Recording(FileLookup):
+        async def find(self, api, namespace, selectors):
+            asked.append((api.plural, *selectors.values()))
+            is_cut = is_crowded and not selectors
+            return Found((), is_complete=False) if is_cut else await super().find(api, namespace, selectors)
+
+    return Recording
+
+
+@pytest.mark.parametrize(
+    ("granted", "want_read"),
+    [
+        pytest.param([], [], id="nothing"),
+        pytest.param([EVENTS.within("other"), Right("list", "events", "ns")], [], id="other-namespace-or-group"),
+        pytest.param([EVENTS], ["events"], id="events"),
+        pytest.param([WORKLOADS], ["workloads"], id="workloads"),
+        pytest.param([EVENTS, WORKLOADS], ["events", "workloads"], id="both"),
+    ],
+)
+async def test_only_what_the_caller_may_list_is_read_and_each_missing_right_costs_a_line(granted, want_read):
+    asked = []
+    inspector = await inspector_of(*HELD, lookup=recording(asked, is_crowded=False))
+    inspection = AuthorizingInspection(inspector, Granting(*granted))
+    for answer in (
+        await inspection.explain(ExplainRequest(named("p"))),
+        await inspection.explain_pending(ExplainPendingRequest()),
+    ):
+        assert (UNKNOWN.message in str(answer)) == ("events" in want_read)
+        assert (NO_QUOTA[2] in str(answer)) == ("workloads" in want_read)
+        assert sum(note.startswith("You may not list") for note in answer.notes) == 2 - len(want_read)
+    assert [plural for (plural,) in asked] == want_read * 2
+
+
+async def test_a_coming_node_reveals_no_other_node():
+    inspection = AuthorizingInspection(await inspector_of(LARGE, event_json(LARGE, NOMINATED)), Granting(EVENTS))
+    cause = (await inspection.explain(ExplainRequest(named("p")))).cause
+    assert (cause.reason, cause.facts) == ("NodeComing", ())
+
+
+async def test_a_crowded_namespace_is_read_by_object():
+    asked = []
+    answer = await explained(*HELD, lookup=recording(asked, is_crowded=True))
+    assert ([report.source for report in answer.reports], answer.notes) == (["kueue", UNKNOWN.source], [])
+    assert asked[1::2] == [("events", "involvedObject.name=p"), ("workloads", "kueue.x-k8s.io/job-uid=ns/p")]
+
+
+@pytest.mark.parametrize(
+    ("is_crowded", "want_lists"), [(False, 1), (True, reading.MAX_LISTS)], ids=["quiet", "crowded"]
+)
+async def test_the_lists_of_one_call_are_bounded(is_crowded, want_lists):
+    jobs, asked = [thing("Job", f"j{number}", "batch/v1", spec={"suspend": True}) for number in range(120)], []
+    inspector = await inspector_of(*jobs, event_json(jobs[0], UNKNOWN), lookup=recording(asked, is_crowded=is_crowded))
+    answer = await inspector.explain_pending(ExplainPendingRequest(max_names=1000))
+    assert (len(asked), LEFT_OUT in answer.notes, len(answer.stalled[0].reports)) == (want_lists, is_crowded, 1)
+
+
+async def test_the_reports_of_one_answer_are_bounded_and_plain():
+    said = [UNKNOWN._replace(message=f"{number}\x1b[2J\n\u202e" + "x" * 5000) for number in range(20)]
+    answer = await explained(CREATING, *(event_json(CREATING, words) for words in said))
+    assert (len(answer.reports), answer.notes) == (MAX_REPORTS, [LEFT_OUT])
+    assert all(report.message.isprintable() and len(report.message) < 1030 for report in answer.reports)
+
+
+@pytest.mark.parametrize(
+    ("error", "want_note"),
+    [
+        pytest.param(RefusedError("private", code=403, reason=""), "may not list events", id="old-rbac"),
+        pytest.param(KubeError("private"), "failed to list events", id="outage"),
+        pytest.param(None, "did not list events in time", id="hangs"),
+    ],
+)
+async def test_a_failed_list_costs_one_line(error, want_note, monkeypatch):
+    class Failing(FileLookup):
+        async def find(self, *_):
+            raise error or await asyncio.Future()
+
+    monkeypatch.setattr(step, "_SECONDS", 0)
+    answer = await explained(CREATING, event_json(CREATING, UNKNOWN), lookup=Failing)
+    assert [want_note in note and "private" not in note for note in answer.notes] == [True]
+    assert answer.cause.reason == "ContainerCreating"
+
+
+async def test_an_invalid_event_hides_no_other():
+    answer = await explained(CREATING, event_json(CREATING, UNKNOWN, count="many"), event_json(CREATING, UNKNOWN))
+    assert (len(answer.reports), ["$.count" in note for note in answer.notes]) == (1, [True])
+
+
+async def test_a_name_in_a_request_changes_neither_the_path_nor_the_selector():
+    assert await ClusterLookup(connection=None).find(CORE_EVENTS, "a/../b", {}) == Found(())
+    assert reading.field_selector("name", "a,b=c") == {"fieldSelector": r"name=a\,b\=c"}
