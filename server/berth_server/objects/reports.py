@@ -61,6 +61,7 @@ class Event(_Part, frozen=True):
     source: _Source | None = None
     reporting_component: str | None = None
     count: int | None = None
+    first_timestamp: str | None = None
     last_timestamp: str | None = None
     # events.k8s.io/v1
     regarding: Reference | None = None
@@ -68,7 +69,12 @@ class Event(_Part, frozen=True):
     deprecated_source: _Source | None = None
     reporting_controller: str | None = None
     deprecated_count: int | None = None
+    deprecated_first_timestamp: str | None = None
     deprecated_last_timestamp: str | None = None
+
+    def __post_init__(self) -> None:
+        if self._last_time and micros(self._last_time) is None:
+            raise ValueError(f"the time of {self.metadata.name[:253]!r} is not like 2026-01-01T00:00:00Z")
 
     @property
     def about(self) -> Reference:
@@ -93,10 +99,18 @@ class Event(_Part, frozen=True):
 
     @property
     def last_seen(self) -> int:
-        """When it last happened, in wall microseconds. 0 if it has no valid time."""
+        """When it last happened, in wall microseconds. 0 if it has no time."""
+        return micros(self._last_time) or micros(self.metadata.creation_timestamp) or 0
+
+    @property
+    def first_seen(self) -> int:
+        """Like `last_seen`, for the first time."""
+        return micros(self.first_timestamp or self.deprecated_first_timestamp or self.event_time) or self.last_seen
+
+    @property
+    def _last_time(self) -> str | None:
         observed = (self.series or _Series()).last_observed_time
-        last = observed or self.last_timestamp or self.deprecated_last_timestamp or self.event_time
-        return micros(last) or micros(self.metadata.creation_timestamp) or 0
+        return observed or self.last_timestamp or self.deprecated_last_timestamp or self.event_time
 
 
 class WorkloadCondition(_Part, frozen=True):

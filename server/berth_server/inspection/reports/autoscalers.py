@@ -18,7 +18,7 @@ _ARRIVES_WITHIN: Final = 15 * 60 * SECOND
 _TRIGGERED: Final = "TriggeredScaleUp"
 _FAILED: Final = "FailedScaleUp"
 _NOMINATED: Final = "Nominated"
-_NOMINEE: Final = re.compile(r"\b(node|nodeclaim|machine)/([^\s,]+)")
+_NODE: Final = re.compile(r" node/([^\s,]+)")
 _NEEDLESS: Final = (RemedyKind.REQUESTS, RemedyKind.ADD)
 NodeNamed = Callable[[str], Candidate | None]
 
@@ -49,10 +49,12 @@ def _meaning(event: Event, now: int, node_named: NodeNamed) -> ReportMeaning:
         return ReportMeaning.WARNING
     if event.reason not in (_TRIGGERED, _NOMINATED):
         return ReportMeaning.NODE_REFUSED
-    nominees = dict(_NOMINEE.findall(event.text))
-    if "node" in nominees and not _is_starting(node_named(nominees["node"])):
+    node = _NODE.search(event.text)
+    if node and not _is_starting(node_named(node[1])):
         return ReportMeaning.NODE_EXISTS
-    is_overdue = event.last_seen and now - event.last_seen > _ARRIVES_WITHIN
+    # Karpenter repeats a nomination for as long as its Node is stuck. A repeated scale-up is a new attempt.
+    asked_at = event.first_seen if event.reason == _NOMINATED else event.last_seen
+    is_overdue = asked_at and now - asked_at > _ARRIVES_WITHIN
     return ReportMeaning.NODE_OVERDUE if is_overdue else ReportMeaning.NODE_COMING
 
 

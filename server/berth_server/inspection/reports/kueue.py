@@ -23,7 +23,7 @@ class Held(NamedTuple):
 
 async def held(reading: NamespaceReading, owners: Sequence[Subject], labels: Mapping[str, str]) -> Held | None:
     """Return why Kueue holds the first of `owners`, which has `labels`, or None if it does not."""
-    workloads = await reading.workloads(owners, _selector(owners[0], labels))
+    workloads = await reading.workloads(owners, _selector(owners, labels))
     if not workloads:
         queue = plain_text(labels.get(f"{_PREFIX}queue-name"))
         fact = f"Berth sees no Workload for it: see `kubectl get workloads.kueue.x-k8s.io -n {reading.namespace}`."
@@ -44,11 +44,12 @@ async def held(reading: NamespaceReading, owners: Sequence[Subject], labels: Map
     return Held(f"Kueue has not admitted it: {why}", [fact], reports)
 
 
-def _selector(owner: Subject, labels: Mapping[str, str]) -> dict[str, str]:
+def _selector(owners: Sequence[Subject], labels: Mapping[str, str]) -> dict[str, str]:
     if name := labels.get(f"{_PREFIX}prebuilt-workload-name") or labels.get(f"{_PREFIX}pod-group-name"):
         return field_selector("metadata.name", name)
-    uid = labels.get("jobset.sigs.k8s.io/jobset-uid", owner.uid)
-    return {"labelSelector": f"{_PREFIX}job-uid={uid}"} if uid else {}
+    uids = [labels.get("jobset.sigs.k8s.io/jobset-uid"), *(owner.uid for owner in owners)]
+    known = ",".join(filter(None, uids))
+    return {"labelSelector": f"{_PREFIX}job-uid in ({known})"} if known else {}
 
 
 def _reasons(workload: KueueWorkload) -> Iterator[tuple[str | None, str | None]]:

@@ -159,6 +159,7 @@ async def test_claims_and_owners_report_too(other, said, want):
         pytest.param(in_order(LARGE, [STOCKOUT, SCALE_UP]), ["Warning", "NodeComing"], id="retry"),
         pytest.param(in_order(LARGE, [NOMINATED, AT_MAXIMUM]), ["NodeComing", "NodeRefused"], id="two-autoscalers"),
         pytest.param([event_json(LARGE, SCALE_UP, 901)], ["NodeOverdue"], id="overdue"),
+        pytest.param([event_json(LARGE, nominated_to("new"), firstTimestamp=ago(901))], ["NodeOverdue"], id="stuck"),
     ],
 )
 async def test_only_a_coming_node_leads_and_ends_the_advice_to_cut_requests(events, want):

@@ -67,7 +67,7 @@ async def test_a_crowded_namespace_is_read_by_object():
     asked = []
     answer = await explained(*HELD, lookup=recording(asked, is_crowded=True))
     assert ([report.source for report in answer.reports], answer.notes) == (["kueue", UNKNOWN.source], [])
-    assert asked[1::2] == [("events", "involvedObject.name=p"), ("workloads", "kueue.x-k8s.io/job-uid=ns/p")]
+    assert asked[1::2] == [("events", "involvedObject.name=p"), ("workloads", "kueue.x-k8s.io/job-uid in (ns/p)")]
 
 
 @pytest.mark.parametrize(
@@ -106,9 +106,10 @@ async def test_a_failed_list_costs_one_line(error, want_note, monkeypatch):
     assert answer.cause.reason == "ContainerCreating"
 
 
-async def test_an_invalid_event_hides_no_other():
-    answer = await explained(CREATING, event_json(CREATING, UNKNOWN, count="many"), event_json(CREATING, UNKNOWN))
-    assert (len(answer.reports), ["$.count" in note for note in answer.notes]) == (1, [True])
+@pytest.mark.parametrize(("field", "want_note"), [("count", "$.count"), ("lastTimestamp", "the time of 'p.")])
+async def test_an_invalid_event_hides_no_other(field, want_note):
+    answer = await explained(CREATING, event_json(CREATING, UNKNOWN, **{field: "?"}), event_json(CREATING, UNKNOWN))
+    assert (len(answer.reports), [want_note in note for note in answer.notes]) == (1, [True])
 
 
 async def test_a_name_in_a_request_changes_neither_the_path_nor_the_selector():

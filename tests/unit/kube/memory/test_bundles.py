@@ -105,7 +105,7 @@ def test_cluster_info_of_an_old_kubectl(load):
     links |= {"d": "/apis/extensions/v1beta1/namespaces/a/daemonsets", "disk": "/apis/example.com/v1/nodes"}
     lists = [json.dumps({"metadata": {"selfLink": link}, "items": [thing(name)]}) for name, link in links.items()]
     text = "\n".join([*lists, "Cluster info dumped to standard output\n"])
-    assert titles(load({"dump": text}, "dump")[0]) == ["Node/n", "Pod/p", "DaemonSet/d"]
+    assert titles(load({"dump": text}, "dump")[0]) == ["Node/n", "Event/e", "Pod/p", "DaemonSet/d"]
     assert titles(load({"old/a/pods.json": {"metadata": {}, "items": [thing("p")]}}, "old")[0]) == ["Pod/p"]
 
 
