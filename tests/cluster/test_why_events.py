@@ -13,6 +13,7 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem
+from berth_server.app.embedded.server import listening
 from berth_server.auth.authorizing import AuthorizingInspection
 from berth_server.auth.callers import Caller, calling
 from berth_server.config.file import Config
@@ -20,7 +21,7 @@ from berth_server.config.kinds import PodsConfig
 from berth_server.kube import lookup
 from berth_server.objects.access import API_GROUP, User
 from testkit import reports
-from testkit.cluster.berth import serving
+from testkit.cluster.berth import built, serving
 from testkit.cluster.controllers import WORKLOADS, controlling
 from testkit.cluster.describe import unexplained_warnings
 from testkit.cluster.gates import admission_flags
@@ -120,10 +121,11 @@ def test_the_answer_has_all_that_describe_has(cluster, name):
     cluster.apiserver.wait_until(
         lambda: want_words in (text := why(case.subject)) and case.want_cause in text.partition("\n")[0]
     )
-    print(why(case.subject))
     assert unexplained_warnings(cluster, name, case.subject, why) == []
     if case.said:
-        assert want_words in why()
+        overview = why()
+        assert want_words in overview
+        assert "kubectl describe" not in overview
 
 
 def test_a_crowded_namespace_and_a_predecessor_change_nothing(cluster, monkeypatch):
@@ -158,6 +160,12 @@ async def test_a_user_of_one_namespace_sees_what_it_may_list_with_and_without_a_
         assert text.count("may not list events") == (not may_list)
 
 
-def test_an_unknown_gang_is_not_blamed_on_the_configuration(cluster):
-    result = berth("why", "group/g", "--cluster", "kubernetes", KUBECONFIG=str(cluster.kubeconfig()))
-    assert "there is no group default/g: no Pod has a label that names it" in result.stderr
+async def test_an_unknown_gang_is_not_blamed_on_the_configuration(cluster):
+    async with (
+        built(cluster.kubeconfig(), Config(pods=PodsConfig(mode="read"))) as server,
+        listening(server.parts) as rpc,
+    ):
+        await rpc.set_synced(synced=True)
+        result = await asyncio.to_thread(berth, "why", "group/g", "--server", str(rpc.addresses[0]))
+        await server.service.stop()
+    assert "there is no group default/g: no Pod has a label that declares it" in result.stderr

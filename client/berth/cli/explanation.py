@@ -199,9 +199,10 @@ async def _of_group(
         # A gang that labels declare does not exist before its first Pod.
         if uncreated := await _uncreated_members(client, session, what[1]):
             return uncreated
-        if is_not_watched(error) and "Pod" in listed_kinds(await client.server_info()):
-            missing = f"there is no group {session.settings.namespace}/{what[1]}: no Pod has a label that names it"
-            raise ServerError("UNKNOWN_ITEM", f"{missing}, and Berth reads no PodGroups here.") from None
+        if what[0] == ANY_GROUP and "Pod" in listed_kinds(await client.server_info()):
+            missing = f"there is no group {session.settings.namespace}/{what[1]}: no Pod has a label that declares it"
+            unseen = ", and this server does not watch PodGroups" if is_not_watched(error) else ""
+            raise ServerError("UNKNOWN_ITEM", f"{missing}{unseen}") from None
         raise
     explanation = await _of_plan(client, session, what, plan, profile)
     if not isinstance(what, tuple) or not (uncreated := await _uncreated_members(client, session, what[1])):

@@ -161,8 +161,9 @@ async def test_errors_are_one_line() -> None:
             )
         for verb in ("why", "describe", "plan", "reserve", "bind", "release"):
             result = await terminal(verb, "group/x")
+            hint = ": no Pod has a label that declares it" * (verb == "why")
             assert (result.output, result.exit_code) == (
-                "Error from server (UNKNOWN_ITEM): there is no group ns/x\n",
+                f"Error from server (UNKNOWN_ITEM): there is no group ns/x{hint}\n",
                 1,
             )
 

@@ -11,7 +11,7 @@ from berth_server.api.verdict import VerdictCode
 from berth_server.inspection.reports import autoscalers, events, kueue, subjects
 from berth_server.inspection.reports.reading import NamespaceReading
 from berth_server.kinds.pod.model.controllers import NOT_CREATED, SUSPENDED
-from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.objects.advice import REFUSED, Cause, MissingReplicas
 from berth_server.objects.candidate import Candidate
@@ -54,6 +54,10 @@ class NamespaceReports:
             and not _repeats(event, answer, pod)
         ]
         cause = answer.cause
+        if cause and any(report.kind == PersistentVolumeClaim.kind for report in reports):
+            # The answer now has what that command would show.
+            cause = replace(cause, facts=[fact for fact in cause.facts if "`kubectl describe pvc/" not in fact])
+            answer = replace(answer, cause=cause)
         if cause and cause.reason == events.CREATING:
             self._reading.call.note_if_without_events()
         if cause and kueue.ADMISSION_GATE in pod.gates:
@@ -77,7 +81,7 @@ class NamespaceReports:
         if cause and cause.reason == autoscalers.NODE_COMING:
             whom = "" if pending.count == 1 else f" for pod/{first.name}"
             summary = f"a Node is coming{whom} ({summary})"
-        elif cause and cause != pending.example.cause and pending.count == 1:
+        elif cause and cause.message.startswith(kueue.NOT_ADMITTED) and pending.count == 1:
             summary = cause.message
         return replace(pending, summary=summary, example=example)
 
