@@ -84,7 +84,7 @@ def led_by_coming_node(answer: ExplainResult, cause: Cause, whom: str) -> Explai
     remedies = [remedy for remedy in answer.remedies if remedy.kind not in _NEEDLESS]
     return replace(
         answer,
-        cause=Cause(NODE_COMING, clause, facts, cause.others, public=public),
+        cause=replace(cause, reason=NODE_COMING, message=clause, facts=facts, public=public),
         remedies=remedies,
         would_fit_if=[remedy.phrase for remedy in remedies],
         remedies_incomplete=False,

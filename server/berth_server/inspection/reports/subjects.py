@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import routing_of
-from berth_server.objects.gang_owners import progress_of
+from berth_server.objects.gang_owners import JOB, progress_of
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
@@ -28,9 +28,8 @@ class Subject(NamedTuple):
 
     @property
     def has_all_pods(self) -> bool:
-        """Whether it is known to lack no Pod. The status of a Job or a DaemonSet does not always show that."""
-        is_counted = self.kind not in ("Job", "DaemonSet")
-        return is_counted and self.stored is not None and self.stored.missing_replicas is None
+        """Whether it is known to lack no Pod. After a failure, the status of a Job does not show that."""
+        return self.kind != JOB and self.stored is not None and self.stored.missing_replicas is None
 
     def is_named_by(self, reference: Reference) -> bool:
         """Whether the reference may mean this object, and not an earlier one of the same name."""

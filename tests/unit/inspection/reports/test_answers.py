@@ -181,7 +181,10 @@ async def test_no_node_is_said_to_come_once_the_pod_fits():
     [
         pytest.param(controller("ReplicaSet"), id="replica-set"),
         pytest.param(controller("StatefulSet"), id="stateful-set"),
-        pytest.param(thing("DaemonSet"), id="daemon-set"),
+        pytest.param(
+            thing("DaemonSet", spec={}, status={"desiredNumberScheduled": 1, "currentNumberScheduled": 0}),
+            id="daemon-set",
+        ),
         pytest.param(STARTED_JOB, id="job"),
         pytest.param(STARTED_JOB | {"status": {"startTime": ago(9), "failed": 1}}, id="job-after-a-failure"),
     ],

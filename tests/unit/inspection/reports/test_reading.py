@@ -6,6 +6,7 @@ import pytest
 
 from berth_server.api.explanation import ExplainPendingRequest, ExplainRequest
 from berth_server.api.ports import Found, KubeError, RefusedError
+from berth_server.auth import rights
 from berth_server.auth.authorizing import AuthorizingInspection
 from berth_server.inspection.reports import reading, step
 from berth_server.inspection.reports.answers import MAX_REPORTS
@@ -13,10 +14,10 @@ from berth_server.kube.lookup import ClusterLookup
 from berth_server.kube.memory.lookup import FileLookup
 from berth_server.objects.access import Right
 from berth_server.objects.reports import CORE_EVENTS
-from testkit.pods import named
+from testkit.pods import named, pod_json
 from testkit.reports import NOMINATED, UNKNOWN, event_json, workload_json
 from tests.unit.auth.test_redaction import Granting
-from tests.unit.inspection.reports.asking import CREATING, GATED, LARGE, NO_QUOTA, explained, inspector_of, thing
+from tests.unit.inspection.reports.asking import CREATING, GATED, NO_QUOTA, explained, inspector_of, thing
 
 HELD = GATED, workload_json(GATED, NO_QUOTA), event_json(GATED, UNKNOWN)
 EVENTS, WORKLOADS = Right("list", "events", "ns", ""), Right("list", "workloads", "ns", "kueue.x-k8s.io")
@@ -57,10 +58,23 @@ async def test_only_what_the_caller_may_list_is_read_and_each_missing_right_cost
     assert [plural for (plural,) in asked] == want_read * 2
 
 
-async def test_a_coming_node_reveals_no_other_node():
-    inspection = AuthorizingInspection(await inspector_of(LARGE, event_json(LARGE, NOMINATED)), Granting(EVENTS))
-    cause = (await inspection.explain(ExplainRequest(named("p")))).cause
-    assert (cause.reason, cause.facts) == ("NodeComing", ())
+@pytest.mark.parametrize(
+    ("granted", "want_holder"),
+    [
+        pytest.param([], False, id="nothing"),
+        pytest.param([rights.CANDIDATES], False, id="nodes"),
+        pytest.param([rights.CANDIDATES, rights.ITEMS], True, id="nodes-and-pods"),
+    ],
+)
+async def test_the_cause_behind_a_coming_node_is_still_redacted(granted, want_holder):
+    containers = [{"name": "main", "ports": [{"containerPort": 80, "hostPort": 80}]}]
+    pod, holder = (
+        pod_json("p", containers=containers),
+        pod_json("holder", namespace="other", on="n1", containers=containers),
+    )
+    inspector = await inspector_of(pod, holder, event_json(pod, NOMINATED))
+    answer = await AuthorizingInspection(inspector, Granting(EVENTS, *granted)).explain(ExplainRequest(named("p")))
+    assert (answer.cause.reason, "holder" in str(answer.cause.facts)) == ("NodeComing", want_holder)
 
 
 async def test_a_crowded_namespace_is_read_by_object():
