@@ -54,7 +54,7 @@ class Report:
     reason: str
     message: str
     count: int = 1
-    age: float | None = None
+    age: float | None = field(default=None, compare=False)
     """The seconds since an Event last happened."""
 
 

@@ -22,9 +22,9 @@ def members(**spec):
 
 P, Q = members(cpu="2")
 CASES = {
-    "warning": (
+    "warning-beside-a-wrong-clock": (
         "pod/p",
-        [CREATING, event_json(CREATING, NO_SECRET, 12, count=5), event_json(Q, NO_SECRET)],
+        [CREATING, event_json(CREATING, NO_SECRET, 72, count=5), event_json(Q, NO_SECRET, -9000)],
         f"ContainerCreating.\nkubelet warns (FailedMount, 5 times, last 12s ago):\n  {NO_SECRET.message}\n",
     ),
     "coming": ("pod/p", [LARGE, event_json(LARGE, NOMINATED)], "is Pending: a Node is coming for it.\n  For now, it"),

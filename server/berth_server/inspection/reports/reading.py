@@ -142,18 +142,16 @@ class NamespaceReading:
         self._events: _Page[Event] | None = None
         self._workloads: _Page[KueueWorkload] | None = None
         self.newest = 0
-        """The time of the newest Event of the first page, once that is read."""
+        """The time of the newest Event that was asked for. Others may come from a Node with a wrong clock."""
 
     async def events(self, subjects: Sequence[Subject]) -> list[list[Event]]:
         """Return the Events of each subject, oldest first."""
         if self._events is None:
             self._events = await self.call.first_page([CORE_EVENTS], Event, self.namespace)
-            async for events in self.call.pause.each(self._events.by_name.values()):
-                self.newest = max(self.newest, *(event.last_seen for event in events))
         pages = [self._events] * len(subjects)
         if self._events.cut_from is not None:
             pages = await asyncio.gather(*map(self._events_named_like, subjects))
-        return [
+        listed = [
             # Times have whole seconds. A name ends with the nanosecond of the first occurrence.
             sorted(
                 filter(subject.has, page.by_name.get(subject.name, ())),
@@ -161,6 +159,8 @@ class NamespaceReading:
             )
             async for subject, page in self.call.pause.each(zip(subjects, pages, strict=True))
         ]
+        self.newest = max([self.newest, *(events[-1].last_seen for events in listed if events)])
+        return listed
 
     def affordable(self, subjects: Sequence[Subject], most: int) -> Sequence[Subject]:
         """Return all subjects if their Events have been read, and otherwise at most `most`."""
