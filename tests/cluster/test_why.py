@@ -14,6 +14,7 @@ from google.protobuf.json_format import ParseDict
 
 from berth.v1 import resources_pb2 as pb
 from testkit.cluster.controllers import controlling
+from testkit.cluster.describe import unexplained_warnings
 from testkit.cluster.gates import scheduling_flags, workload_flags
 from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.processes import running
@@ -236,9 +237,7 @@ CASES = {
         want_fact="exceeded quota: compute",
         subject="deploy/web",
     ),
-    "job-quota": Case(
-        [node(), QUOTA, workload("Job", 4)], "lacks 2 of 4 Pods: ResourceQuota compute", subject="job/web"
-    ),
+    "job-quota": Case([node(), QUOTA, workload("Job", 4)], "is forbidden: exceeded quota: compute", subject="job/web"),
     "suspended": Case(
         [node(), workload("Job", 2, suspend=True)], "lacks 2 of 2 Pods: it is suspended", subject="job/web"
     ),
@@ -462,6 +461,7 @@ def test_the_first_line_is_the_cause_and_the_first_remedy_works(cluster, name, r
     assert case.want_cause in text.partition("\n")[0], text
     assert case.want_fact in text
 
+    assert unexplained_warnings(cluster, stage.namespace, case.subject, stage.why) == []
     answer = json.loads(stage.why(case.subject, "-o", "json"))
     remedies = (answer["causes"][0]["example"] if "causes" in answer else answer).get("remedies", [])
     assert [remedy["kind"].removeprefix("REMEDY_KIND_") for remedy in remedies[:1]] == [case.want_remedy] * bool(

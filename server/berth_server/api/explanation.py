@@ -7,8 +7,8 @@ from enum import Enum
 
 from berth_server.api.requests import ExistingItem, ItemRef, ReadOptions
 from berth_server.api.results import PendingItem, PlanResult, ReasonCount, Rejection, ScoredCandidate
-from berth_server.api.verdict import PLACED, Verdict
-from berth_server.objects.advice import Cause, Remedy
+from berth_server.api.verdict import PLACED, Verdict, VerdictCode
+from berth_server.objects.advice import REFUSED, Cause, MissingReplicas, Remedy
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.followed import Api
 from berth_server.objects.selectors import EVERYTHING, Selector
@@ -180,6 +180,15 @@ class Stalled:
     missing: int = 0
     wanted: int = 0
     reports: Sequence[Report] = ()
+    lack: MissingReplicas | None = None
+    """What its controller says, if Berth has that."""
+
+    @property
+    def verdict(self) -> Verdict:
+        """The verdict on a workload."""
+        code = VerdictCode.REFUSED if self.cause.reason == REFUSED else VerdictCode.INELIGIBLE
+        subject = f"{self.kind} {self.namespace}/{self.name}"
+        return Verdict(code, self.cause.reason, f"{subject} lacks Pods: {self.cause.message}")
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ import msgspec
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import ExplainPendingRequest, Stalled
-from berth_server.api.verdict import Verdict, VerdictCode
+from berth_server.api.verdict import Verdict
 from berth_server.inspection.simulate.forecast.templates import pod_manifest
 from berth_server.kinds.pod.advice import stalls
 from berth_server.kinds.pod.model.objects import POD
@@ -41,9 +41,9 @@ async def stalled(reader: Reader, request: ExplainPendingRequest, selected: Sequ
         missing = _missing(controller)
         top_kind, _, name = missing.owners[0].partition("/")
         counts = missing.wanted - missing.created, missing.wanted
-        shown.append(Stalled(controller.namespace, top_kind, name, cause, *counts))
+        shown.append(Stalled(controller.namespace, top_kind, name, cause, *counts, lack=missing))
     resizing = await pause.filtered(selected, stalls.is_stalled)
-    verdicts = [_verdict(workload) for workload in shown]
+    verdicts = [workload.verdict for workload in shown]
     for item in sorted(resizing, key=lambda item: item.title)[: request.max_names - len(shown)]:
         resize = stalls.stalled(item, state.view(item))
         if resize is not None:
@@ -78,9 +78,3 @@ def _is_selected(controller: Related, request: ExplainPendingRequest) -> bool:
     return (
         is_of_workload and request.namespace in ("", controller.namespace) and request.selector.matches(missing.labels)
     )
-
-
-def _verdict(workload: Stalled) -> Verdict:
-    code = VerdictCode.REFUSED if workload.cause.reason == REFUSED else VerdictCode.INELIGIBLE
-    subject = f"{workload.kind} {workload.namespace}/{workload.name}"
-    return Verdict(code, workload.cause.reason, f"{subject} lacks Pods: {workload.cause.message}")

@@ -13,7 +13,7 @@ from berth_server.inspection.reports.reading import NamespaceReading
 from berth_server.kinds.pod.model.controllers import NOT_CREATED, SUSPENDED
 from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
 from berth_server.kinds.pod.model.pod import routing_of
-from berth_server.objects.advice import REFUSED, Cause, MissingReplicas
+from berth_server.objects.advice import REFUSED, Cause
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.reports import CORE_EVENTS, Event
@@ -85,8 +85,9 @@ class NamespaceReports:
             summary = cause.message
         return replace(pending, summary=summary, example=example)
 
-    async def of_workload(self, entry: Stalled, lack: MissingReplicas | None) -> Stalled:
-        """Complete the entry of a workload. `lack` is what its controller says, if Berth has that."""
+    async def of_workload(self, entry: Stalled) -> Stalled:
+        """Complete the entry of a workload."""
+        lack = entry.lack
         titles = lack.owners if lack else [f"{entry.kind}/{entry.name}"]
         owners = [subjects.titled(self._state, entry.namespace, title) for title in reversed(titles)]
         cause, reports = entry.cause, list[Report]()

@@ -16,15 +16,14 @@ from berth_server.api.explanation import (
 )
 from berth_server.api.ports import Lookup
 from berth_server.api.requests import ExistingItem
-from berth_server.api.verdict import Verdict, VerdictCode
+from berth_server.api.verdict import Verdict
 from berth_server.inspection.reports.answers import NamespaceReports
 from berth_server.inspection.reports.reading import NamespaceReading, Reading
-from berth_server.inspection.reports.subjects import lacking_controllers, titled
+from berth_server.inspection.reports.subjects import titled
 from berth_server.kinds.pod.model.controllers import NOT_CREATED
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.objects.advice import REFUSED, Cause, MissingReplicas
+from berth_server.objects.advice import Cause
 from berth_server.objects.group import POD_GROUP
-from berth_server.objects.related import Related
 from berth_server.objects.selectors import EVERYTHING
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
@@ -56,14 +55,11 @@ class ReportStep:
         if request.workload and not (answer.selected or answer.stalled):
             answer = await self._without_pods(reading, request, answer)
         else:
-            answer = await self._completed(reading, request, answer)
+            answer = await self._completed(reading, answer)
         return replace(answer, notes=[*answer.notes, *reading.notes])
 
-    async def _completed(
-        self, reading: Reading, request: ExplainPendingRequest, answer: ExplainPendingResult
-    ) -> ExplainPendingResult:
+    async def _completed(self, reading: Reading, answer: ExplainPendingResult) -> ExplainPendingResult:
         causes, stalled = list(answer.causes), list(answer.stalled)
-        lacking = lacking_controllers(self._reader.state) if stalled else {}
 
         async def complete(namespace: str) -> None:
             reports = self._within(reading, namespace)
@@ -73,8 +69,7 @@ class ReportStep:
                     causes[index] = await reports.of_cause(cause)
             for index, entry in enumerate(answer.stalled):
                 if entry.namespace == namespace and entry.kind != POD:
-                    controllers = lacking.get((namespace, f"{entry.kind}/{entry.name}"), [])
-                    stalled[index] = await reports.of_workload(entry, _take_lack(controllers, entry, request))
+                    stalled[index] = await reports.of_workload(entry)
 
         namespaces = [*(cause.items[0].namespace for cause in causes), *(entry.namespace for entry in stalled)]
         await asyncio.gather(*map(complete, dict.fromkeys(namespaces)))
@@ -95,10 +90,10 @@ class ReportStep:
             if subject.stored is None or subject.has_all_pods:
                 return answer  # Events outlive their object and its trouble
         unknown = Stalled(request.namespace, kind, name, Cause(NOT_CREATED, "none names it as its owner"))
-        entry = await self._within(reading, request.namespace).of_workload(unknown, None)
+        entry = await self._within(reading, request.namespace).of_workload(unknown)
         if entry == unknown:
             return answer
-        return replace(answer, stalled=[entry], stalled_count=1, verdict=_verdict(entry))
+        return replace(answer, stalled=[entry], stalled_count=1, verdict=entry.verdict)
 
     def _reading(self, request: ExplainRequest | ExplainPendingRequest) -> Reading:
         clock, deadline = self._reader.clock, request.read.deadline
@@ -110,18 +105,6 @@ class ReportStep:
         return NamespaceReports(self._reader.state, NamespaceReading(reading, namespace), now, is_stopped=is_stopped)
 
 
-def _take_lack(controllers: list[Related], entry: Stalled, request: ExplainPendingRequest) -> MissingReplicas | None:
-    """Remove the entry's controller, and return what it lacks. A workload has an entry for each ReplicaSet or Job."""
-    for index, controller in enumerate(controllers):
-        lack = controller.missing_replicas
-        assert lack is not None
-        is_selected = request.workload.lower() in ("", *map(str.lower, lack.owners))
-        if is_selected and (lack.wanted, lack.wanted - lack.created) == (entry.wanted, entry.missing):
-            del controllers[index]
-            return lack
-    return None
-
-
 def _without_reports(cause: PendingCause, shown: Container[tuple[str, Report]]) -> PendingCause:
     reports = tuple(report for report in cause.example.reports if (cause.items[0].namespace, report) not in shown)
     return replace(cause, example=replace(cause.example, reports=reports))
@@ -130,10 +113,4 @@ def _without_reports(cause: PendingCause, shown: Container[tuple[str, Report]]) 
 def _corrected(answer: ExplainPendingResult, completed: Sequence[Stalled]) -> Verdict:
     """Return the answer's verdict. If that is about a workload, it gets the workload's new cause."""
     pairs = zip(answer.stalled, completed, strict=True)
-    return next((_verdict(after) for before, after in pairs if _verdict(before) == answer.verdict), answer.verdict)
-
-
-def _verdict(workload: Stalled) -> Verdict:
-    code = VerdictCode.REFUSED if workload.cause.reason == REFUSED else VerdictCode.INELIGIBLE
-    subject = f"{workload.kind} {workload.namespace}/{workload.name}"
-    return Verdict(code, workload.cause.reason, f"{subject} lacks Pods: {workload.cause.message}")
+    return next((after.verdict for before, after in pairs if before.verdict == answer.verdict), answer.verdict)

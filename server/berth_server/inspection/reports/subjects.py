@@ -1,6 +1,5 @@
 """Finds the objects whose reports belong in an answer: a Pod, its claims and its owners."""
 
-from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
@@ -63,15 +62,6 @@ def around(state: ClusterState, pod: Item) -> list[Subject]:
     return [itself(pod), *(titled(state, pod.namespace, title, pod.arrival) for title in titles)]
 
 
-def lacking_controllers(state: ClusterState) -> dict[tuple[str, str], list[Related]]:
-    """Return the controllers that lack Pods, by the namespace and the `Kind/name` of their top owner."""
-    lacking = defaultdict(list)
-    for related in state.related.values():
-        if related.missing_replicas is not None:
-            lacking[related.namespace, related.missing_replicas.owners[0]].append(related)
-    return lacking
-
-
 def workload_for(state: ClusterState, namespace: str, title: str) -> str:
     """Turn `PodGroup/name` into the workload that has yet to create members of that group. Return any other as is."""
     kind, _, group = title.partition("/")
@@ -81,9 +71,9 @@ def workload_for(state: ClusterState, namespace: str, title: str) -> str:
 
 
 def _workloads_owing(state: ClusterState, namespace: str, group: str) -> Iterator[str]:
-    for (where, workload), controllers in lacking_controllers(state).items():
-        if where == namespace and group in map(_group_of, controllers):
-            yield workload
+    for controller in state.related.values():
+        if controller.missing_replicas and controller.namespace == namespace and _group_of(controller) == group:
+            yield controller.missing_replicas.owners[0]
 
 
 def _group_of(controller: Related) -> str:
