@@ -58,6 +58,11 @@ class ItemSearch:
             bound = Cost(*bounds[:, position].tolist())
             if not self._can_win(bound):
                 break
+            if self.best is None:
+                # Likeness reads all items of a row. That would double the cost for an item that no eviction helps.
+                await self._search(row, bound)
+                alike.update([self._problem.likeness(row)] if self.best else ())
+                continue
             alike[likeness := self._problem.likeness(row)] += 1
             if self._is_cheaper(bound):
                 if self._searched >= MAX_SEARCHED and not self._may_save_budgets(bound):
