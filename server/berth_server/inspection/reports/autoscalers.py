@@ -7,6 +7,7 @@ from typing import Final
 
 from berth_server.api.explanation import ExplainResult, Report, ReportMeaning
 from berth_server.inspection.reports.events import FAILED_SCHEDULING, is_recent, report_of
+from berth_server.kinds.pod.model.neighbours import is_being_set_up
 from berth_server.objects.advice import Cause, RemedyKind
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import SECOND
@@ -49,19 +50,14 @@ def _meaning(event: Event, now: int, node_named: NodeNamed) -> ReportMeaning:
         return ReportMeaning.WARNING
     if event.reason not in (_TRIGGERED, _NOMINATED):
         return ReportMeaning.NODE_REFUSED
-    node = _NODE.search(event.text)
-    if node and not _is_starting(node_named(node[1])):
+    # Karpenter names a new Node as soon as it has registered, which may be minutes before it takes Pods.
+    named = _NODE.search(event.text)
+    if named and not ((node := node_named(named[1])) and is_being_set_up(node)):
         return ReportMeaning.NODE_EXISTS
     # Karpenter repeats a nomination for as long as its Node is stuck. A repeated scale-up is a new attempt.
     asked_at = event.first_seen if event.reason == _NOMINATED else event.last_seen
     is_overdue = asked_at and now - asked_at > _ARRIVES_WITHIN
     return ReportMeaning.NODE_OVERDUE if is_overdue else ReportMeaning.NODE_COMING
-
-
-def _is_starting(node: Candidate | None) -> bool:
-    """Karpenter names a new Node as soon as it has registered, which may be minutes before it takes Pods."""
-    labels = (node.labels if node else None) or {}
-    return "karpenter.sh/nodepool" in labels and labels.get("karpenter.sh/initialized") != "true"
 
 
 def of_group(members: Sequence[Sequence[Report]]) -> Sequence[Report]:

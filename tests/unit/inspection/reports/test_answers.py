@@ -153,6 +153,7 @@ async def test_claims_and_owners_report_too(other, said, want):
         pytest.param(in_order(LARGE, [NO_INSTANCE._replace(source="managed")]), ["NodeRefused"], id="renamed"),
         pytest.param(in_order(LARGE, [NOMINATED, nominated_to("n1")]), ["NodeExists"], id="existing-node"),
         pytest.param(in_order(LARGE, [nominated_to("new")]), ["NodeComing"], id="starting-node"),
+        pytest.param(in_order(LARGE, [nominated_to("newer")]), ["NodeComing"], id="unregistered-node"),
         pytest.param(in_order(LARGE, [AT_MAXIMUM, SCALE_UP]), ["NodeComing"], id="scale-up"),
         pytest.param(in_order(LARGE, [SCALE_UP, AT_MAXIMUM]), ["NodeRefused"], id="at-maximum"),
         pytest.param(in_order(LARGE, [SCALE_UP, STOCKOUT]), ["Warning"], id="cloud-fails"),
@@ -163,7 +164,8 @@ async def test_claims_and_owners_report_too(other, said, want):
     ],
 )
 async def test_only_a_coming_node_leads_and_ends_the_advice_to_cut_requests(events, want):
-    answer = await explained(LARGE, node_json("new", labels={"karpenter.sh/nodepool": "general"}), *events)
+    newer = node_json("newer", taints=[{"key": "karpenter.sh/unregistered", "effect": "NoExecute"}])
+    answer = await explained(LARGE, node_json("new", labels={"karpenter.sh/registered": "true"}), newer, *events)
     assert [report.meaning.value for report in answer.reports] == want
     is_coming = "NodeComing" in want
     assert (answer.cause.reason == "NodeComing") == is_coming

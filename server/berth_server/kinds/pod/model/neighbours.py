@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Final
 
+from berth_server.kinds.pod.model.node import facts_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.resources import BaseNode, BasePod
@@ -44,6 +45,8 @@ def is_autoscaled(candidate: Candidate, *, has_cluster_autoscaler: bool) -> bool
 def is_being_set_up(node: Candidate) -> bool:
     """Whether Karpenter still waits for the start of a Node. Its startup taints can have any key."""
     labels = node.labels or {}
+    if any(taint.key == "karpenter.sh/unregistered" for taint in facts_of(node).taints):
+        return True
     return "karpenter.sh/registered" in labels and "karpenter.sh/initialized" not in labels
 
 
