@@ -1,7 +1,7 @@
 """Implements Explain and ExplainPending, and lists the pending items that are not in the queue."""
 
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -24,11 +24,14 @@ from berth_server.inspection.explain.explainer import Explainer
 from berth_server.inspection.explain.stalled import stalled
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.pending import RemedyFinder
+from berth_server.inspection.reports.kueue import ADMISSION_GATE
 from berth_server.inspection.simulate.simulator import Simulator
+from berth_server.kinds.pod.advice import stalls
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.objects.steps import ShortSteps
-from berth_server.objects.workload import controller_name
+from berth_server.objects.workload import controller_name, revision_name
 from berth_server.placement.service import PlacementService
 
 MAX_CAUSES: Final = 50
@@ -70,7 +73,7 @@ class PendingExplainer:
             # Causes are redacted by pool, so one that describes candidates must not span pools.
             groups[item.pool if cause.unschedulable else item.kind, cause.key].append((item, cause))
         ranked = sorted(groups.values(), key=lambda alike: (not alike[0][1].unschedulable, -len(alike)))
-        causes = [await self._described(alike, request, advisor) for alike in ranked[:MAX_CAUSES]]
+        causes = [await self._described(alike, request, advisor) for alike in _by_workload(ranked[:MAX_CAUSES])]
         others = await stalled(self._reader, request, selected)
         verdict = worst([*(cause.verdict for _, cause in with_causes), *others.verdicts])
         shown = [cause for cause in causes if cause]
@@ -159,6 +162,32 @@ class PendingExplainer:
             backoff_left=0.0,
             errors=0,
         )
+
+
+def _by_workload(ranked: Sequence[_Found]) -> Iterator[_Found]:
+    """Split the causes that only reports can tell apart. Beyond MAX_CAUSES, the smallest workloads stay together."""
+    spare = MAX_CAUSES - len(ranked)
+    for alike in ranked:
+        if not _is_up_to_others(*alike[0]):
+            yield alike
+            continue
+        largest = Counter(_source(item) for item, _ in alike).most_common(spare)
+        parts: dict[tuple[str, str], _Found] = {source: [] for source, _ in largest}
+        rest: _Found = []
+        for item, cause in alike:
+            parts.get(_source(item), rest).append((item, cause))
+        yield from filter(None, [*parts.values(), rest])
+        spare -= len(parts) + bool(rest) - 1
+
+
+def _is_up_to_others(item: Item, wait: WaitCause) -> bool:
+    """Whether a Pod waits for a kubelet, Kueue, a provisioner or another scheduler."""
+    is_unanswered = wait.cause is not None and wait.cause.reason in (stalls.PROVISIONING, stalls.SCHEDULER_SILENT)
+    return item.kind == POD and (item.assigned or ADMISSION_GATE in item.gates or is_unanswered)
+
+
+def _source(item: Item) -> tuple[str, str]:
+    return item.namespace, item.group if item.group and not item.owners else revision_name(item)
 
 
 def _is_pending(item: Item) -> bool:

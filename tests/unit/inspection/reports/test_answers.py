@@ -241,3 +241,21 @@ async def test_a_queued_job_without_a_workload_of_its_own_names_its_queue():
     job = with_meta(SUSPENDED_JOB, uid="successor", labels={"kueue.x-k8s.io/queue-name": "research"})
     answer = await pending("Job/web", job, workload_json(SUSPENDED_JOB, NO_QUOTA))
     assert answer.stalled[0].cause.message == "it waits for Kueue to admit it from LocalQueue research"
+
+
+@pytest.mark.parametrize(
+    "state",
+    [
+        pytest.param({"on": "n1", "phase": "Pending", "status": waiting()}, id="kubelet"),
+        pytest.param({"gates": ["kueue.x-k8s.io/admission"]}, id="kueue"),
+        pytest.param({"scheduler": "other"}, id="scheduler"),
+    ],
+)
+@pytest.mark.parametrize(("most", "want"), [(9, {"a": 2, "b": 1, "c": 1}), (3, {"a": 2, "b": 2}), (2, {"a": 4})])
+async def test_each_workload_has_its_own_reports_and_displaces_no_cause(monkeypatch, state, most, want):
+    monkeypatch.setattr("berth_server.inspection.explain.pending.MAX_CAUSES", most)
+    pods = [owned(pod_json(name, **state), thing("Job", name[0])) for name in ("a", "a2", "b", "c")]
+    events = [event_json(pod, UNKNOWN) for pod in pods]
+    *causes, last = (await pending("", *pods, *events, pod_json("z", gates=["other"]))).causes
+    assert {cause.example.reports[0].name: cause.count for cause in causes} == want
+    assert last.items[0].name == "z"

@@ -1,6 +1,7 @@
 """The causes that are not about fitting: the kubelet, a provisioner, a scheduler or a controller has yet to act."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
 
 from berth_server.kinds.pod.advice.wording import conditions_of
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
@@ -21,6 +22,10 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.view import View
 
+PROVISIONING: Final = "ClaimProvisioning"
+SCHEDULER_SILENT: Final = "SchedulerSilent"
+SCHEDULER_MESSAGE: Final = "SchedulerMessage"
+
 
 def stalled(item: Item, view: View) -> Cause | None:
     """Return what a Pod waits for although it is bound, or fits."""
@@ -39,7 +44,7 @@ def unserved(item: Item) -> Cause | None:
         return None
     fact = f"Check spec.schedulerName, and that a scheduler named {scheduler} runs."
     summary = f"no scheduler named {scheduler} has answered"
-    return Cause("SchedulerSilent", summary, [fact], summary=summary)
+    return Cause(SCHEDULER_SILENT, summary, [fact], summary=summary)
 
 
 def without_candidates(item: Item, view: View) -> Cause:
@@ -54,7 +59,7 @@ def without_candidates(item: Item, view: View) -> Cause:
     if is_listed and isinstance(devices := pod_claims(item, view), DeviceRefusal):
         return Cause(WORDS[devices.reason][0], devices.message, facts, summary=devices.message)
     said = said or f"{scheduler} has not reported on it"
-    return Cause("SchedulerMessage", said, summary=said)
+    return Cause(SCHEDULER_MESSAGE, said, summary=said)
 
 
 def uncreated(controllers: Sequence[Related], related: Mapping[RelatedKey, Related]) -> list[Cause]:
@@ -130,5 +135,5 @@ def _provisioning(item: Item, view: View) -> Cause | None:
                 f"The claim has the StorageClass {claim.storage_class}, and is to be used on {claim.selected_node}.",
                 f"Check that the provisioner runs, and see `kubectl describe pvc/{use.name} -n {use.namespace}`.",
             ]
-            return Cause("ClaimProvisioning", f"{summary} of claim {use.name}", facts, summary=summary)
+            return Cause(PROVISIONING, f"{summary} of claim {use.name}", facts, summary=summary)
     return None
