@@ -122,10 +122,9 @@ async def explained_pending(
     where = f" in namespace {namespace}" if namespace else ""
     causes = pending_text.counted(len(answer.causes), "cause")
     if workload and not (answer.selected or answer.stalled):
-        raise ServerError(
-            "UNKNOWN_ITEM",
-            f"there are no Pods of {workload}{where}. If it exists, `kubectl describe {workload.lower()}` shows why.",
-        )
+        hint = f"If it exists, `kubectl describe {workload.lower()}` shows why."
+        sentences = [f"there are no Pods of {workload}{where}.", *map(printable, answer.notes), hint]
+        raise ServerError("UNKNOWN_ITEM", " ".join(sentences))
     if workload:
         head = f"{workload}: {answer.pending} of {pending_text.counted(answer.selected, 'Pod')} Pending"
         head += pending_text.first_cause(answer)

@@ -15,6 +15,7 @@ KUEUE_VERSIONS: Final = (KUEUE_WORKLOADS, replace(KUEUE_WORKLOADS, version="v1be
 LIMITATIONS: Final = {
     CORE_EVENTS.name: "`why` leaves out what kubelets, controllers and autoscalers report",
     KUEUE_WORKLOADS.name: "`why` leaves out Kueue's reasons",
+    "Job": "`why` leaves out how a Job has ended",
 }
 """What is lost if a resource cannot be listed."""
 
@@ -138,14 +139,19 @@ class _WorkloadStatus(_Part, frozen=True):
     admission_checks: tuple[_AdmissionCheck, ...] | None = None
 
 
-class KueueWorkload(_Part, frozen=True):
-    """What Kueue queues for a Job, a Pod or another owner."""
+class Conditioned(_Part, frozen=True):
+    """An object of which only the conditions are read."""
 
     metadata: _Meta
-    spec: _WorkloadSpec = _WorkloadSpec()
     status: _WorkloadStatus = _WorkloadStatus()
 
     def condition(self, name: str, status: str = "True") -> WorkloadCondition | None:
         """Return a condition if it has that status."""
         conditions = self.status.conditions or ()
         return next((entry for entry in conditions if (entry.type, entry.status) == (name, status)), None)
+
+
+class KueueWorkload(Conditioned, frozen=True):
+    """What Kueue queues for a Job, a Pod or another owner."""
+
+    spec: _WorkloadSpec = _WorkloadSpec()

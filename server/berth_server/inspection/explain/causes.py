@@ -266,7 +266,9 @@ def _own_cause(evaluation: Evaluation) -> WaitCause:
         case Ineligible(why=IneligibleReason.UNSUPPORTED_FIELD as why, detail=detail):
             return WaitCause((why.value,), detail).worded(detail)
         case Ineligible(why=why, detail=detail):
-            return WaitCause((why.value,), detail)
+            wait = WaitCause((why.value,), detail)
+            if not item.assigned:
+                return wait
         case _:
             wait = WaitCause((FitReason.RESERVED.value,), "reserved, and not bound yet")
     stalled = stalls.stalled(item, evaluation.cycle.view) if item.kind == POD else None

@@ -1,5 +1,6 @@
 """Adds the reports of one namespace to the answer for a Pod or for a workload that lacks Pods."""
 
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
@@ -10,19 +11,23 @@ from berth_server.api.results import Unschedulable
 from berth_server.api.verdict import VerdictCode
 from berth_server.inspection.reports import autoscalers, events, kueue, subjects
 from berth_server.inspection.reports.reading import NamespaceReading
+from berth_server.kinds.pod.advice import stalls
 from berth_server.kinds.pod.model.controllers import NOT_CREATED, SUSPENDED
 from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.objects.advice import REFUSED, Cause
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.gang_owners import JOB, progress_of
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.reports import CORE_EVENTS, Event
 from berth_server.state.cluster import ClusterState
 
+COMPLETE: Final = "Complete"
 MAX_REPORTS: Final = 8
 _MAX_MEMBERS: Final = 16
 """The other members of a group that are looked up one by one."""
 _OF_BERTH: Final = "berth.dev/scheduler"
+_DELETED_CLAIM: Final = re.compile(r"pvc (\S+) is being deleted")
 
 
 class NamespaceReports:
@@ -40,7 +45,7 @@ class NamespaceReports:
         return max(self._clock_time, self._reading.newest) if self._is_stopped else self._clock_time
 
     async def of_pod(self, ref: ExistingItem, answer: ExplainResult) -> ExplainResult:
-        """Complete the answer for an item. Nothing is read unless it is a Pod that has not become ready."""
+        """Complete the answer for an item. Nothing is read unless it is a Pod that is Pending or in trouble."""
         pod = self._state.items.get(ref.uid or self._state.item_uids.get((ref.kind, ref.namespace, ref.name), ""))
         if pod is None or pod.kind != POD or not _has_trouble(pod):
             return answer
@@ -65,12 +70,13 @@ class NamespaceReports:
                 answer = replace(answer, cause=_gated_by(held, cause, pod))
                 reports = [*held.reports, *reports]
         elif is_waiting(pod):
+            answer = _led_by_scheduler(answer, pod, reports)
             reports = [*await self._decisions(pod, listed[0]), *reports]
             others = [report for report in reports if report.meaning is not ReportMeaning.NODE_COMING]
             if not _needs_node(answer, pod):
                 reports = others
-            elif cause and others != reports:
-                answer = autoscalers.led_by_coming_node(answer, cause, "its group" if pod.group else "it")
+            elif answer.cause and others != reports:
+                answer = autoscalers.led_by_coming_node(answer, answer.cause, "its group" if pod.group else "it")
         return replace(answer, reports=self._bounded(reports))
 
     async def of_cause(self, pending: PendingCause) -> PendingCause:
@@ -81,8 +87,8 @@ class NamespaceReports:
         if cause and cause.reason == autoscalers.NODE_COMING:
             whom = "" if pending.count == 1 else f" for pod/{first.name}"
             summary = f"a Node is coming{whom} ({summary})"
-        elif cause and cause.message.startswith(kueue.NOT_ADMITTED) and pending.count == 1:
-            summary = cause.message
+        elif cause and pending.example.cause and cause.message != pending.example.cause.message:
+            summary = cause.message if pending.count == 1 else f"for pod/{first.name}, {cause.message}"
         return replace(pending, summary=summary, example=example)
 
     async def of_workload(self, entry: Stalled) -> Stalled:
@@ -101,8 +107,20 @@ class NamespaceReports:
         refusal = next((report for report in reports if report.reason == REFUSED), None)
         if refusal is not None and cause.reason in (NOT_CREATED, REFUSED):
             # A ReplicaSet's condition keeps the first refusal, while its Events have the latest.
-            cause = Cause(REFUSED, f"the API server refuses them: {refusal.message}")
+            cause = _refused(refusal, entry.namespace)
         return replace(entry, cause=cause, reports=self._bounded(reports))
+
+    async def of_ended_job(self, name: str) -> Cause | None:
+        """Return how a Job has ended, if it has. The state keeps no ended Jobs, and their Events expire."""
+        stored = subjects.titled(self._state, self._reading.namespace, f"{JOB}/{name}").stored
+        progress = progress_of(stored) if stored else None
+        job = None if progress and progress.ended is None else await self._reading.job(name)
+        if job is None:
+            return None
+        if failed := job.condition("Failed") or job.condition("FailureTarget"):
+            said = ": ".join(filter(None, ["it has failed", *map(events.plain_text, (failed.reason, failed.message))]))
+            return Cause("Failed", said, ["A Job deletes the Pods that still run when it fails, and creates no more."])
+        return Cause(COMPLETE, "it is complete") if job.condition(COMPLETE) else None
 
     async def _decisions(self, pod: Item, own: Sequence[Event]) -> Sequence[Report]:
         """Return what the autoscalers have decided for a Pod or, if it has one, for its group."""
@@ -124,7 +142,30 @@ class NamespaceReports:
 
 
 def _has_trouble(pod: Item) -> bool:
-    return not pod.terminating and (pod.phase in ("", "Pending") or (pod.phase == "Running" and pod.unready))
+    return pod.phase in ("", "Pending") or bool(stalls.trouble_of(pod))
+
+
+def _refused(refusal: Report, namespace: str) -> Cause:
+    """The StatefulSet controller uses the same reason when it waits for a claim, without asking the API server."""
+    if claim := _DELETED_CLAIM.search(refusal.message):
+        command = f"kubectl get pvc/{claim[1]} -n {namespace} -o yaml"
+        fact = f"The claim is created again once its metadata.finalizers are empty: see `{command}`."
+        return Cause(NOT_CREATED, f"claim {claim[1]} is being deleted", [fact])
+    return Cause(REFUSED, f"the API server refuses them: {refusal.message}")
+
+
+def _answers_only_by_event(pod: Item) -> bool:
+    """Some schedulers, such as that of Fargate, write no condition. Their rules are not those that Berth evaluates."""
+    return not (routing_of(pod).is_ours or pod.gates) and stalls.unserved(pod) is not None
+
+
+def _led_by_scheduler(answer: ExplainResult, pod: Item, reports: Sequence[Report]) -> ExplainResult:
+    """Replace Berth's finding with the refusal of a scheduler that had seemed silent."""
+    for report in reports:
+        if (report.source, report.reason) == (pod.scheduler, events.FAILED_SCHEDULING) and _answers_only_by_event(pod):
+            cause = Cause(stalls.SCHEDULER_MESSAGE, f"{report.source} reports: {report.message}")
+            return replace(answer, cause=cause, remedies=(), would_fit_if=(), remedies_incomplete=False)
+    return answer
 
 
 def _needs_node(answer: ExplainResult, pod: Item) -> bool:
@@ -139,7 +180,7 @@ def _repeats(event: Event, answer: ExplainResult, pod: Item) -> bool:
     """Whether the answer already says what the Event does."""
     is_of_scheduler = event.program in ("", pod.scheduler, _OF_BERTH) or event.text == pod.message
     # The Pod's condition has the scheduler's last word, which the answer quotes unless Berth has a finding of its own.
-    has_finding = pod.message or isinstance(answer.plan.result, Unschedulable)
+    has_finding = pod.message or (isinstance(answer.plan.result, Unschedulable) and not _answers_only_by_event(pod))
     if event.reason == events.FAILED_SCHEDULING and is_of_scheduler and has_finding:
         return True
     if answer.cause is None:

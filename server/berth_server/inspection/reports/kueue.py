@@ -11,7 +11,6 @@ from berth_server.objects.reports import KueueWorkload
 
 _PREFIX: Final = "kueue.x-k8s.io/"
 ADMISSION_GATE: Final = f"{_PREFIX}admission"
-NOT_ADMITTED: Final = "Kueue has not admitted it"
 
 
 class Held(NamedTuple):
@@ -42,7 +41,7 @@ async def held(reading: NamespaceReading, owners: Sequence[Subject], labels: Map
     why = reports[0].message if reports else "it has not had its turn"
     queue = plain_text(workload.spec.queue_name)
     fact = f"Its Workload {name} names {f'LocalQueue {queue}' if queue else 'no LocalQueue'}."
-    return Held(f"{NOT_ADMITTED}: {why}", [fact], reports)
+    return Held(f"Kueue has not admitted it: {why}", [fact], reports)
 
 
 def _selector(owners: Sequence[Subject], labels: Mapping[str, str]) -> dict[str, str]:

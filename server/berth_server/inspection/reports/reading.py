@@ -19,14 +19,15 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import MayList
 from berth_server.api.ports import Found, KubeError, Lookup, RefusedError
 from berth_server.inspection.reports.subjects import Subject
+from berth_server.kinds.pod.model.controllers import JOBS
 from berth_server.objects.followed import Api
-from berth_server.objects.reports import CORE_EVENTS, KUEUE_VERSIONS, LIMITATIONS, Event, KueueWorkload
+from berth_server.objects.reports import CORE_EVENTS, KUEUE_VERSIONS, LIMITATIONS, Conditioned, Event, KueueWorkload
 from berth_server.objects.steps import ShortSteps
 
 MAX_LISTS: Final = 100
 """For one call."""
 _SPECIAL: Final = re.compile(r"[\\,=]")
-T = TypeVar("T", Event, KueueWorkload)
+T = TypeVar("T", bound=Event | Conditioned)
 
 
 @dataclass(slots=True)
@@ -64,12 +65,13 @@ class Reading:
         if self._served.get(CORE_EVENTS) is False:
             self._note_loss(CORE_EVENTS, "The dump contains no Events")
 
-    async def first_page(self, versions: Sequence[Api], struct: type[T], namespace: str) -> _Page[T]:
-        """List a namespace in the first version that is served, if the caller could do so itself."""
+    async def first_page(self, versions: Sequence[Api], struct: type[T], namespace: str, name: str = "") -> _Page[T]:
+        """List a namespace, or one `name`, in the first version that is served, if the caller could do so itself."""
         allowed = None
         async with self._guarded(versions[0]):
             allowed = await self._allowed(versions, namespace)
-        return _Page() if allowed is None else await self.page(allowed, struct, namespace, {})
+        selectors = field_selector("metadata.name", name) if name else {}
+        return _Page() if allowed is None else await self.page(allowed, struct, namespace, selectors)
 
     async def page(self, api: Api, struct: type[T], namespace: str, selectors: Mapping[str, str]) -> _Page[T]:
         """List one page. `first_page` must have checked the caller's right."""
@@ -121,9 +123,11 @@ class Reading:
         self._notes.setdefault(api.name, f"{problem}, so {LIMITATIONS[api.name]}.")
 
 
-def _referred_names(decoded: Event | KueueWorkload) -> set[str]:
+def _referred_names(decoded: Event | Conditioned) -> set[str]:
     if isinstance(decoded, Event):
         return {decoded.about.name}
+    if not isinstance(decoded, KueueWorkload):
+        return {decoded.metadata.name}
     return {owner.name for owner in decoded.metadata.owner_references or ()}
 
 
@@ -179,6 +183,11 @@ class NamespaceReading:
         if api is not None and not owned:
             self.call.note_limit(api)
         return owned
+
+    async def job(self, name: str) -> Conditioned | None:
+        """Return the Job with this name, if there is one."""
+        page = await self.call.first_page([JOBS.api], Conditioned, self.namespace, name)
+        return next(iter(page.by_name.get(name, ())), None)
 
     async def _events_named_like(self, subject: Subject) -> _Page[Event]:
         selector = field_selector("involvedObject.name", subject.name)

@@ -17,12 +17,13 @@ from berth_server.api.explanation import (
 from berth_server.api.ports import Lookup
 from berth_server.api.requests import ExistingItem
 from berth_server.api.verdict import Verdict
-from berth_server.inspection.reports.answers import NamespaceReports
+from berth_server.inspection.reports.answers import COMPLETE, NamespaceReports
 from berth_server.inspection.reports.reading import NamespaceReading, Reading
 from berth_server.inspection.reports.subjects import titled
 from berth_server.kinds.pod.model.controllers import NOT_CREATED
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.advice import Cause
+from berth_server.objects.gang_owners import JOB
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.selectors import EVERYTHING
 from berth_server.objects.steps import ShortSteps
@@ -52,6 +53,7 @@ class ReportStep:
     async def of_pending(self, request: ExplainPendingRequest, answer: ExplainPendingResult) -> ExplainPendingResult:
         """Complete the result of ExplainPending: each cause's example, and each workload that lacks Pods."""
         reading = self._reading(request)
+        answer = await self._with_ended_job(reading, request, answer)
         if request.workload and not (answer.selected or answer.stalled):
             answer = await self._without_pods(reading, request, answer)
         else:
@@ -77,13 +79,32 @@ class ReportStep:
         causes = [_without_reports(cause, shown) for cause in causes]
         return replace(answer, causes=causes, stalled=stalled, verdict=_corrected(answer, stalled))
 
+    async def _with_ended_job(
+        self, reading: Reading, request: ExplainPendingRequest, answer: ExplainPendingResult
+    ) -> ExplainPendingResult:
+        kind, _, name = request.workload.partition("/")
+        if kind.lower() != JOB.lower() or not self._is_for_whole_workload(request) or answer.pending or answer.stalled:
+            return answer
+        cause = await self._within(reading, request.namespace).of_ended_job(name)
+        if cause is None:
+            return answer
+        if answer.selected:
+            note = f"The Job creates no more Pods, because {cause.message.removesuffix('.')}."
+            return replace(answer, notes=[note, *answer.notes])
+        entry = Stalled(request.namespace, JOB, name, cause)
+        verdict = answer.verdict if cause.reason == COMPLETE else entry.verdict
+        return replace(answer, stalled=[entry], stalled_count=1, verdict=verdict)
+
+    def _is_for_whole_workload(self, request: ExplainPendingRequest) -> bool:
+        return POD in self._reader.kinds and bool(request.namespace) and request.selector == EVERYTHING
+
     async def _without_pods(
         self, reading: Reading, request: ExplainPendingRequest, answer: ExplainPendingResult
     ) -> ExplainPendingResult:
         """Look for a workload that only its reports show to be waiting, such as a custom resource that Kueue holds."""
         kind, _, name = request.workload.partition("/")
         kinds = self._reader.kinds
-        if POD not in kinds or not request.namespace or request.selector != EVERYTHING:
+        if not self._is_for_whole_workload(request):
             return answer
         if watched := {known.lower(): known for known in (*kinds.followed, POD_GROUP)}.get(kind.lower()):
             kind, subject = watched, titled(self._reader.state, request.namespace, f"{watched}/{name}")

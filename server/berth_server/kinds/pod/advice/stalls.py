@@ -8,6 +8,8 @@ from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.reasons import WORDS, DeviceRefusal
 from berth_server.kinds.pod.devices.stored import ResourceClaim
 from berth_server.kinds.pod.model.controllers import SUSPENDED
+from berth_server.kinds.pod.model.disks import DRIVER_OF_PLUGIN
+from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import INIT_RUNNING, routing_of
 from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
@@ -20,6 +22,7 @@ from berth_server.kinds.pod.volumes.facts import claim_of
 from berth_server.objects.advice import REFUSED, Cause
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
+from berth_server.objects.workload import revision_name
 from berth_server.state.view import View
 
 PROVISIONING: Final = "ClaimProvisioning"
@@ -35,6 +38,15 @@ def stalled(item: Item, view: View) -> Cause | None:
 def is_stalled(item: Item) -> bool:
     """Whether a running Pod waits for a resize."""
     return item.kind == POD and item.status.stall is not None and item.phase == "Running" and not item.terminating
+
+
+def trouble_of(item: Item) -> str:
+    """Return what is wrong with a Pod that does not count as Pending, or ""."""
+    if item.phase == "Failed":
+        return "Failed"
+    if item.terminating:
+        return "terminating"
+    return "Running but not ready" if item.phase == "Running" and item.unready else ""
 
 
 def unserved(item: Item) -> Cause | None:
@@ -83,6 +95,12 @@ def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
             yield f"The DaemonSet leaves out {rows.sum()} of {total} Nodes, because {reason}."
 
 
+def wants_no_node(daemon: Item, view: View) -> bool:
+    """Whether there are Nodes, and a DaemonSet creates a Pod like this one for none of them."""
+    needs = needs_of(daemon)
+    return len(view.columns) > 0 and not (selected(view, needs) & tolerated(view, needs.tolerations)).any()
+
+
 def _uncreated(controller: Related, policies: Policies) -> Cause:
     missing = controller.missing_replicas
     assert missing is not None
@@ -107,7 +125,11 @@ def _usage(quotas: Mapping[str, JSON]) -> Iterator[str]:
 
 def _on_its_node(item: Item, view: View) -> Cause | None:
     stall, name = routing_of(item).stall, item.assigned_name
-    if item.terminating or (stall is None and item.phase not in ("", "Pending")):
+    if item.phase == "Failed":
+        return _failed(item)
+    if item.terminating:
+        return _terminating(item, view)
+    if stall is None and item.phase not in ("", "Pending"):
         return None
     facts = [stall.message] if stall and stall.message else []
     if stall is not None and item.phase == "Running":
@@ -120,9 +142,36 @@ def _on_its_node(item: Item, view: View) -> Cause | None:
         facts = [] if node is None else list(conditions_of(node))
         return Cause("NotStarted", clause, facts, summary="bound, but not started by the kubelet", public=clause)
     state = "has not finished" if stall.reason == INIT_RUNNING else f"is in {stall.reason}"
-    container = f"{'init ' * (stall.reason == INIT_RUNNING)}container {stall.container}".rstrip()
+    if stall.last_exit:
+        facts.append(f"Its last exit code was {stall.last_exit}.")
+    if stall.last_exit or stall.reason == INIT_RUNNING:
+        facts.append(f"See `kubectl logs {item.name} -c {stall.container} -n {item.namespace}`.")
+    container = f"{'init ' * (stall.is_init or stall.reason == INIT_RUNNING)}container {stall.container}".rstrip()
     clause = f"it is on {name}, and its {container} {state}"
     return Cause(stall.reason, clause, facts, summary=f"bound, but a container {state}")
+
+
+def _failed(item: Item) -> Cause:
+    stall = routing_of(item).stall
+    if stall is None:
+        fact = f"See `kubectl logs {item.name} --all-containers -n {item.namespace}`."
+        return Cause("Terminal", f"it ended on {item.assigned_name}", [fact])
+    clause = f"it ended on {item.assigned_name} with {stall.reason}"
+    return Cause(stall.reason, f"{clause}: {stall.message}" if stall.message else clause)
+
+
+def _terminating(item: Item, view: View) -> Cause:
+    name = item.assigned_name
+    node, clause = view.candidate_named(name), f"it is terminating on {name}"
+    facts = ["It stays until its kubelet has stopped it and its metadata.finalizers are empty."]
+    if revision_name(item).startswith("StatefulSet/"):
+        facts.append("Its StatefulSet creates no replacement until then.")
+    if node is None or not any(condition.startswith("Ready=Unknown") for condition in facts_of(node).conditions):
+        return Cause("Terminating", clause, [*facts, *(conditions_of(node) if node else ())], public=clause)
+    advice = f"Bring {name} back or, only if its machine is shut down, run `kubectl delete node {name}`."
+    return Cause(
+        "Terminating", f"{clause}, which is unreachable", [*conditions_of(node), *facts, advice], public=clause
+    )
 
 
 def _provisioning(item: Item, view: View) -> Cause | None:
@@ -130,7 +179,9 @@ def _provisioning(item: Item, view: View) -> Cause | None:
         claim = claim_of(view, use)
         storage_class = None if claim is None else waiting_class(view, claim)
         if claim is not None and storage_class is not None and claim.selected_node:
-            summary = f"provisioner {storage_class.provisioner} has not created the volume"
+            # An in-tree name, such as kubernetes.io/aws-ebs, stands for a CSI driver that must be installed.
+            provisioner = DRIVER_OF_PLUGIN.get(storage_class.provisioner, storage_class.provisioner)
+            summary = f"provisioner {provisioner} has not created the volume"
             facts = [
                 f"The claim has the StorageClass {claim.storage_class}, and is to be used on {claim.selected_node}.",
                 f"Check that the provisioner runs, and see `kubectl describe pvc/{use.name} -n {use.namespace}`.",

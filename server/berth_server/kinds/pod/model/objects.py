@@ -143,6 +143,7 @@ class ContainerStatus(msgspec.Struct, frozen=True, gc=False, rename="camel", omi
     allocated_resources: Any = None
     resources: Any = None
     state: ContainerState | None = None
+    last_state: ContainerState | None = None
 
 
 class ExtraResources(msgspec.Struct, frozen=True, rename="camel"):
@@ -171,6 +172,7 @@ class PodStatus(resources.BasePodStatus, frozen=True, rename="camel", omit_defau
 
     conditions: list[PodCondition] | None = None  # type: ignore[assignment]  # PodCondition extends Condition
     reason: str | None = None
+    message: Any = None
     nominated_node_name: str | None = None
     start_time: str | None = None
     container_statuses: list[ContainerStatus] | None = None

@@ -14,6 +14,7 @@ from berth_server.kinds.pod.model.node_selectors import integer
 from berth_server.kinds.pod.model.objects import (
     POD,
     RESIZE_PENDING,
+    ContainerStatus,
     Pod,
     PodCondition,
     PodSpec,
@@ -22,7 +23,7 @@ from berth_server.kinds.pod.model.objects import (
 )
 from berth_server.kinds.pod.model.owners import owner_uid_of, owners_of
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
-from berth_server.kinds.pod.model.reports import Stall, shortened
+from berth_server.kinds.pod.model.reports import ContainerState, Stall, shortened
 from berth_server.kinds.pod.model.requests import INFEASIBLE
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of, parse_pod
 from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING, Toleration
@@ -200,23 +201,38 @@ def _defaulted(annotation: str) -> frozenset[str]:
 
 
 def _stall(status: PodStatus) -> Stall | None:
-    """Return what the kubelet reports about a Pod that has not started, or that waits for a resize."""
+    """Return what the kubelet reports about a Pod that has not started, has failed, or waits for a resize."""
     if status.phase == "Running":
         for condition in status.conditions or ():
             if condition.type == RESIZE_PENDING and condition.status == TRUE:
                 return Stall(condition.reason or RESIZE_PENDING, message=shortened(condition.message))
         return None
+    if status.phase == "Failed" and status.reason:
+        return Stall(shortened(status.reason), message=shortened(status.message))
     if status.phase != "Pending":
         return None
     inits = status.init_container_statuses or ()
-    for container in (*inits, *(status.container_statuses or ())):
-        waiting = container.state and container.state.waiting
-        # PodInitializing says only that an earlier container is at fault.
-        if waiting and waiting.reason and waiting.reason != _INITIALIZING:
-            return Stall(shortened(waiting.reason), shortened(container.name), shortened(waiting.message))
+    for index, container in enumerate((*inits, *(status.container_statuses or ()))):
+        if stall := _container_stall(container, is_init=index < len(inits)):
+            return stall
     # Init containers start in order, so any earlier one that still runs is a sidecar.
     running = [container for container in inits if container.state and container.state.running]
     return Stall(INIT_RUNNING, shortened(running[-1].name)) if running else None
+
+
+def _container_stall(container: ContainerStatus, *, is_init: bool) -> Stall | None:
+    state = container.state or ContainerState()
+    ended = state.terminated or (container.last_state or state).terminated
+    ending = shortened(ended.reason or "Error") if ended and ended.exit_code else ""
+    # PodInitializing says only that an earlier container is at fault.
+    if state.waiting and state.waiting.reason and state.waiting.reason != _INITIALIZING:
+        reason, message = shortened(state.waiting.reason), shortened(state.waiting.message)
+    elif is_init and state.terminated and ending:
+        reason, message = ending, ""
+    else:
+        return None
+    last_exit = f"{shortened(ended.exit_code)} ({ending})" if ended and ending else ""
+    return Stall(reason, shortened(container.name), message, is_init, last_exit)
 
 
 def _group(spec: PodSpec) -> str | None:

@@ -29,11 +29,19 @@ class Waiting(msgspec.Struct, frozen=True):
     message: Any = None
 
 
+class Terminated(msgspec.Struct, frozen=True, rename="camel"):
+    """The state of a container that has ended."""
+
+    reason: Any = None
+    exit_code: Any = None
+
+
 class ContainerState(msgspec.Struct, frozen=True):
-    """The state of a container that has not ended."""
+    """The state of a container."""
 
     running: Running | None = None
     waiting: Waiting | None = None
+    terminated: Terminated | None = None
 
 
 class NodeCondition(msgspec.Struct, frozen=True, gc=False):
@@ -46,11 +54,14 @@ class NodeCondition(msgspec.Struct, frozen=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class Stall:
-    """Why the kubelet has not started a container of a bound Pod or, without `container`, has not resized the Pod."""
+    """Why the kubelet has not started a container or, without `container`, has failed or not resized the Pod."""
 
     reason: str
     container: str = field(default="", metadata=OMITTED)
     message: str = field(default="", metadata=OMITTED)
+    is_init: bool = field(default=False, metadata=OMITTED)
+    last_exit: str = field(default="", metadata=OMITTED)
+    """How the container has last failed, such as `137 (OOMKilled)`."""
 
 
 def unhealthy_conditions(conditions: Iterable[NodeCondition]) -> tuple[str, ...]:

@@ -1,0 +1,98 @@
+"""What `berth why` says if the trouble is not whether a Pod fits."""
+
+import pytest
+
+from testkit.builders import ago
+from testkit.pods import class_json, node_json, pod_json
+from testkit.reports import UNKNOWN, Said, event_json
+from testkit.volumes import SELECTED_NODE, mounts, waiting_claim
+from tests.unit.cli.asking import Cluster
+from tests.unit.inspection.reports.asking import owned, thing, with_meta
+
+APP = {"app": "web"}
+SET = thing("StatefulSet", spec={"selector": {"matchLabels": APP}}, status={"replicas": 0})
+KILLED = {"terminated": {"reason": "OOMKilled", "exitCode": 137}}
+LOST = node_json("lost")
+LOST["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
+
+
+def replica(on="n1", owner=SET, **more):
+    return owned(pod_json("p", on=on, **more), owner)
+
+
+def initializing(**status):
+    return replica(phase="Pending", status={"initContainerStatuses": [{"name": "setup", **status}]})
+
+
+def job(ending, name="web"):
+    condition = {"type": ending, "status": "True", "reason": "DeadlineExceeded"}
+    return thing("Job", name, "batch/v1", spec={}, status={"conditions": [condition]})
+
+
+def daemon_set(**spec):
+    template = {"metadata": {"labels": APP}, "spec": pod_json(**spec)["spec"]}
+    return thing("DaemonSet", spec={"selector": {"matchLabels": APP}, "template": template})
+
+
+REJECTED = replica(phase="Failed", status={"reason": "SysctlForbidden", "message": "not allowed"})
+LEAVING = replica(terminating=True)
+CASES = {
+    "init-backs-off": (
+        "pod/p",
+        [initializing(state={"waiting": {"reason": "CrashLoopBackOff"}}, lastState=KILLED)],
+        "init container setup is in CrashLoopBackOff.\n  Its last exit code was 137 (OOMKilled).",
+    ),
+    "init-just-failed": ("pod/p", [initializing(state=KILLED)], "kubectl logs p -c setup -n ns"),
+    "init-done": ("pod/p", [initializing(state={"terminated": {"exitCode": 0}}, lastState=KILLED)], "not started it"),
+    "failed": ("pod/p", [REJECTED], "pod/p is Failed: it ended on n1 with SysctlForbidden: not allowed."),
+    "failed-by-itself": ("pod/p", [replica(phase="Failed")], "it ended on n1.\n  See `kubectl logs p"),
+    "failed-warning": ("pod/p", [REJECTED, event_json(REJECTED, UNKNOWN)], UNKNOWN.message),
+    "failed-replica": ("sts/web", [REJECTED], "1 Pod is Failed with SysctlForbidden: see `berth why pod/p -n ns`"),
+    "terminating": ("pod/p", [LEAVING], "it is terminating on n1.\n"),
+    "terminating-warning": ("pod/p", [LEAVING, event_json(LEAVING, UNKNOWN)], UNKNOWN.message),
+    "terminating-replica": ("sts/web", [LEAVING], "1 Pod is terminating"),
+    "lost-node": ("pod/p", [LOST, replica("lost", terminating=True)], "on lost, which is unreachable"),
+    "unready": ("sts/web", [replica(status={"conditions": [{"type": "Ready", "status": "False"}]})], "not ready"),
+    "deleted-claim": (
+        "sts/web",
+        [
+            with_meta(SET, creationTimestamp=ago(60)),
+            event_json(SET, Said("controller", "FailedCreate", "error: pvc data-web-0 is being deleted")),
+        ],
+        "lacks 1 of 1 Pod: claim data-web-0 is being deleted.",
+    ),
+    "in-tree-provisioner": (
+        "pod/p",
+        [
+            class_json(provisioner="kubernetes.io/aws-ebs"),
+            with_meta(waiting_claim("data"), annotations={SELECTED_NODE: "n1"}),
+            pod_json("p", volumes=mounts("data")),
+        ],
+        "provisioner ebs.csi.aws.com has not created",
+    ),
+    "failed-job": ("job/web", [job("Failed")], "job/web has no Pods: it has failed: DeadlineExceeded."),
+    "failing-job": ("job/web", [job("FailureTarget"), replica(owner=job(""))], "because it has failed"),
+    "complete-job": ("job/web", [job("Complete")], "job/web has no Pods: it is complete."),
+    "another-job": ("job/web", [job("Failed", "other")], "there are no Pods of Job/web"),
+    "no-daemons": (
+        "ds/web",
+        [daemon_set(nodeSelector={"a": "b"})],
+        "no Node is eligible.\n  The DaemonSet leaves out 1 of 1 Nodes, because it selects only a=b.",
+    ),
+    "daemons-to-come": ("ds/web", [daemon_set()], "there are no Pods of DaemonSet/web"),
+}
+
+
+@pytest.mark.parametrize(("subject", "objects", "want"), CASES.values(), ids=CASES)
+def test_the_answer_names_the_trouble(tmp_path, subject, objects, want):
+    assert want in Cluster(tmp_path, node_json("n1"), *objects).ask("why", subject).output
+
+
+@pytest.mark.parametrize("subject", ["pod/p", "sts/web"])
+@pytest.mark.parametrize("cpu", ["1", "30"], ids=["fits", "does-not-fit"])
+def test_a_scheduler_that_writes_only_events_has_answered(tmp_path, subject, cpu):
+    pod = replica("", cpu=cpu, scheduler="serverless")
+    event = event_json(pod, Said("serverless", "FailedScheduling", "no privileged Pods"))
+    text = Cluster(tmp_path, node_json("n1"), pod, event).ask("why", subject).stdout
+    assert "serverless reports: no privileged Pods" in text.splitlines()[0]
+    assert ("has answered" in text, "would fit" in text) == (False, False)
