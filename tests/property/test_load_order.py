@@ -135,6 +135,7 @@ def test_ranks_are_those_of_rational_numbers(case: Case) -> None:
 @example(OVERCOMMITTED)
 @example(EVEN)
 @example(INEXACT)
+@example(Case([{"runs": (1, MAX_UNITS)}], {"runs": MAX_UNITS}))
 def test_the_first_is_the_least_loaded_in_name_order(case: Case) -> None:
     """The fast path returns the first row with the smallest load, or -1 if no row is feasible."""
     feasible = np.array([case.fits(row) for row in case.rows], np.bool_)

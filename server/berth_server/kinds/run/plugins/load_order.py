@@ -19,7 +19,7 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.quantity import MAX_REQUEST, MAX_UNITS
 from berth_server.state.pool import Columns, Int64s, of_rows
 from berth_server.state.view import Rows, View
 
@@ -73,7 +73,8 @@ class LoadOrder:
         used = of_rows(self._used, rows)
         if self._scale is not None and used.size and (within := self._within_limits(used, self._scale, rows)):
             return within
-        units = used + np.array(self._asked, np.int64)[:, np.newaxis]
+        asked = np.array(self._asked, np.int64)[:, np.newaxis]
+        units = np.minimum(used, MAX_REQUEST - asked) + asked  # twice MAX_UNITS is one more than an int64 holds
         if self._scale is None:
             capacity = self._columns.capacity[:, rows]
             ratios = np.divide(units, capacity, out=np.zeros(units.shape), where=capacity > 0)
@@ -91,9 +92,9 @@ class LoadOrder:
         factor = of_rows(scale.factor, rows)
         keys: list[Int64s] = []
         for index, asked in enumerate(self._asked):
-            ratios = used[index] + asked
-            if ratios.item(ratios.argmax()) > scale.limit_of_all.item(index):
+            if used.item(index, used[index].argmax()) + asked > scale.limit_of_all.item(index):
                 return None
+            ratios = used[index] + asked
             ratios *= factor[index]
             if keys:
                 np.maximum(keys[0], ratios, out=keys[0])
