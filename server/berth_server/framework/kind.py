@@ -15,6 +15,7 @@ from berth_server.framework.advice import KindAdvice
 from berth_server.framework.contracts import Nearest
 from berth_server.framework.eligibility import Ineligibility, Settled
 from berth_server.framework.metadata import KeptMetadata
+from berth_server.framework.plain_advice import PlainAdvice
 from berth_server.framework.profile import Factory, Profile
 from berth_server.framework.simulation import KindSimulation
 from berth_server.objects.candidate import Candidate, PoolKey
@@ -212,6 +213,6 @@ class Kind:
     writes: KindWrites
     messages: Messages
     simulation: KindSimulation
-    advice: KindAdvice
+    advice: KindAdvice = field(default_factory=PlainAdvice)
     schedulers: frozenset[str] = frozenset()
     """The values of `Item.scheduler` that mean this server."""

@@ -90,8 +90,8 @@ async def serving(
     question = Question.of(subjects, namespace)
     async with AsyncExitStack() as stack:
         try:
-            connection = RetryingConnection(source, _USER_AGENT, may_write=lambda _: False)
-            await stack.enter_async_context(connection)
+            unopened = RetryingConnection(source, _USER_AGENT, may_write=lambda _: False)
+            connection = await stack.enter_async_context(unopened)
             progress(f"connecting to {connection.server}")
             as_of = await _server_time(connection)
             config = replace(given, groups=await _served_groups(connection))

@@ -8,8 +8,8 @@ import msgspec
 from typing_extensions import override
 
 from berth_server.framework.kind import Kind, KindDecoding, Seen
+from berth_server.framework.plain_advice import PlainAdvice
 from berth_server.framework.simulation import KindSimulation
-from berth_server.kinds.run.advice import RunAdvice
 from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.kinds.run.item import item_of
@@ -38,7 +38,7 @@ def run_kind(*, required: bool = False) -> Kind:
         writes=RunWrites(),
         messages=MESSAGES,
         simulation=_RunSimulation(),
-        advice=RunAdvice(),
+        advice=PlainAdvice(MESSAGES.unavailable),
     )
 
 

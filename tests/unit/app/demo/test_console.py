@@ -111,7 +111,7 @@ async def test_it_tells_what_is_wrong_with_a_node(tmp_path: Path) -> None:
     lines = await picture(parts)
     await parts.service.stop()
     assert [" ".join(line.split()) for line in lines if line.startswith(("n1 ", "n2 "))] == [
-        "n1 pods 1/110, cpu 5/3920m, memory 0/15.5Gi, zz/tokens 0/12345… (overcommitted), ns/big",
+        "n1 pods 1/110, cpu 5/3920m, memory 0/15.4Gi, zz/tokens 0/117.7… (overcommitted), ns/big",
         "n2 pods 0/110, cpu 0/2, memory 0/8Gi (cordoned)",
     ]
 

@@ -1,6 +1,8 @@
-"""Says why a Run fits on no Runtime Pod."""
+"""The advice for a kind whose candidates are all meant for its items, as Runtime Pods are for Runs."""
 
 import re
+from collections.abc import Sequence
+from dataclasses import dataclass
 from math import inf
 from typing import Final
 
@@ -10,21 +12,24 @@ from typing_extensions import override
 from berth_server.framework.advice import KindAdvice
 from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
-from berth_server.kinds.run.messages import UNAVAILABLE
 from berth_server.objects.advice import Cause
 from berth_server.state.view import Rows
 
 _WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
-class RunAdvice(KindAdvice):
-    """The cause of a Run is all that keeps it from the Runtime Pod that the fewest filters reject."""
+@dataclass(frozen=True)
+class PlainAdvice(KindAdvice):
+    """The cause is all that keeps the item from the candidate that the fewest filters reject."""
+
+    unavailable: Sequence[str] = ()
+    """The reasons whose details change all the time, such as the age of a heartbeat."""
 
     @override
     def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:
         row = _nearest(cycle, verdicts)
         codes = [code for code in verdicts[:, row].tolist() if code]
-        shared, own = zip(*(_phrases(cycle, row, code) for code in codes), strict=True)
+        shared, own = zip(*(_phrases(cycle, row, code, self.unavailable) for code in codes), strict=True)
         _, reason = cycle.profile.reasons[codes[0] - 1]
         detail = "; ".join(own)
         return Cause(reason, detail, summary="; ".join(shared), detail=detail), row
@@ -50,8 +55,8 @@ def _rank(cycle: Cycle, rows: Rows, codes: list[int]) -> tuple[float, float, int
     return len(short.lacks), sum(1 - lack.free / max(lack.needs, 1) for lack in short.lacks), short.row
 
 
-def _phrases(cycle: Cycle, row: int, code: int) -> tuple[str, str]:
-    """Word a rejection twice: for all Runs that have it, and for this one."""
+def _phrases(cycle: Cycle, row: int, code: int, unavailable: Sequence[str]) -> tuple[str, str]:
+    """Word a rejection twice: for all items that have it, and for this one."""
     plugin, reason = cycle.profile.reasons[code - 1]
     miss = cycle.nearest(np.array([row]), code)
     general = _WORD_START.sub(" ", reason).lower()
@@ -59,8 +64,8 @@ def _phrases(cycle: Cycle, row: int, code: int) -> tuple[str, str]:
         general = f"{reason} (plugin {plugin})"
     elif miss and miss.lacks:
         general = f"insufficient {' and '.join(lack.resource for lack in miss.lacks)}"
-    elif miss and miss.note and reason not in UNAVAILABLE:
-        # The result of a row-local filter comes from the Runtime Pod itself, which many Runs run into.
+    elif miss and miss.note and reason not in unavailable:
+        # The result of a row-local filter comes from the candidate itself, which many items run into.
         is_local = any(plugin == each.NAME and each.ROW_LOCAL for each in cycle.profile.filters)
         return miss.note if is_local else general, miss.note
     return general, general
