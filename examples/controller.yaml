@@ -26,5 +26,7 @@ metadata:
   labels: {berth.dev/placed-by: placing-controller}
 spec:
   schedulerName: berth
+  # nodeSelector: {dedicated: berth}
+  # tolerations: [{key: dedicated, value: berth, effect: NoSchedule}]
   containers:
     - {name: main, image: "busybox:1.37", command: [sleep, "600"], resources: {requests: {cpu: "1"}}}

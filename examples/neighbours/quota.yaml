@@ -1,7 +1,10 @@
-# A queue of 8 cpu, on any Nodes.
+# A queue of 8 cpu, on any Nodes. For Nodes that are dedicated to Berth, uncomment the flavor's spec.
 apiVersion: kueue.x-k8s.io/v1beta2
 kind: ResourceFlavor
 metadata: {name: general}
+# spec:
+#   nodeLabels: {dedicated: berth}
+#   tolerations: [{key: dedicated, value: berth, effect: NoSchedule}]
 ---
 apiVersion: kueue.x-k8s.io/v1beta2
 kind: ClusterQueue

@@ -134,6 +134,18 @@ async def test_the_guide_works_as_printed(tmp_path):
         await Terminal(here.cluster, tmp_path).follow(ROOT / "docs/tasks/kueue-and-autoscalers.md")
 
 
+async def test_the_guides_flavor_keeps_the_gang_on_dedicated_nodes(tmp_path):
+    async with site(tmp_path, "berth", with_kueue=True) as here:
+        await here.kubelet.add_node("shared", {"cpu": "64"})
+        await here.kubelet.add_node("dedicated", {"cpu": "8"}, labels={"dedicated": "berth"})
+        await Terminal(here.cluster, tmp_path).output("""
+            kubectl taint node dedicated dedicated=berth:NoSchedule
+            sed '2,$s/^# //' examples/neighbours/quota.yaml | kubectl apply -f -
+        """)
+        await here.apply(*example("queued-gang"))
+        assert {pod["spec"]["nodeName"] for pod in await here.running("train", 8)} == {"dedicated"}
+
+
 async def test_partial_admission(tmp_path, scheduler):
     """Kueue admits 8 of 10 Pods. Only kube-scheduler starts 6 of them."""
     async with site(tmp_path, scheduler, with_kueue=True) as here:

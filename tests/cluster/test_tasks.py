@@ -41,7 +41,7 @@ async def test_the_gate_stops_only_an_upgrade_that_gets_stuck(bare_cluster_of, t
     cluster = bare_cluster_of("1.38", flags=FLAGS)
     terminal = Terminal(cluster, tmp_path)
     terminal.environment |= {"RELEASE": "web", "CHART": "./chart", "NAMESPACE": "default"}
-    (gate,) = markdown.blocks((TASKS / "forecast.md").read_text(), "bash")
+    grant, gate = markdown.blocks((TASKS / "forecast.md").read_text(), "sh", "bash")
     (role,) = markdown.blocks((TASKS / "pending-pod.md").read_text(), "yaml")
     (tmp_path / "role.yaml").write_text(role)
     config = Config(pods=PodsConfig(mode="schedule", scheduler_names=("default-scheduler",)))
@@ -57,8 +57,8 @@ async def test_the_gate_stops_only_an_upgrade_that_gets_stuck(bare_cluster_of, t
                 sed 's/: 0}/: {{ .Values.unavailable }} }/' examples/upgrade/web.yaml > chart/templates/web.yaml
                 kubectl apply -f role.yaml
                 kubectl create serviceaccount ci
-                kubectl create clusterrolebinding ci --clusterrole berth-why --serviceaccount default:ci
             """)
+            await terminal.output(grant)
             await act_as(terminal, "default", "ci")
             for unavailable, want_code in ((0, 3), (1, 0)):
                 (tmp_path / "values.yaml").write_text(f"unavailable: {unavailable}")
@@ -71,7 +71,7 @@ async def test_the_controller_holds_and_binds(bare_cluster_of, tmp_path):
     cluster = bare_cluster_of("1.38", flags=FLAGS)
     terminal = Terminal(cluster, tmp_path)
     set_up, session = markdown.blocks((TASKS / "hold-capacity.md").read_text(), "sh", "console")
-    (apply, want_created), (_, want_log) = markdown.transcript(session)
+    (apply, want_created), (wait, want_met), (_, want_log) = markdown.transcript(session)
     with process(*await install_berth(terminal, tmp_path)) as server:
         address = server.until_serving()
         async with fake_kubelet(cluster) as kubelet:
@@ -81,6 +81,7 @@ async def test_the_controller_holds_and_binds(bare_cluster_of, tmp_path):
 
             spec = json.loads(await terminal.output("kubectl -n team-a get pod controller -o json"))["spec"]
             await project_volume(terminal, spec, tmp_path / "app")
+            admin = terminal.environment["KUBECONFIG"]
             await act_as(terminal, "team-a", spec["serviceAccountName"])
             (container,) = spec["containers"]
             command = [sys.executable, "-u", *container["command"][1:], *container["args"], f"--server={address}"]
@@ -94,6 +95,7 @@ async def test_the_controller_holds_and_binds(bare_cluster_of, tmp_path):
                     controller.kill()
             await controller.wait()
     assert log.endswith(want_log)
+    assert await terminal.output(f"{wait} --kubeconfig {admin}") == want_met
 
 
 async def install_berth(terminal, folder):
