@@ -9,7 +9,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from typing import Final
 
 from berth_server.api.explanation import Report, ReportMeaning
-from berth_server.inspection.reports.subjects import Subject
+from berth_server.inspection.reports.subjects import ReportSubject
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.reports import shortened
 from berth_server.kinds.pod.volumes.facts import ClaimFacts
@@ -87,7 +87,7 @@ def _topic(event: Event) -> Hashable:
     return event.reason, tuple(_VOLUME.findall(event.text)), _GENERATED.sub("", event.text)
 
 
-def is_outdated(event: Event, subject: Subject, pod: Item) -> bool:
+def is_outdated(event: Event, subject: ReportSubject, pod: Item) -> bool:
     """Whether the present state of a Pod, or of its claim or owner, shows that a warning no longer holds."""
     stored, stall = subject.stored, routing_of(pod).stall
     if event.reason == REFUSED:

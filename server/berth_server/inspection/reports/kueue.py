@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from berth_server.api.explanation import Report, ReportMeaning
 from berth_server.inspection.reports.events import plain_text
 from berth_server.inspection.reports.reading import NamespaceReading, field_selector
-from berth_server.inspection.reports.subjects import Subject
+from berth_server.inspection.reports.subjects import ReportSubject
 from berth_server.objects.reports import KueueWorkload
 
 _PREFIX: Final = "kueue.x-k8s.io/"
@@ -21,7 +21,7 @@ class Held(NamedTuple):
     reports: Sequence[Report] = ()
 
 
-async def held(reading: NamespaceReading, owners: Sequence[Subject], labels: Mapping[str, str]) -> Held | None:
+async def held(reading: NamespaceReading, owners: Sequence[ReportSubject], labels: Mapping[str, str]) -> Held | None:
     """Return why Kueue holds the first of `owners`, which has `labels`, or None if it does not."""
     workloads = await reading.workloads(owners, _selector(owners, labels))
     if not workloads:
@@ -44,7 +44,7 @@ async def held(reading: NamespaceReading, owners: Sequence[Subject], labels: Map
     return Held(f"Kueue has not admitted it: {why}", [fact], reports)
 
 
-def _selector(owners: Sequence[Subject], labels: Mapping[str, str]) -> dict[str, str]:
+def _selector(owners: Sequence[ReportSubject], labels: Mapping[str, str]) -> dict[str, str]:
     if name := labels.get(f"{_PREFIX}prebuilt-workload-name") or labels.get(f"{_PREFIX}pod-group-name"):
         return field_selector("metadata.name", name)
     uids = [labels.get("jobset.sigs.k8s.io/jobset-uid"), *(owner.uid for owner in owners)]

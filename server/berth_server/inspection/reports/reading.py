@@ -18,7 +18,7 @@ import msgspec
 from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import MayList
 from berth_server.api.ports import Found, KubeError, Lookup, RefusedError
-from berth_server.inspection.reports.subjects import Subject
+from berth_server.inspection.reports.subjects import ReportSubject
 from berth_server.kinds.pod.model.controllers import JOBS
 from berth_server.objects.followed import Api
 from berth_server.objects.reports import CORE_EVENTS, KUEUE_VERSIONS, LIMITATIONS, Conditioned, Event, KueueWorkload
@@ -148,7 +148,7 @@ class NamespaceReading:
         self.newest = 0
         """The time of the newest Event that was asked for. Others may come from a Node with a wrong clock."""
 
-    async def events(self, subjects: Sequence[Subject]) -> list[list[Event]]:
+    async def events(self, subjects: Sequence[ReportSubject]) -> list[list[Event]]:
         """Return the Events of each subject, oldest first."""
         if self._events is None:
             self._events = await self.call.first_page([CORE_EVENTS], Event, self.namespace)
@@ -166,14 +166,14 @@ class NamespaceReading:
         self.newest = max([self.newest, *(events[-1].last_seen for events in listed if events)])
         return listed
 
-    def affordable(self, subjects: Sequence[Subject], most: int) -> Sequence[Subject]:
+    def affordable(self, subjects: Sequence[ReportSubject], most: int) -> Sequence[ReportSubject]:
         """Return all subjects if their Events have been read, and otherwise at most `most`."""
         if len(subjects) <= most or (self._events is not None and self._events.cut_from is None):
             return subjects
         self.call.note_limit(CORE_EVENTS)
         return subjects[:most]
 
-    async def workloads(self, owners: Sequence[Subject], selector: Mapping[str, str]) -> list[KueueWorkload]:
+    async def workloads(self, owners: Sequence[ReportSubject], selector: Mapping[str, str]) -> list[KueueWorkload]:
         """Return the unfinished Workloads of the owners. `selector` finds them in a long queue, and may be empty."""
         if self._workloads is None:
             self._workloads = await self.call.first_page(KUEUE_VERSIONS, KueueWorkload, self.namespace)
@@ -189,7 +189,7 @@ class NamespaceReading:
         page = await self.call.first_page([JOBS.api], Conditioned, self.namespace, name)
         return next(iter(page.by_name.get(name, ())), None)
 
-    async def _events_named_like(self, subject: Subject) -> _Page[Event]:
+    async def _events_named_like(self, subject: ReportSubject) -> _Page[Event]:
         selector = field_selector("involvedObject.name", subject.name)
         page = await self.call.page(CORE_EVENTS, Event, self.namespace, selector)
         if page.cut_from is not None:
@@ -197,7 +197,7 @@ class NamespaceReading:
         return page
 
 
-def _owned(page: _Page[KueueWorkload], owners: Sequence[Subject]) -> list[KueueWorkload]:
+def _owned(page: _Page[KueueWorkload], owners: Sequence[ReportSubject]) -> list[KueueWorkload]:
     return [
         workload
         for owner in owners

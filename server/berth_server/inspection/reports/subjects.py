@@ -15,7 +15,7 @@ from berth_server.state.cluster import ClusterState
 _OF_NODE: Final = "Node/"
 
 
-class Subject(NamedTuple):
+class ReportSubject(NamedTuple):
     """An object in the namespace of an answer. `uid` is empty unless Berth has the object."""
 
     kind: str
@@ -41,20 +41,20 @@ class Subject(NamedTuple):
         return self.is_named_by(event.about) and (is_identified or event.last_seen >= self.since)
 
 
-def titled(state: ClusterState, namespace: str, title: str, since: int = 0) -> Subject:
+def titled(state: ClusterState, namespace: str, title: str, since: int = 0) -> ReportSubject:
     """Return the subject for a `Kind/name`."""
     kind, _, name = title.partition("/")
     stored = state.related.get((POD, kind, namespace, name))
-    return Subject(kind, name, stored.uid if stored else "", since, stored)
+    return ReportSubject(kind, name, stored.uid if stored else "", since, stored)
 
 
-def itself(pod: Item) -> Subject:
+def itself(pod: Item) -> ReportSubject:
     """Return the subject for a Pod. A kubelet knows a static Pod by another UID than the API server does."""
     is_static = any(owner.startswith(_OF_NODE) for owner in pod.owners)
-    return Subject(POD, pod.name, "" if is_static else pod.uid, pod.arrival)
+    return ReportSubject(POD, pod.name, "" if is_static else pod.uid, pod.arrival)
 
 
-def around(state: ClusterState, pod: Item) -> list[Subject]:
+def around(state: ClusterState, pod: Item) -> list[ReportSubject]:
     """Return the Pod, its claims, and its owners from the nearest one up."""
     generated = [f"ResourceClaim/{name}" for _, name in routing_of(pod).made_claims if name]
     owners = [owner for owner in reversed(pod.owners) if not owner.startswith(_OF_NODE)]

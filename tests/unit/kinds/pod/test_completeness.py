@@ -171,6 +171,8 @@ STRUCTS = {
 ALSO_DECODED = {
     objects.PodSpec: {"terminationGracePeriodSeconds", "workloadRef"},
     objects.NodeStatus: {"conditions"},
+    objects.PodStatus: {"message"},
+    objects.ContainerStatus: {"lastState"},
     devices.DeviceClaim: {"config"},
     devices.DeviceToleration: {"tolerationSeconds"},
     devices.AllocatedDevice: {"tolerations"},

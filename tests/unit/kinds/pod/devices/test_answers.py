@@ -134,7 +134,7 @@ def test_the_nearest_node_has_matching_devices(tmp_path, amount):
     claim, held = device_claim("c"), allocated(device_claim("held", 2), "n2", ["d0", "d1"], users=[USER])
     claim["spec"]["devices"]["requests"] = [{"name": "r", "exactly": {"deviceClassName": "gpu", **amount}}]
     app = [claim, pod_json(resourceClaims=uses("c"))]
-    assert "free 0 (2 in use) (n2)" in ask(tmp_path, [*NODES, CLASS, device_slice("n2", 2), held], app, "why")
+    assert "0 free (2 in use) (n2)" in ask(tmp_path, [*NODES, CLASS, device_slice("n2", 2), held], app, "why")
 
 
 async def test_preemption_evicts_only_the_pod_that_holds_the_device():

@@ -316,7 +316,7 @@ SMALL = {"attributes": {"model": {"string": "small"}}}
         pytest.param(
             [device_slice("n2", taints=[{"key": "k", "effect": "NoSchedule"}]), *user("a")],
             "n2",
-            "free 0 (1 tainted)",
+            "0 free (1 tainted)",
             id="taint",
         ),
         pytest.param(
