@@ -14,7 +14,6 @@ from typing_extensions import override
 from berth_server.framework.classes import ClassCache
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
-from berth_server.framework.fast_paths import Alike
 from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
 from berth_server.state.view import View
@@ -35,8 +34,6 @@ class Engine:
     def __init__(self, profile: Profile) -> None:
         self.profile = profile
         self.classes = ClassCache()
-        # isinstance with a Protocol is slow, so it runs only once.
-        self._alike = [(plugin, plugin if isinstance(plugin, Alike) else None) for plugin in profile.filters]
 
     def profile_of(self, item: Item) -> Profile:
         """Return the profile that evaluates `item`."""
@@ -57,7 +54,7 @@ class Engine:
             guarded(plugin.NAME, plugin.class_key, item)
             if alike is None
             else guarded(plugin.NAME, alike.signature, item, view)
-            for plugin, alike in self._alike
+            for plugin, alike in self.profile.alike
         )
         # The nominees themselves are left out. Each new one would change the signature of every waiting item.
         return *read_by_filters, view.rank_among_holds(item)

@@ -27,6 +27,7 @@ from berth_server.framework.contracts import (
     WarmsUp,
 )
 from berth_server.framework.fast_paths import (
+    Alike,
     ArgmaxScore,
     Fixed,
     IncrementalScore,
@@ -119,6 +120,11 @@ class Profile:
     def warming(self) -> list[WarmsUp]:
         """The filters that warm up."""
         return [plugin for plugin in self.filters if isinstance(plugin, WarmsUp)]
+
+    @cached_property
+    def alike(self) -> list[tuple[Filter, Alike | None]]:
+        """Each filter, and again if it implements `Alike`."""
+        return [(plugin, plugin if isinstance(plugin, Alike) else None) for plugin in self.filters]
 
     def warm_up(self, item: Item, state: ClusterState, *, indexes_only: bool) -> Iterator[None]:
         """Yield after each step of the filters' warm-ups."""
