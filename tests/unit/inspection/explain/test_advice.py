@@ -208,3 +208,11 @@ CONTROLLED = {
 async def test_a_remedy_works_with_the_controller(objects, index, want):
     answer = await why(node_json(), *objects, name=objects[-1]["metadata"]["name"])
     assert want in answer.would_fit_if[index]
+
+
+@pytest.mark.parametrize(("memory", "want"), [("4125Mi", "4125Mi"), ("14967764Ki", "14616Mi (14.2Gi)")])
+async def test_a_lower_request_is_exact_and_can_be_compared(memory, want):
+    node, main = node_json(), {"name": "main", "resources": {"requests": {"memory": "16Gi"}}}
+    node["status"]["allocatable"]["memory"] = memory
+    answer = await why(node, pod_json("p", containers=[main]))
+    assert answer.would_fit_if == [f"requests of at most {want} memory per Pod"]

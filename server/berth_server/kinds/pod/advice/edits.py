@@ -13,7 +13,7 @@ from typing import Final
 
 import numpy as np
 
-from berth.amounts import of_item
+from berth.amounts import needed, of_item, rounded
 from berth_server.framework.advice import Ladder, Proposal, Shortage
 from berth_server.kinds.pod.advice.rejections import ARCHITECTURE, CAPACITY, OS, TAINT, NodeRejections
 from berth_server.kinds.pod.model.neighbours import is_being_set_up
@@ -214,8 +214,14 @@ def _requesting(most: Mapping[str, int], amounts: Sequence[int]) -> Proposal:
         requests = tuple((name, min(amount, totals.get(name, amount))) for name, amount in item.requests)
         return replace(item, requests=requests, spec=replace(needs, asked=replace(needs.asked, requests=requests)))
 
-    shown = " and ".join(f"{of_item(POD, name, amount)} {name}" for name, amount in limits.items())
+    shown = " and ".join(f"{_to_write(name, amount)} {name}" for name, amount in limits.items())
     return Proposal(Remedy(RemedyKind.REQUESTS, f"requests of at most {shown} per Pod", requests=limits), edit)
+
+
+def _to_write(resource: str, units: int) -> str:
+    """A request is copied into a manifest, so it is exact. A long one also gets a size to compare with the others."""
+    exact = of_item(POD, resource, units)
+    return exact if exact == needed(POD, resource, units) else f"{exact} ({rounded(POD, resource, units)})"
 
 
 def _yaml(fields: Mapping[str, str]) -> str:
