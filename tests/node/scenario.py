@@ -29,6 +29,7 @@ from testkit.node.daemons import Node, running_node
 from testkit.node.launch import REPOSITORY, VERSION
 from testkit.node.release import USER, Release, container_id, idle_pod, is_ready, prepared
 from testkit.node.webhook import interrupting
+from testkit.reports import workload_json
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(3 * PATIENCE)]
 WAIT: Final = f"--wait --timeout {PATIENCE}s"
@@ -297,6 +298,35 @@ async def test_the_gangs_of_other_projects_are_followed(release: Release, *, has
         await release.api.create(source.join(idle_pod("default", app, schedulerName="berth"), app, 1))
         await until_prints(f"kubectl get pod {app} -o jsonpath={{.status.phase}}", "Running")
     await until_prints(f"kubectl get {name} {app} -o jsonpath={{.status.phase}}", "Inqueue")
+
+
+async def test_why_quotes_the_kubelet_and_kueue(release: Release) -> None:
+    """The warning is that of the real kubelet. Kueue does not run, so the test writes its Workload."""
+    crd, name = crd_of(VOLCANO, has_status=False), "workloads.kueue.x-k8s.io"
+    crd["spec"] |= {"group": "kueue.x-k8s.io", "names": {"kind": "Workload", "plural": "workloads"}}
+    crd["spec"]["versions"][0]["name"] = "v1beta2"
+    await release.api.send(
+        "POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd | {"metadata": {"name": name}}
+    )
+    await sh(f"kubectl wait --for=condition=Established crd/{name} --timeout {PATIENCE}s")
+    mounting = idle_pod("default", "mounting", volumes=[{"name": "tls", "secret": {"secretName": "cert"}}])
+    mounting["spec"]["containers"][0]["volumeMounts"] = [{"name": "tls", "mountPath": "/tls"}]
+    await release.api.create(mounting)
+    queued = await release.api.create(
+        idle_pod("default", "queued", schedulingGates=[{"name": "kueue.x-k8s.io/admission"}])
+    )
+    workload = workload_json(queued, ("QuotaReserved", False, "insufficient quota"))
+    workload["metadata"]["ownerReferences"] = [
+        {"apiVersion": "v1", "kind": "Pod", "name": "queued", "uid": queued["metadata"]["uid"]}
+    ]
+    await release.api.send("POST", "/apis/kueue.x-k8s.io/v1beta2/namespaces/default/workloads", workload)
+    await until_prints(f"kubectl create role reports --verb list --resource events,{name}", "created")
+    await sh("kubectl create rolebinding reports --role reports --group system:serviceaccounts:berth")
+
+    await follow_the_notes()
+    await until_prints(f"{BERTH} why pod/mounting", 'secret "cert" not found')
+    await until_prints(f"{BERTH} why pod/queued", "Kueue has not admitted it: insufficient quota")
+    await sh("kubectl delete pod mounting queued --force")
 
 
 async def test_a_repeated_failure_is_one_event(release: Release) -> None:
