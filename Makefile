@@ -222,7 +222,7 @@ test-waiting: venv
 	@$(HEAVY_TESTS) -n 0 $(ALONE)
 
 test-computing: venv
-	@said=$$(nice -n 10 $(HEAVY_TESTS) -n auto --timeout 1800 $(WAITING:%=--ignore=%) 2>&1) && code=0 || code=$$?; echo "$$said"; exit $$code
+	@said=$$(nice -n 10 $(HEAVY_TESTS) -n auto --dist worksteal --timeout 1800 $(WAITING:%=--ignore=%) 2>&1) && code=0 || code=$$?; echo "$$said"; exit $$code
 
 .PHONY: test-1.37
 test-1.37: apiserver apiserver-1.37 ## The tests that need Kubernetes 1.37: its recorded verdicts, and upgrades to 1.38
