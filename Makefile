@@ -201,7 +201,7 @@ APART := (kubernetes_1_37 or long_wait or mpi_operator or neighbours)
 
 .PHONY: test
 test: venv ## The tests that need nothing but Python; under 5 minutes on two cores
-	@$(BIN)/pytest -q -n auto --dist worksteal -p testkit.quick -m "not $(HEAVY)"
+	@$(BIN)/pytest -q -n auto -m "not $(HEAVY)"
 
 .PHONY: test-all
 test-all: test-programs test test-heavy ## Also the long random runs and the cluster, chart, image and node tests; prints first what it will build
