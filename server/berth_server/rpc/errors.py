@@ -20,12 +20,12 @@ from grpc_status import rpc_status
 
 from berth_server.api.errors import FieldViolation, PlacementError, Reason, plugin_failed
 from berth_server.framework.contracts import CustomPluginError
+from berth_server.observability.host_log import StdlibLog
 
 DOMAIN: Final = "berth.dev"
 _MAX_MESSAGE: Final = 1024  # bytes
 _MAX_VALUE: Final = 256  # bytes of one metadata value or one violation's text
 _MAX_VIOLATIONS: Final = 2048  # bytes of all violations together
-_log = structlog.get_logger(__name__)
 Detail = Any  # a google.rpc message; that package has no type stubs
 
 
@@ -146,7 +146,9 @@ def of_bug(error: Exception, **context: Any) -> PlacementError:
     if isinstance(error, CustomPluginError):
         return plugin_failed(error.plugin, str(error))
     error_id = uuid.uuid4().hex[:12]
-    _log.error("unexpected error in a call", error_id=error_id, exc_info=error, **context)
+    # An embedded server does not configure structlog, whose default prints local variables to standard output.
+    log = structlog.get_logger(__name__) if structlog.is_configured() else StdlibLog()
+    log.error("unexpected error in a call", error_id=error_id, exc_info=error, **context)
     message = f"Internal error {error_id}: report it with this id. The server's log has the details."
     return PlacementError(Reason.INTERNAL, message, metadata={"id": error_id})
 

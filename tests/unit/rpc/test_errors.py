@@ -8,6 +8,7 @@ import structlog.testing
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2
 from berth_server.api.errors import FieldViolation, PlacementError, Reason
+from berth_server.rpc.errors import of_bug
 from tests.unit.rpc.rig import Rig, details_of, violations_of
 
 SCORE = pb.ScoreRequest(item=resources_pb2.Item(run=resources_pb2.ObjectKey(name="train")))
@@ -141,3 +142,15 @@ async def _failure(rig: Rig) -> grpc.aio.AioRpcError:
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await rig.placement.Score(SCORE)
     return caught.value
+
+
+@pytest.mark.parametrize("context", [{"method": "Score"}, {"method": "Drive", "verb": "plan"}], ids=["call", "stream"])
+def test_a_bug_of_an_embedded_server_goes_to_the_log_of_its_host(context, capsys, caplog) -> None:
+    """Standard output belongs to the host, which may be printing JSON."""
+    structlog.reset_defaults()
+    bug = ValueError("a bug")
+    error = of_bug(bug, **context)
+    assert capsys.readouterr().out == ""
+    (record,) = caplog.records
+    assert record.exc_info[1] is bug
+    assert error.metadata["id"] in record.getMessage()

@@ -15,7 +15,6 @@ from berth.manifests.sources import File, files
 from berth_server.api.decisions import Result
 from berth_server.api.errors import PlacementError
 from berth_server.app.dump_records import RECORDS
-from berth_server.app.embedded.log import StdlibLog
 from berth_server.app.plugins import observe_plugins, reads_in
 from berth_server.app.wiring import Parts, StartError, engines_of, groups_of, kinds_of, metrics_of
 from berth_server.config.faults import ConfigError
@@ -35,6 +34,7 @@ from berth_server.kube.writer import StatusWriter
 from berth_server.objects.clock import StoppedClock
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
+from berth_server.observability.host_log import StdlibLog
 from berth_server.observability.logging import Log
 from berth_server.placement.context.parts import Dependencies
 from berth_server.placement.context.reader import Replica

@@ -14,7 +14,6 @@ from typing import Any, Final
 from berth_server.api.ports import KubeError, RefusedError
 from berth_server.api.server_info import ClusterInfo
 from berth_server.app.embedded.gaps import GapError, Gaps
-from berth_server.app.embedded.log import StdlibLog
 from berth_server.app.embedded.question import Question
 from berth_server.app.embedded.server import config_of, listening
 from berth_server.app.plugins import filter_warnings
@@ -34,6 +33,7 @@ from berth_server.kube.snapshot import Lister, RetryingConnection, SnapshotStore
 from berth_server.objects.followed import Absence, Api
 from berth_server.objects.related import CANDIDATES
 from berth_server.objects.timestamps import instant
+from berth_server.observability.host_log import StdlibLog
 from berth_server.placement.context.listings import mark_absence
 
 _USER_AGENT: Final = f"berth/{version_of('berth-scheduler')}"

@@ -15,7 +15,6 @@ from tempfile import TemporaryDirectory
 
 from berth_server.app.embedded.cluster import EmbeddedCluster
 from berth_server.app.embedded.dumps import read_config, restored_parts
-from berth_server.app.embedded.log import StdlibLog
 from berth_server.app.plugins import filter_warnings
 from berth_server.app.wiring import ClusterAccess, Parts, StartError, build_parts, groups_of, kinds_of
 from berth_server.config.addresses import UnixAddress
@@ -30,6 +29,7 @@ from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.declarations import FOREIGN_GROUPS
+from berth_server.observability.host_log import StdlibLog
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import RpcServer, build_server
 

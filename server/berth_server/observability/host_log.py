@@ -3,7 +3,7 @@
 import logging
 from typing import Any, Final
 
-_logger: Final = logging.getLogger(__name__)
+_logger: Final = logging.getLogger("berth_server.app.embedded.log")  # hosts may have configured it by this name
 
 
 class StdlibLog:
@@ -16,9 +16,9 @@ class StdlibLog:
         """Log at level INFO: the host program rarely needs the server's warnings."""
         _logger.info("%s %s", event, values)
 
-    def error(self, event: str, **values: Any) -> None:
+    def error(self, event: str, exc_info: BaseException | None = None, **values: Any) -> None:
         """Log at level ERROR."""
-        _logger.error("%s %s", event, values)
+        _logger.error("%s %s", event, values, exc_info=exc_info)
 
     def exception(self, event: str, **values: Any) -> None:
         """Log at level ERROR, with the exception that is being handled."""
