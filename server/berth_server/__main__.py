@@ -4,6 +4,7 @@ Each command imports its implementation late. gRPC and numpy take most of a seco
 for them, and Ctrl-C must work meanwhile.
 """
 
+import gc
 import os
 import signal
 import sys
@@ -124,6 +125,7 @@ def extender_config(**flags: Any) -> None:
 
 def _run(flags: Mapping[str, Any], command: str, **more: Any) -> None:
     _end_at_once_on_signals()
+    gc.set_threshold(100_000)  # imports make little garbage; `serve` sets its own threshold once it has started
     run = getattr(import_module(f"berth_server.app.{command}"), command)
     from berth_server.app.wiring import StartError  # noqa: PLC0415
     from berth_server.config.resolve import resolve  # noqa: PLC0415

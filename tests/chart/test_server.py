@@ -138,6 +138,7 @@ def test_every_metric_that_is_named_is_in_a_scrape(file: str) -> None:
     config, registry = Config(), CollectorRegistry()
     kinds = Kinds(kinds_of(Settings(), config))
     metrics = metrics_of(registry, kinds, engines_of(config, kinds))
+    metrics.create_all_series()
     metrics.call_observer("berth.v1.PlacementService", "Score")("INTERNAL", 0.1)
     scrape = generate_latest(registry).decode()
     text = (CHART / "files" / file).read_text().replace('\\"', '"')

@@ -3,6 +3,7 @@
 import stat
 import subprocess
 from pathlib import Path
+from urllib.request import urlopen
 
 import grpc
 import pytest
@@ -11,6 +12,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
 from berth import Client
+from testkit.cluster.processes import free_port
 from testkit.e2e.process import COMMAND, DEADLINE, environment, serving
 
 SERVICES = [f"berth.v1.{name}Service" for name in ("Group", "Inspection", "Placement", "Queue")]
@@ -79,3 +81,9 @@ def test_asking_the_command_itself(flags: list[str]) -> None:
     )
     assert done.stdout.startswith(("Usage: berth-server", "berth-server, version "))
     assert done.stderr == ""
+
+
+def test_a_series_is_exported_before_its_first_use() -> None:
+    address = f"127.0.0.1:{free_port()}"
+    with serving("--metrics-listen", address), urlopen(f"http://{address}/metrics", timeout=DEADLINE) as response:
+        assert 'berth_preemptions_total{result="failed"} 0.0' in response.read().decode()

@@ -62,6 +62,7 @@ def metrics() -> Iterator[str]:
     """Yield every family of metrics with its label values and buckets."""
     registry = CollectorRegistry()
     built = metrics_of(registry, _KINDS, _ENGINES)
+    built.create_all_series()
     built.set_build("")
     built.call_observer("", "")("OK", 0.0)
     yield "[Observability](../reference/observability.md#metrics) explains how to scrape and read them."

@@ -132,6 +132,7 @@ async def _start(parts: Parts) -> None:
 
 
 def _serve_metrics(parts: Parts, settings: Settings, address: TcpAddress) -> Exposition:
+    parts.metrics.create_all_series()
     files = settings.tls if settings.metrics_tls else None
     return serve_metrics(
         parts.registry,

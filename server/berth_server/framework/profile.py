@@ -7,7 +7,9 @@ A configuration mistake is a startup error that names its path in the config fil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property, partial
-from typing import Final
+from typing import Final, TypeVar, cast
+
+from typing_extensions import TypeIs
 
 from berth_server.config.file import PluginConfig
 from berth_server.framework.binding import Releaser, Reserve
@@ -44,6 +46,8 @@ from berth_server.state.view import View
 
 _MAX_REASONS: Final = 254
 """A code is one byte."""
+_P = TypeVar("_P")
+_IMPLEMENTS: Final[dict[tuple[type, object], bool]] = {}
 Factory = Callable[..., Plugin]
 """A plugin class. It is called with the plugin's arguments as keywords."""
 
@@ -114,17 +118,17 @@ class Profile:
 
     @cached_property
     def _configurable(self) -> list[Configurable]:
-        return [plugin for plugin in self.filters if isinstance(plugin, Configurable)]
+        return [plugin for plugin in self.filters if _implements(plugin, Configurable)]
 
     @cached_property
     def warming(self) -> list[WarmsUp]:
         """The filters that warm up."""
-        return [plugin for plugin in self.filters if isinstance(plugin, WarmsUp)]
+        return [plugin for plugin in self.filters if _implements(plugin, WarmsUp)]
 
     @cached_property
     def alike(self) -> list[tuple[Filter, Alike | None]]:
         """Each filter, and again if it implements `Alike`."""
-        return [(plugin, plugin if isinstance(plugin, Alike) else None) for plugin in self.filters]
+        return [(plugin, plugin if _implements(plugin, Alike) else None) for plugin in self.filters]
 
     def warm_up(self, item: Item, state: ClusterState, *, indexes_only: bool) -> Iterator[None]:
         """Yield after each step of the filters' warm-ups."""
@@ -137,7 +141,7 @@ class Profile:
     @cached_property
     def releasers(self) -> list[Releaser]:
         """The Reserve plugins that can undo their writes."""
-        return [plugin for plugin in self.reservers if isinstance(plugin, Releaser)]
+        return [plugin for plugin in self.reservers if _implements(plugin, Releaser)]
 
     def may_release(self, item: Item) -> bool:
         """Whether one of them may have something to do for the item."""
@@ -180,7 +184,7 @@ class Profile:
     @cached_property
     def resolvable(self) -> Mapping[int, Lifted]:
         """The codes of the rejections that an eviction can lift."""
-        declared = {plugin.NAME: plugin.RESOLVABLE for plugin in self.filters if isinstance(plugin, ResolvableFilter)}
+        declared = {plugin.NAME: plugin.RESOLVABLE for plugin in self.filters if _implements(plugin, ResolvableFilter)}
         return {
             code: declared[plugin][reason]
             for code, (plugin, reason) in enumerate(self.reasons, 1)
@@ -225,13 +229,13 @@ def build(
     disabled_filters: list[str] = []
 
     def add(plugin: object, choice: PluginConfig, given: Mapping[str, object]) -> None:
-        if choice.weight is not None and not isinstance(plugin, Score):
+        if choice.weight is not None and not _implements(plugin, Score):
             raise ProfileError(f"{choice.path}.weight: plugin {choice.name!r} does not score, so it has no weight")
         arguments[choice.name] = given
-        if isinstance(plugin, Filter) and choice.filter:
+        if _implements(plugin, Filter) and choice.filter:
             filters.append(plugin)
         # A Reserve plugin scores what its filter has chosen on each row, so it cannot score without that filter.
-        if isinstance(plugin, Score) and choice.score and (choice.filter or not isinstance(plugin, Reserve)):
+        if _implements(plugin, Score) and choice.score and (choice.filter or not _implements(plugin, Reserve)):
             scores.append((plugin, _weight(plugin, choice)))
 
     for plugin_name, factory in known.items():
@@ -246,16 +250,15 @@ def build(
         except ArgumentError as error:
             raise ProfileError(choice.path_of(str(error))) from None
         add(plugin, choice, given)
-        if isinstance(plugin, Configurable):
+        if _implements(plugin, Configurable):
             disabled_filters += plugin.disabled_checks
     for added in custom:
         if isinstance(added, CustomFilter):
             _check_reasons(added, chosen[added.NAME].path, filters)
         add(added, chosen[added.NAME], added.arguments)
-    # isinstance with a Protocol is slow, so it runs here and not in every cycle.
-    leaders = tuple(plugin if isinstance(plugin, ArgmaxScore) else None for plugin, _ in scores)
-    patched = tuple(plugin if isinstance(plugin, IncrementalScore) else None for plugin, _ in scores)
-    fixed = frozenset(plugin.NAME for plugin in filters if isinstance(plugin, Fixed) and plugin.FIXED)
+    leaders = tuple(plugin if _implements(plugin, ArgmaxScore) else None for plugin, _ in scores)
+    patched = tuple(plugin if _implements(plugin, IncrementalScore) else None for plugin, _ in scores)
+    fixed = frozenset(plugin.NAME for plugin in filters if _implements(plugin, Fixed) and plugin.FIXED)
     customs = {plugin.NAME: plugin for plugin in custom}
     volatile: list[Plugin] = [plugin for plugin in filters if not plugin.ROW_LOCAL and plugin.NAME not in customs]
     volatile += [plugin for plugin, _ in scores if plugin not in patched]
@@ -267,16 +270,16 @@ def build(
         patched=patched,
         fixed=fixed,
         volatile={} if any(leaders) else {plugin.NAME: plugin for plugin in volatile},
-        skippable={plugin.NAME: plugin for plugin in filters if isinstance(plugin, Skippable)},
-        repeatable={plugin.NAME: plugin for plugin in filters if isinstance(plugin, Repeatable)},
-        row_filters={plugin.NAME: plugin for plugin in filters if isinstance(plugin, RowFilter)},
-        capacity_filters={plugin.NAME: plugin for plugin in filters if isinstance(plugin, CapacityFilter)},
-        row_scores={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowScore)},
-        row_leaders={plugin.NAME: plugin for plugin, _ in scores if isinstance(plugin, RowArgmaxScore)},
-        reservers=tuple(plugin for plugin in filters if isinstance(plugin, Reserve)),
+        skippable={plugin.NAME: plugin for plugin in filters if _implements(plugin, Skippable)},
+        repeatable={plugin.NAME: plugin for plugin in filters if _implements(plugin, Repeatable)},
+        row_filters={plugin.NAME: plugin for plugin in filters if _implements(plugin, RowFilter)},
+        capacity_filters={plugin.NAME: plugin for plugin in filters if _implements(plugin, CapacityFilter)},
+        row_scores={plugin.NAME: plugin for plugin, _ in scores if _implements(plugin, RowScore)},
+        row_leaders={plugin.NAME: plugin for plugin, _ in scores if _implements(plugin, RowArgmaxScore)},
+        reservers=tuple(plugin for plugin in filters if _implements(plugin, Reserve)),
         arguments=arguments,
         custom=customs,
-        custom_filters={plugin.NAME: plugin for plugin in filters if isinstance(plugin, CustomFilter)},
+        custom_filters={plugin.NAME: plugin for plugin in filters if _implements(plugin, CustomFilter)},
         queue_order=_queue_order(custom, chosen),
         disabled_filters=tuple(disabled_filters),
     )
@@ -305,6 +308,14 @@ def build_all(
     }
 
 
+def _implements(plugin: object, protocol: Callable[..., _P]) -> TypeIs[_P]:
+    """Like isinstance, but once per class: with a Protocol, it would take most of the time to build a profile."""
+    key = type(plugin), protocol
+    if key not in _IMPLEMENTS:
+        _IMPLEMENTS[key] = isinstance(plugin, cast("type", protocol))
+    return _IMPLEMENTS[key]
+
+
 def _check_reasons(plugin: CustomFilter, path: str, earlier: Sequence[Filter]) -> None:
     for other in earlier:
         if shared := set(plugin.REASONS) & set(other.REASONS):
@@ -314,7 +325,7 @@ def _check_reasons(plugin: CustomFilter, path: str, earlier: Sequence[Filter]) -
 
 
 def _queue_order(custom: Sequence[Custom], chosen: Mapping[str, PluginConfig]) -> QueueOrder | None:
-    orders = {plugin.NAME: plugin for plugin in custom if isinstance(plugin, QueueOrder)}
+    orders = {plugin.NAME: plugin for plugin in custom if _implements(plugin, QueueOrder)}
     if len(orders) > 1:
         first, second, *_ = orders
         raise ProfileError(f"{chosen[second].path}: {first} already orders the queue; keep only one of the two")

@@ -24,6 +24,8 @@ App = Callable[[dict[str, Any], Callable[..., Any]], Iterable[bytes]]
 MAX_CONNECTIONS: Final = 64
 _REFUSED: Final = b"the metrics require a token: send Authorization: Bearer TOKEN\n"
 _HANDSHAKE_SECONDS: Final = 10.0
+_POLL_SECONDS: Final = 0.1
+"""The longest time that `close` waits for the thread."""
 
 
 class ExpositionError(Exception):
@@ -96,7 +98,7 @@ def serve_metrics(
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
         raise ExpositionError(f"cannot serve metrics on {host}:{port}: {reason}") from error
-    thread = Thread(target=server.serve_forever, name="metrics", daemon=True)
+    thread = Thread(target=server.serve_forever, args=(_POLL_SECONDS,), name="metrics", daemon=True)
     thread.start()
     return Exposition(server.server_port, server, thread)
 

@@ -1,18 +1,19 @@
 """Declares every metric of the server.
 
-Each label has a fixed set of values. A metric with labels is a mapping from each allowed value to its series, created
-at startup, so an unknown value raises KeyError instead of creating a series. No label value is the name of an object, a
-namespace or a requested resource.
+Each label has a fixed set of values. A metric with labels is a mapping from each allowed value to its series, so an
+unknown value raises KeyError instead of creating a series. No label value is the name of an object, a namespace or a
+requested resource.
 """
 
 import platform
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from importlib.metadata import version as version_of
 from itertools import product
 from types import MappingProxyType
-from typing import Final
+from typing import Any, Final, TypeVar
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
+from prometheus_client.metrics import MetricWrapperBase
 
 CALL_BUCKETS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
 WAIT_BUCKETS: Final = (0.01, 0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3600.0, 14_400.0, 86_400.0)
@@ -49,6 +50,32 @@ EXTENDER_RESULTS: Final = ("ok", "refused", "redirected", "invalid", "denied", "
 
 NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
 ObserveCall = Callable[[str, float], None]
+_K = TypeVar("_K")
+_M = TypeVar("_M", bound=MetricWrapperBase)
+
+
+class _Series(Mapping[_K, _M]):
+    """The series of one metric, each created on first use. There are hundreds, and an embedded server needs few."""
+
+    def __init__(self, family: _M, labels: Mapping[_K, Sequence[str]]) -> None:
+        self._family = family
+        self._labels = labels
+        self._created: dict[_K, _M] = {}
+
+    def __getitem__(self, key: _K) -> _M:
+        if key not in self._created:
+            self._created[key] = self._family.labels(*self._labels[key])
+        return self._created[key]
+
+    def __iter__(self) -> Iterator[_K]:
+        return iter(self._labels)
+
+    def __len__(self) -> int:
+        return len(self._labels)
+
+
+def _one_label(values: Iterable[str]) -> dict[str, tuple[str]]:
+    return {value: (value,) for value in values}
 
 
 class Metrics:
@@ -69,6 +96,7 @@ class Metrics:
         """
         self._registry = registry
         self._resources = resources
+        self._labelled: list[_Series[Any, Any]] = []
         self._add_calls()
         self._add_scheduling(rejections)
         self._add_plugins(plugins)
@@ -76,6 +104,11 @@ class Metrics:
         self._add_preemption()
         self._add_watches()
         self._add_extender()
+
+    def create_all_series(self) -> None:
+        """Call before the first scrape: Prometheus misses the first increase of a series that did not start at 0."""
+        for series in self._labelled:
+            list(series.values())
 
     def set_build(self, version: str, revision: str = "") -> None:
         """Publish the versions of Berth, Python and grpcio."""
@@ -139,7 +172,7 @@ class Metrics:
             ["plugin", "reason"],
             registry=self._registry,
         )
-        self.filter_rejections: Mapping[tuple[str, str], Counter] = {pair: family.labels(*pair) for pair in rejections}
+        self.filter_rejections = self._series(family, {pair: pair for pair in rejections})
         self.reservation_conflicts = self._counters(
             f"{prefix}reservation_conflicts_total",
             "Reservations and binds that failed because the cluster changed after the decision, by stage.",
@@ -167,7 +200,7 @@ class Metrics:
             buckets=CALL_BUCKETS,
             registry=self._registry,
         )
-        self.cycle_duration: Mapping[str, Histogram] = {phase: phases.labels(phase) for phase in CYCLE_PHASES}
+        self.cycle_duration = self._series(phases, _one_label(CYCLE_PHASES))
 
     def _add_plugins(self, plugins: Sequence[str]) -> None:
         durations = Histogram(
@@ -177,7 +210,7 @@ class Metrics:
             buckets=CALL_BUCKETS,
             registry=self._registry,
         )
-        self.plugin_duration: Mapping[str, Histogram] = {name: durations.labels(name) for name in plugins}
+        self.plugin_duration = self._series(durations, _one_label(plugins))
         self.plugin_errors = self._counters(
             "berth_plugin_errors_total",
             "Times that a custom plugin raised an exception or returned an invalid answer, by plugin.",
@@ -275,34 +308,29 @@ class Metrics:
         )
 
     def _add_watches(self) -> None:
+        by_kind = {kind: (resource,) for kind, resource in self._resources.items()}
         ages = Gauge(
             "berth_watch_last_event_age_seconds",
             "Seconds since the last watch event, by resource.",
             ["resource"],
             registry=self._registry,
         )
-        self.watch_last_event_age: Mapping[str, Gauge] = {
-            kind: ages.labels(resource) for kind, resource in self._resources.items()
-        }
+        self.watch_last_event_age = self._series(ages, by_kind)
         undecodable = Gauge(
             "berth_undecodable_objects",
             "Objects whose current version cannot be decoded, by resource.",
             ["resource"],
             registry=self._registry,
         )
-        self.undecodable_objects: Mapping[str, Gauge] = {
-            kind: undecodable.labels(resource) for kind, resource in self._resources.items()
-        }
+        self.undecodable_objects = self._series(undecodable, by_kind)
         restarts = Counter(
             "berth_watch_restarts_total",
             "Restarts of watches on the API server, by resource and cause.",
             ["resource", "cause"],
             registry=self._registry,
         )
-        self.watch_restarts: Mapping[tuple[str, str], Counter] = {
-            (kind, cause): restarts.labels(self._resources[kind], cause)
-            for kind, cause in product(self._resources, WATCH_RESTART_CAUSES)
-        }
+        pairs = product(by_kind, WATCH_RESTART_CAUSES)
+        self.watch_restarts = self._series(restarts, {(kind, cause): (*by_kind[kind], cause) for kind, cause in pairs})
 
     def _add_extender(self) -> None:
         requests = Counter(
@@ -311,9 +339,9 @@ class Metrics:
             ["verb", "result"],
             registry=self._registry,
         )
-        self.extender_requests: Mapping[tuple[str, str], Counter] = {
-            pair: requests.labels(*pair) for pair in product(EXTENDER_VERBS, EXTENDER_RESULTS)
-        }
+        self.extender_requests = self._series(
+            requests, {pair: pair for pair in product(EXTENDER_VERBS, EXTENDER_RESULTS)}
+        )
         durations = Histogram(
             "berth_extender_request_duration_seconds",
             "Duration of a request to the HTTP extender, in seconds.",
@@ -321,7 +349,7 @@ class Metrics:
             buckets=CALL_BUCKETS,
             registry=self._registry,
         )
-        self.extender_duration: Mapping[str, Histogram] = {verb: durations.labels(verb) for verb in EXTENDER_VERBS}
+        self.extender_duration = self._series(durations, _one_label(EXTENDER_VERBS))
         self.extender_rejections = self._counters(
             "berth_extender_rejections_total",
             "Nodes that the extender's filter rejected, by cause.",
@@ -338,6 +366,11 @@ class Metrics:
             ("sent", "failed"),
         )
 
+    def _series(self, family: _M, labels: Mapping[_K, Sequence[str]]) -> Mapping[_K, _M]:
+        series = _Series(family, labels)
+        self._labelled.append(series)
+        return series
+
     def _counter(self, name: str, text: str) -> Counter:
         return Counter(name, text, registry=self._registry)
 
@@ -349,8 +382,8 @@ class Metrics:
 
     def _counters(self, name: str, text: str, label: str, values: Iterable[str]) -> Mapping[str, Counter]:
         family = Counter(name, text, [label], registry=self._registry)
-        return {value: family.labels(value) for value in values}
+        return self._series(family, _one_label(values))
 
     def _gauges(self, name: str, text: str, label: str, values: Iterable[str]) -> Mapping[str, Gauge]:
         family = Gauge(name, text, [label], registry=self._registry)
-        return {value: family.labels(value) for value in values}
+        return self._series(family, _one_label(values))

@@ -67,6 +67,7 @@ def metrics(registry: CollectorRegistry) -> Metrics:
     """Build metrics with one plugin's reasons and the build info set."""
     rejections = [("LeastLoaded", "Full"), ("LeastLoaded", "Stale")]
     metrics = Metrics(registry, rejections=rejections, resources={"Run": "runs", "Pod": "pods"})
+    metrics.create_all_series()
     metrics.set_build("1.2.3", "abc")
     return metrics
 
