@@ -40,6 +40,10 @@ class Cause:
     mentions: Sequence[Mention] = ()
     """The items whose titles begin some of the facts."""
 
+    def as_facts(self, lead: str) -> list[str]:
+        """Return the message and the facts as sentences, for a cause that goes before this one."""
+        return [f"{lead}, {self.message.removesuffix('.')}.", *self.facts]
+
 
 class RemedyKind(Enum):
     """The kinds of remedies, from the least to the most harmful. `resources.proto` describes each."""

@@ -73,6 +73,5 @@ class Advisor:
 def _behind(root: Cause, lead: str, wait: WaitCause) -> WaitCause:
     """Make the cause that the filters found a fact of `root`."""
     assert wait.cause is not None
-    facts = [f"{lead}, {wait.cause.message}.", *wait.cause.facts]
-    cause = replace(root, facts=facts, public=root.message, mentions=wait.cause.mentions)
+    cause = replace(root, facts=wait.cause.as_facts(lead), public=root.message, mentions=wait.cause.mentions)
     return replace(wait, summary=root.summary, cause=cause)

@@ -187,9 +187,10 @@ class CauseFinder:
             return replace(wait, reasons=(kind.messages.none,), summary=summary).worded(f"it {summary}")
         verdicts = cycle.verdicts()
         cause, row = kind.advice.obstacle(cycle, verdicts)
-        if with_evidence:
+        if kept := kept_for_others(self._reader, self._service.reservations, cycle):
+            cause = kept
+        elif with_evidence:
             cause = kind.advice.with_evidence(cause, Shortage(cycle, verdicts, self._reader.state), row)
-        cause = kept_for_others(self._reader, self._service.reservations, cycle) or cause
         reasons = tuple(cycle.profile.reasons[code - 1][1] for code in verdicts[:, row].tolist() if code)
         passes = np.zeros(len(cycle.profile.reasons) + 1, np.bool_)
         passes[[0, *cycle.profile.resolvable]] = True

@@ -181,8 +181,7 @@ class Explainer:
 def _nearest(kind: Kind, cycle: Cycle, row: int | None, now: int) -> NearestCandidate | None:
     if row is None:
         return None
-    codes = filter(None, cycle.verdicts()[:, row].tolist())
-    reasons = [with_nearest_miss(kind, cycle, np.array([row]), code, now) for code in codes]
+    reasons = [with_nearest_miss(kind, cycle, np.array([row]), code, now) for code in cycle.filter_all(row)]
     return NearestCandidate(candidate_at(cycle, row), reasons)
 
 

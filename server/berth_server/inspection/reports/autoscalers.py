@@ -75,12 +75,11 @@ def of_group(members: Sequence[Sequence[Report]]) -> Sequence[Report]:
 def led_by_coming_node(answer: ExplainResult, cause: Cause, whom: str) -> ExplainResult:
     """Put a coming Node first, and drop the remedies that it makes needless."""
     clause = f"a Node is coming for {whom}"
-    facts = [f"For now, {cause.message.removesuffix('.')}.", *cause.facts]
     public = None if cause.public is None else f"{clause}; for now, {cause.public}"
     remedies = [remedy for remedy in answer.remedies if remedy.kind not in _NEEDLESS]
     return replace(
         answer,
-        cause=replace(cause, reason=NODE_COMING, message=clause, facts=facts, public=public),
+        cause=replace(cause, reason=NODE_COMING, message=clause, facts=cause.as_facts("For now"), public=public),
         remedies=remedies,
         would_fit_if=[remedy.phrase for remedy in remedies],
         remedies_incomplete=False,

@@ -1,6 +1,6 @@
 """Decides which Events are current.
 
-Every warning counts, whoever wrote it, until it is an hour old or something shows that its trouble is over. The tables
+A warning from any component counts until it is an hour old or something shows that its trouble is over. The tables
 only say what shows that.
 """
 

@@ -17,6 +17,7 @@ from berth_server.kinds.pod.plugins.culprits import listed, term_text
 from berth_server.kinds.pod.plugins.nodes import selected, tolerated
 from berth_server.kinds.pod.simulation.admission.policies import JSON, Policies, ResourceQuota
 from berth_server.kinds.pod.simulation.admission.values import at
+from berth_server.kinds.pod.simulation.changes import daemon_candidates
 from berth_server.kinds.pod.volumes.claims import refusal, waiting_class
 from berth_server.kinds.pod.volumes.facts import claim_of
 from berth_server.objects.advice import REFUSED, Cause
@@ -97,8 +98,7 @@ def skipped_nodes(daemon: Item, view: View) -> Iterator[str]:
 
 def wants_no_node(daemon: Item, view: View) -> bool:
     """Whether there are Nodes, and a DaemonSet creates a Pod like this one for none of them."""
-    needs = needs_of(daemon)
-    return len(view.columns) > 0 and not (selected(view, needs) & tolerated(view, needs.tolerations)).any()
+    return len(view.columns) > 0 and not daemon_candidates(daemon, view)
 
 
 def _uncreated(controller: Related, policies: Policies) -> Cause:

@@ -42,7 +42,7 @@ def _may_be_meant(view: View, name: str, volume: VolumeFacts, use: ClaimUse, cla
     storage_class = class_of(view, claim)
     if storage_class is not None and storage_class.provisioner not in NO_PROVISIONER:
         return volume.claim == use
-    # Nobody is told to take over the data of another class.
+    # Do not suggest a released volume of another StorageClass.
     is_left_over = volume.is_released and volume.storage_class == claim.storage_class
     return volume.claim in (None, use) or is_left_over
 
