@@ -2,16 +2,15 @@
 
 from collections import Counter
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import Any
 
 from berth_server.framework.kind import Seen
 from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.item import item_of
-from berth_server.kinds.run.objects import Run
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
-from berth_server.objects.resources import BasePod
 from berth_server.state.cluster import ClusterState
 from berth_server.state.holds import HOLD_KINDS
 from berth_server.state.refusals import REFUSAL
@@ -48,9 +47,7 @@ class Bounds:
 
     def learn(self, harness: Harness) -> None:
         """Record the Pods' current capacity. A reservation stays valid if the capacity shrinks later."""
-        for resource in _objects(harness, "Pod"):
-            assert isinstance(resource, BasePod)
-            candidate = candidate_of(resource)
+        for candidate in map(_candidate, _stored(harness, "Pod")):
             if candidate is not None:
                 most = self._most.setdefault(candidate.uid, Counter())
                 for name, amount in (candidate.capacity or {}).items():
@@ -193,13 +190,22 @@ def _eligible(harness: Harness, item: Item) -> bool:
 def _active(harness: Harness) -> Amounts:
     """Return the requests of the active Runs in the API, summed by assigned Pod UID."""
     taken: Amounts = {}
-    for run in _objects(harness, "Run"):
-        assert isinstance(run, Run)
-        item = item_of(run, monotonic=0.0)
+    for item in map(_item, _stored(harness, "Run")):
         if item.holds_capacity and item.assigned_uid:
             taken.setdefault(item.assigned_uid, Counter()).update(dict(item.requests))
     return taken
 
 
-def _objects(harness: Harness, kind: str) -> list[Any]:
-    return [KINDS.decoder.decode(kind, stored.json) for stored in harness.api._objects.get(kind, {}).values()]
+def _stored(harness: Harness, kind: str) -> list[bytes]:
+    return [stored.json for stored in harness.api._objects.get(kind, {}).values()]
+
+
+# The checks run after every step, and a step changes few objects.
+@lru_cache(maxsize=1024)
+def _item(run: bytes) -> Item:
+    return item_of(KINDS.decoder.decode("Run", run), monotonic=0.0)
+
+
+@lru_cache(maxsize=1024)
+def _candidate(pod: bytes) -> Candidate | None:
+    return candidate_of(KINDS.decoder.decode("Pod", pod))

@@ -1,15 +1,20 @@
-"""The seed of random tests, and the markers that follow from a test's fixtures."""
+"""The seed of random tests, garbage collection, and the markers that follow from a test's fixtures."""
 
 import gc
 import os
 import secrets
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import nullcontext
+from unittest.mock import patch
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 SEED_VARIABLE = "BERTH_SEED"
 DEFAULT_SEED = 1
+YOUNG = 50_000
+"""The allocations between two garbage collections. With the default of 700, they take a seventh of the time."""
 MARKER_OF_FIXTURE = {"binaries": "cluster", "bare_cluster_of": "cluster", "tools": "programs", "grpcurl": "programs"}
 
 
@@ -48,6 +53,10 @@ def pytest_configure(config: pytest.Config) -> None:
         config.option.hypothesis_seed = str(chosen)
 
 
+def pytest_sessionstart() -> None:
+    gc.set_threshold(YOUNG)
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark the tests whose fixtures need other programs, so that `make test` leaves them out. Put long files first."""
@@ -63,6 +72,19 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 def pytest_collection_finish() -> None:
     """Exempt the collected tests from garbage collection, which would spend 0.4 s on them in every full pass."""
+    gc.freeze()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _garbage_collected() -> Iterator[None]:
+    """Collect a file's garbage at its end, and exempt what is left.
+
+    Finished tasks would pile up until the next full pass, and every event loop that closes iterates over all of them.
+    """
+    gc.set_threshold(YOUNG)  # a server in an earlier file may have changed it
+    # The CLI calls gc.unfreeze there. The tests that run it as a process cover that code.
+    with patch("berth.cli.session._without_collections", nullcontext):
+        yield
     gc.collect()
     gc.freeze()
 

@@ -21,7 +21,7 @@ class Rendered:
 
     def __init__(self, text: str) -> None:
         self.text = text
-        self.objects: list[Json] = [each for each in yaml.safe_load_all(text) if each]
+        self.objects: list[Json] = [each for each in yaml.load_all(text, yaml.CSafeLoader) if each]
 
     def __getitem__(self, kind: str) -> Json:
         """Return the one object of a kind."""

@@ -22,6 +22,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
+import trustme
 import yaml
 
 from testkit.cluster.binaries import Binaries
@@ -60,7 +61,7 @@ class Process:
         assert self._process is None
         with self._log.open("ab") as output:
             self._process = subprocess.Popen(
-                [sys.executable, "-c", _LAUNCHER, *self._command], stdout=output, stderr=output
+                [sys.executable, "-Sc", _LAUNCHER, *self._command], stdout=output, stderr=output
             )
 
     @property
@@ -107,6 +108,8 @@ class Cluster:
             "".join(f'{token},{user},{user},"{USERS[user]}"\n' for user, token in self.tokens.items())
         )
         (folder / "sa.key").write_text(_signing_key())
+        if alone:
+            _issue(self.certificate)
 
     def start(self) -> None:
         """Start both and wait until they serve."""
@@ -144,7 +147,7 @@ class Cluster:
 
     @property
     def certificate(self) -> Path:
-        """The API server's self-signed certificate."""
+        """The API server's certificate, followed by its CA."""
         return self.folder / "certificates" / "apiserver.crt"
 
     def compact(self) -> None:
@@ -297,7 +300,7 @@ def running(binaries: Binaries, folder: Path, crds: Path, *, flags: tuple[str, .
 
 def install(cluster: Cluster, path: Path) -> None:
     """Like `install_crd`, for a file."""
-    install_crd(cluster, yaml.safe_load(path.read_text()))
+    install_crd(cluster, yaml.load(path.read_text(), yaml.CSafeLoader))
 
 
 def install_crd(cluster: Cluster, crd: dict[str, Any]) -> None:
@@ -333,3 +336,12 @@ def _signing_key() -> str:
     fields = b"\x02\x01\x01" + b"\x04\x20" + secret + b"\xa0" + bytes([len(curve)]) + curve
     encoded = base64.encodebytes(b"\x30" + bytes([len(fields)]) + fields).decode()
     return f"-----BEGIN EC PRIVATE KEY-----\n{encoded}-----END EC PRIVATE KEY-----\n"
+
+
+def _issue(certificate: Path) -> None:
+    """Write an ECDSA certificate and its key. With its own RSA key, an API server spends a sixth of a test signing."""
+    authority = trustme.CA()
+    issued = authority.issue_cert("127.0.0.1", "localhost")
+    certificate.parent.mkdir(exist_ok=True)
+    certificate.write_bytes(issued.cert_chain_pems[0].bytes() + authority.cert_pem.bytes())
+    issued.private_key_pem.write_to_path(certificate.with_suffix(".key"))

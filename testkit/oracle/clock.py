@@ -6,6 +6,7 @@ Timestamps are RFC 3339, as `metav1.Time` writes them. Durations use Go's syntax
 import re
 from datetime import UTC, datetime, timedelta, timezone
 from fractions import Fraction
+from functools import lru_cache
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _INSTANT = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(?:Z|([+-])(\d\d):(\d\d))", re.ASCII)
@@ -29,6 +30,7 @@ def seconds(moment: datetime) -> Fraction:
     return Fraction((moment - _EPOCH) // timedelta(microseconds=1), 10**6)
 
 
+@lru_cache(maxsize=4096)
 def parse_instant(text: str | None) -> Fraction | None:
     """Return the exact seconds from the epoch to an RFC 3339 timestamp, or None if it is missing or unparsable."""
     form = _INSTANT.fullmatch(text or "")

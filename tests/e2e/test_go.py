@@ -15,7 +15,7 @@ from testkit.e2e.process import ROOT, serving
 def test_a_go_client_places_runs_and_keeps_its_connection(tmp_path: Path) -> None:
     """It pings every 10 s. A server with gRPC's default policy closes the connection at the fourth ping."""
     program = tmp_path / "example"
-    # Use the same flags as the API server's build, to reuse its cached compilation of gRPC.
+    # Use the same flags as `make proto`, to reuse the packages that it compiled.
     build = [needs.tool("go", "see https://go.dev/dl"), "build", "-trimpath", "-o", str(program), "./example"]
     subprocess.run(build, cwd=ROOT / "go", env={**os.environ, "GOTOOLCHAIN": "auto"}, check=True)  # noqa: S603 - ours
     with serving("--driver", "off") as (_, address):

@@ -91,19 +91,19 @@ def near_ties(draw: st.DrawFn) -> list[Row]:
     return rows
 
 
+any_rows = st.lists(st.fixed_dictionaries({}, optional=dict.fromkeys(RESOURCES, cells())), min_size=1, max_size=8)
+any_requests = st.dictionaries(st.sampled_from((*RESOURCES, "ghost")), st.one_of(st.integers(1, 3), huge), max_size=2)
+
+
 @st.composite
 def cases(draw: st.DrawFn) -> Case:
     """Draw a pool and a request vector."""
-    row = st.fixed_dictionaries({}, optional={resource: cells() for resource in RESOURCES})
-    drawn = draw(st.lists(row, min_size=1, max_size=8))
+    drawn = draw(any_rows)
     if draw(st.booleans()):
         drawn = draw(near_ties())
     # Equal rows are the normal case: a pool of Pods of one Deployment.
     rows = [drawn[index] for index in draw(st.lists(st.integers(0, len(drawn) - 1), min_size=1, max_size=12))]
-    requests = draw(
-        st.dictionaries(st.sampled_from((*RESOURCES, "ghost")), st.one_of(st.integers(1, 3), huge), max_size=2)
-    )
-    return Case(rows, requests)
+    return Case(rows, draw(any_requests))
 
 
 OVERTAKEN = Case([{"mem": (1, 0), "runs": (2, 1)}, {"mem": (2**40, 2**22)}], {})

@@ -2,7 +2,9 @@
 
 import math
 from fractions import Fraction
-from functools import cache
+from functools import cache, lru_cache
+
+from msgspec.json import decode, encode
 
 from testkit.oracle.pods.world import Json
 
@@ -114,13 +116,19 @@ def units(found: Amounts, key: str) -> int:
 
 def asked(pod: Json, key: str) -> int:
     """Return the Pod's request for one resource."""
-    return units(requests(pod), key)
+    return units(_requests_of_text(encode([pod, None])), key)
 
 
 def assumed(pod: Json, key: str) -> int:
     """Return the usage that scoring assumes for a Pod, whether it is incoming or bound."""
-    return units(requests(pod, ASSUMED), key)
+    return units(_requests_of_text(encode([pod, ASSUMED])), key)
 
 
 def allocatable(node: Json, key: str) -> int:
     return units({key: amount(node["status"]["allocatable"].get(key, "0"))}, key)
+
+
+@lru_cache(maxsize=1024)
+def _requests_of_text(arguments: bytes) -> Amounts:
+    """The oracle asks again for each Node and resource. The key is JSON, because tests change Pods in place."""
+    return requests(*decode(arguments))
