@@ -7,14 +7,14 @@ WORKDIR /src
 COPY requirements/server.lock requirements/build.lock ./requirements/
 # The tools of the build are in an environment of their own, which is left behind.
 RUN python3 -m venv /build \
- && /build/bin/python -m pip install --quiet --require-hashes --no-deps -r requirements/build.lock \
+ && /build/bin/python -m pip install --quiet --no-compile --require-hashes --no-deps -r requirements/build.lock \
  && python3 -m venv --without-pip /opt/berth \
- && /build/bin/python -m pip --python /opt/berth/bin/python install --quiet --require-hashes --no-deps -r requirements/server.lock
+ && /build/bin/python -m pip --python /opt/berth/bin/python install --quiet --no-compile --require-hashes --no-deps -r requirements/server.lock
 COPY pyproject.toml README.md LICENSE ./
 COPY client client
 COPY server server
 RUN /build/bin/python -m hatchling build -t wheel -d /dist \
- && /build/bin/python -m pip --python /opt/berth/bin/python install --quiet --no-deps --no-index /dist/*.whl \
+ && /build/bin/python -m pip --python /opt/berth/bin/python install --quiet --no-compile --no-deps --no-index /dist/*.whl \
  && /build/bin/cyclonedx-py environment --output-format JSON --output-file /opt/berth/sbom.cdx.json /opt/berth/bin/python \
  # Berth uses the extensions that are built into the CEL library. Their separate copies take 48 MB.
  && rm -r /opt/berth/lib/python3*/site-packages/cel_expr_python/ext \

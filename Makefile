@@ -164,10 +164,13 @@ lint: venv ## Format, lint, types, layers, spelling, generated code, lock, compa
 	@$(BIN)/ruff format --check --quiet . || { echo "run make format" >&2; exit 1; }
 	@$(BIN)/ruff check --quiet .
 	@said=$$($(BIN)/lint-imports --no-logo 2>&1) || { echo "$$said"; exit 1; }
-	@$(BIN)/mypy --no-error-summary
 	@$(BIN)/codespell
-	@$(MAKE) --no-print-directory proto-check lock-check compat docs
+	@$(MAKE) --no-print-directory --jobs=2 types proto-check lock-check compat docs
 	@echo "lint: ok"
+
+.PHONY: types
+types: venv ## Check the types of the source
+	@$(BIN)/mypy --no-error-summary
 
 .PHONY: docs
 docs: venv ## Build the manual as a site in build/site; fails on a broken link
@@ -217,6 +220,8 @@ HEAVY_TESTS := $(BIN)/pytest -q -m "$(HEAVY) and not $(APART)"
 test-heavy: test-programs ## Only the tests that test-all adds to test
 	@$(MAKE) --no-print-directory --keep-going --jobs=2 test-waiting test-computing
 
+# The Go programs trade memory for CPU time.
+test-waiting: export GOGC := 400
 test-waiting: venv
 	@$(HEAVY_TESTS) -n $(WORKERS) --dist loadfile --no-loadscope-reorder --deselect $(ALONE) $(WAITING)
 	@$(HEAVY_TESTS) -n 0 $(ALONE)
@@ -382,13 +387,17 @@ screenshots: venv ## Regenerate the pictures of berth ui in docs/images; needs C
 	@$(BIN)/python -m testkit.ui.screenshots
 
 $(VENV)/.grpcurl-$(GRPCURL_VERSION): | $(VENV)/.installed
-	@command -v go > /dev/null || { echo "grpcurl is built with Go, which is not here: see https://go.dev/dl" >&2; exit 1; }
-	@echo "building grpcurl $(GRPCURL_VERSION) into $(BIN)"
-	@GOBIN="$(CURDIR)/$(BIN)" GOFLAGS=-trimpath go install github.com/fullstorydev/grpcurl/cmd/grpcurl@$(GRPCURL_VERSION)
+	@echo "installing grpcurl $(GRPCURL_VERSION) into $(BIN)"
+	@if command -v micromamba > /dev/null; then folder=$$(mktemp -d); trap 'rm -rf "$$folder"' EXIT; \
+	  micromamba create -qy --prefix "$$folder/env" --override-channels --channel conda-forge grpcurl=$(GRPCURL_VERSION:v%=%) \
+	  && cp "$$folder/env/bin/grpcurl" $(BIN); \
+	elif command -v go > /dev/null; then \
+	  GOBIN="$(CURDIR)/$(BIN)" GOFLAGS=-trimpath go install github.com/fullstorydev/grpcurl/cmd/grpcurl@$(GRPCURL_VERSION); \
+	else echo "grpcurl needs micromamba or Go, and neither is here: see https://go.dev/dl" >&2; exit 1; fi
 	@touch $@
 
 .PHONY: grpcurl
-grpcurl: $(VENV)/.grpcurl-$(GRPCURL_VERSION) ## Build grpcurl into .venv/bin; needs Go, fails without
+grpcurl: $(VENV)/.grpcurl-$(GRPCURL_VERSION) ## Install grpcurl into .venv/bin, from conda-forge with micromamba, or else with Go
 	@:
 
 .PHONY: clean

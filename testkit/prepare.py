@@ -35,7 +35,7 @@ def steps() -> Iterator[Step]:
     if not needs.find("promtool") and shutil.which("apt-get"):
         yield Step("promtool", "apt-get", "unpack promtool from Debian's package of Prometheus")
     if not needs.find("grpcurl"):
-        yield Step("grpcurl", "go", "build grpcurl (about 1 minute)")
+        yield Step("grpcurl", "go", "install grpcurl from conda-forge, or else build it (about 1 minute)")
     if not is_complete(RELEASE):
         action = f"build etcd and the control plane of {version(RELEASE)} (about 12 minutes)"
         yield Step("apiserver", "go", action)

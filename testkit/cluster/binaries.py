@@ -36,7 +36,18 @@ GO_PACKAGES: Final = {
 }
 CONTROLLER_MANAGER: Final = "kube-controller-manager"
 """Built for `RELEASE` only."""
-GO_FLAGS: Final = ("-trimpath", "-gcflags=all=-dwarf=false")
+_NOT_INLINED: Final = (
+    "client-go/informers",
+    "kubectl",
+    *(f"kubernetes/{tree}" for tree in ("cmd", "plugin", "test")),
+    *(f"kubernetes/pkg/{tree}" for tree in ("controller", "controlplane", "kubelet", "proxy", "registry", "volume")),
+)
+"""Without inlining, they compile a quarter faster. The scheduling code stays as shipped: benchmarks time it."""
+GO_FLAGS: Final = (
+    "-trimpath",
+    "-gcflags=all=-dwarf=false",
+    *(f"-gcflags=k8s.io/{tree}/...=-dwarf=false -l" for tree in _NOT_INLINED),
+)
 """The linker drops debug information anyway. Builds share compiled packages only if they have the same flags."""
 GO_ENVIRONMENT: Final = {
     "GOTOOLCHAIN": "auto",  # a release may need a newer Go than the installed one, which then fetches it
