@@ -14,7 +14,7 @@ from hypothesis import HealthCheck, settings
 SEED_VARIABLE = "BERTH_SEED"
 DEFAULT_SEED = 1
 YOUNG = 50_000
-"""The allocations between two garbage collections. With the default of 700, they take a seventh of the time."""
+"""The allocations between two garbage collections. Imports and large worlds create many objects that stay alive."""
 MARKER_OF_FIXTURE = {"binaries": "cluster", "bare_cluster_of": "cluster", "tools": "programs", "grpcurl": "programs"}
 
 

@@ -175,15 +175,14 @@ def unbounded_reads(code):
     for call in (node for node in ast.walk(ast.parse(code)) if isinstance(node, ast.Call)):
         dotted = ast.unparse(call.func)
         owner, _, name = dotted.rpartition(".")
-        arguments = [ast.unparse(argument) for argument in call.args]
         only_writes = name in ("open", "fdopen") and any(
-            re.fullmatch(r"'[wxa]b?'|.*O_WRONLY.*", argument) for argument in arguments
+            re.fullmatch(r"'[wxa]b?'|.*O_WRONLY.*", ast.unparse(argument)) for argument in call.args
         )
         is_unbounded = (
             name in UNBOUNDED_FUNCTIONS
             or dotted in UNBOUNDED_NAMES
             or (owner not in ("", "limits") and name in UNBOUNDED_METHODS)
-            or (name == "load_verify_locations" and arguments)
+            or (name == "load_verify_locations" and call.args)
             or any(keyword.arg == "cafile" for keyword in call.keywords)
         )
         if is_unbounded and not only_writes:
