@@ -145,6 +145,7 @@ async def day_on(cluster: Cluster | Path, seed: int) -> AsyncIterator[Day]:
             assert parts.connection is not None
             await stack.enter_async_context(parts.connection)
             churn = Churn(ApiWrites(await stack.enter_async_context(admin(cluster))), seed)
+        parts.metrics.create_all_series()
         exposition = serve_metrics(parts.registry, "127.0.0.1", 0)
         stack.callback(exposition.close)
         server = build_server(
