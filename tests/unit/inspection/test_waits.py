@@ -86,6 +86,14 @@ async def test_a_wait_shows_its_reason_and_its_end(stage, reason, text):
 
 
 @WAITS
+async def test_a_wait_is_no_lost_wake_up(stage, reason, text):
+    harness = await stage()
+    assert await harness.service.recovery.sweeper.sweep() == 0
+    row = await row_of(harness)
+    assert (row.wait_reason, text in row.message) == (reason, True)
+
+
+@WAITS
 async def test_a_dump_has_the_wait_and_gives_the_same_preview(stage, reason, text):
     harness = await stage()
     taken = await dump.take(harness.service, Config(), None, redact=False)

@@ -24,6 +24,7 @@ from berth_server.groups.model.assembly import IncompleteTree, ReadyTree
 from berth_server.groups.model.outcome import Outcome, OutcomeCode
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.group import Group
+from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.cycle_result import CycleResult, Done
@@ -113,7 +114,7 @@ class GroupPlacer:
         """Whether an attempt on the tree would reserve capacity now. Changes nothing."""
         pause = ShortSteps(self._reader.clock)
         ready = await self._trees.assembled_in_steps(root, pause)
-        if not isinstance(ready, ReadyTree) or self._foreign_member(ready):
+        if not isinstance(ready, ReadyTree) or self._foreign_member(ready) or _caller_wait(ready):
             return False
         outcome = await evaluate(self._trees.context("", pause), ready.tree, skip=True)
         return outcome.fits and not await if_unjudged(self._reader, outcome.placed, "", pause)
@@ -136,12 +137,11 @@ class GroupPlacer:
             return CycleResult(wait, ReserveGroupResult(plan))
         if error := self._foreign_member(ready):
             return CycleResult(Wait(WaitReason.NOT_ELIGIBLE, error.message, reasons=(error.metadata["why"],)), error)
-        members = [item for leaf in leaves(ready.tree) for item in leaf.pending]
-        if attempt and (left := caller_wait([*ready.objects.values(), *members])):
+        if attempt and (left := _caller_wait(ready)):
             return left_alone(ready.objects[ready.tree.uid].title, left)
 
         # 3. Filter and Score the members, on a trial.
-        profile, planner = request.read.profile, self._planner
+        profile, planner, members = request.read.profile, self._planner, _pending(ready)
         context = self._trees.context(profile, pause)
         await context.warm_up(members, indexes_only=True)
         if attempt and members and (postponed := self._warm_ups.postponed(attempt.uid, members[0].namespace, members)):
@@ -210,7 +210,7 @@ class GroupPlacer:
 
     def _foreign_member(self, ready: ReadyTree) -> PlacementError | None:
         """Return NOT_ELIGIBLE if a waiting member belongs to another scheduler, because its bind would be refused."""
-        for item in (item for leaf in leaves(ready.tree) for item in leaf.pending):
+        for item in _pending(ready):
             if not self._reader.kind(item).eligibility.is_ours(item) and (
                 why := self._reader.member_ineligibility(item)
             ):
@@ -268,6 +268,14 @@ def _why_not_evaluated(outcome: Done | Wait) -> tuple[str, str]:
             return outcome.reasons[0], outcome.message
         case _:
             return "", ""
+
+
+def _pending(ready: ReadyTree) -> list[Item]:
+    return [item for leaf in leaves(ready.tree) for item in leaf.pending]
+
+
+def _caller_wait(ready: ReadyTree) -> Wait | None:
+    return caller_wait([*ready.objects.values(), *_pending(ready)])
 
 
 def _size(ready: ReadyTree) -> int:

@@ -14,6 +14,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.placement.cycle.left_to_callers import caller_wait
 from berth_server.placement.cycle.warm_ups import WarmUps
 from berth_server.queue.pending import PendingQueue
 
@@ -56,7 +57,7 @@ class Sweeper:
     def _fits(self, item: Item) -> bool:
         if item.uid in self._reader.state.reserved or not self._warm_ups.try_now(item.namespace, [item]):
             return False
-        if self._reader.ineligibility(item) is not None:
+        if self._reader.ineligibility(item) is not None or caller_wait([item]):
             return False
         evaluation = Evaluation(self._reader, self._reader.new_cycle(item), engine=self._reader.engine("", item.kind))
         try:

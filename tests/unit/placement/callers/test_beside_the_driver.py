@@ -42,6 +42,15 @@ async def test_the_driver_waits_until_the_mark_is_removed(things):
     assert h.service.reader.find(item).assigned
 
 
+@pytest.mark.parametrize("things", MARKS.values(), ids=MARKS)
+async def test_what_waits_for_a_caller_has_lost_no_wake_up(things):
+    first, *rest = things
+    h = await Preempting(node_json(cpu="4"), pod(), marked(first), *rest).start()
+    await h.run_for(4)
+    assert len(h.service.queue.unschedulable()) == 1
+    assert (await h.service.recovery.sweeper.sweep(), await h.service.recovery.group_sweeper.sweep()) == (0, 0)
+
+
 @pytest.mark.parametrize(
     ("spec", "phase"),
     [({"cancelRequested": True}, "Cancelled"), ({"resources": {"requests": {"gpu": "-1"}}}, "Failed")],
