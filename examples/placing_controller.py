@@ -12,8 +12,10 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
+from aiohttp import ClientError
 from kubernetes_asyncio import config
 from kubernetes_asyncio.client import ApiClient, CoreV1Api, CustomObjectsApi
 
@@ -23,6 +25,7 @@ from berth.v1.resources_pb2 import Reservation
 MARK = "berth.dev/placed-by=placing-controller"
 GROUP = "berth.dev/pod-group-name"
 RESYNC_SECONDS = 2.0
+LIST_SECONDS = 30.0
 Manifest = dict[str, Any]
 Prepare = Callable[[Sequence[Reservation]], Awaitable[None]]
 
@@ -64,16 +67,21 @@ def gang_of(manifest: Manifest) -> str:
 async def pending(api: ApiClient, namespace: str) -> list[Manifest]:
     """List the marked Pods and Runs that have no place yet, as plain JSON, which has the newest fields too."""
     marked = {"namespace": namespace, "label_selector": MARK, "_preload_content": False}
-    pods = await CoreV1Api(api).list_namespaced_pod(field_selector="spec.nodeName=", **marked)
-    runs = await CustomObjectsApi(api).list_namespaced_custom_object(
-        "kruntimes.io", "v1alpha1", plural="runs", **marked
-    )
+    custom = CustomObjectsApi(api).list_namespaced_custom_object
+    lists = {
+        "Pod": partial(CoreV1Api(api).list_namespaced_pod, field_selector="spec.nodeName="),
+        "Run": partial(custom, "kruntimes.io", "v1alpha1", plural="runs"),
+    }
     found = []
-    for kind, response in (("Pod", pods), ("Run", runs)):
-        async with response:
-            if response.status != 404:  # a cluster without kruntimes has no Runs
-                response.raise_for_status()
-                found += [{"kind": kind, **manifest} for manifest in (await response.json())["items"]]
+    for kind, send in lists.items():
+        try:
+            async with asyncio.timeout(LIST_SECONDS), await send(**marked) as response:
+                if response.status != 404:  # a cluster without kruntimes has no Runs
+                    response.raise_for_status()
+                    found += [{"kind": kind, **manifest} for manifest in (await response.json())["items"]]
+        except (ClientError, TimeoutError) as error:  # to exit would release every place that is held
+            print(f"cannot list {kind}s: {str(error) or 'no answer'}")
+            return []
     return [manifest for manifest in found if manifest.get("status", {}).get("phase", "Pending") == "Pending"]
 
 

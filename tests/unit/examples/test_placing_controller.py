@@ -1,9 +1,14 @@
 """The example controller, on a real service. The test node runs it in a Pod."""
 
+import asyncio
+
 import pytest
+from aiohttp import test_utils, web
+from kubernetes_asyncio.client import ApiClient, Configuration
 
 import berth
-from examples.placing_controller import place
+from examples import placing_controller
+from examples.placing_controller import pending, place
 from tests.unit.rpc.test_error_table import wire
 
 
@@ -47,3 +52,30 @@ async def test_a_failed_preparation_releases_the_capacity(served):
     with pytest.raises(OSError, match="disk full"):
         await place(client, stored("a"), prepare)
     assert (harness.reservations, harness.placements()) == ([], {})
+
+
+@pytest.mark.parametrize("resource", ["pods", "runs"])
+@pytest.mark.parametrize("fault", ["429", "500", "closed", "silent"])
+async def test_a_failed_list_waits_for_the_next_pass(resource, fault, monkeypatch, capsys):
+    """An exception would end the controller, and release every place that it holds."""
+    faults = {resource: fault}
+
+    async def answer(request):
+        listed = request.path.rpartition("/")[2]
+        match faults.get(listed):
+            case None:
+                return web.json_response({"items": [stored("a")] if listed == "runs" else []})
+            case "closed":
+                request.transport.abort()
+            case "429" | "500":
+                return web.Response(status=int(fault))
+        return await asyncio.Future()
+
+    async with test_utils.RawTestServer(answer) as server, ApiClient(Configuration(str(server.make_url("")))) as api:
+        with monkeypatch.context() as patch:
+            if fault == "silent":
+                patch.setattr(placing_controller, "LIST_SECONDS", 0.05)
+            assert await pending(api, "ns") == []
+        assert "cannot list" in capsys.readouterr().out
+        faults.clear()
+        assert await pending(api, "ns") == [stored("a")]
