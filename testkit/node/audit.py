@@ -4,7 +4,7 @@ This evidence does not depend on Berth's own logs or metrics.
 """
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from http import HTTPStatus
@@ -33,10 +33,15 @@ class Request:
         return self.code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}
 
     @property
-    def binds(self) -> bool:
-        """Whether it assigned a Run or bound a Pod."""
+    def tries_to_bind(self) -> bool:
+        """Whether it asked to assign a Run or bind a Pod."""
         tries = self.right[1] == "pods/binding" or bool(self.body.get("status", {}).get("assignedPod"))
-        return tries and self.code in _WRITTEN and not self.is_dry_run
+        return tries and not self.is_dry_run
+
+    @property
+    def binds(self) -> bool:
+        """Whether the API server confirmed such a request."""
+        return self.tries_to_bind and self.code in _WRITTEN
 
     @property
     def holder(self) -> str | None:
@@ -69,6 +74,15 @@ class AuditLog:
         self._offset += sum(len(line) + 1 for line in lines)
         self._requests += (_request(event) for event in map(json.loads, lines) if "objectRef" in event)
         return sorted(self._requests, key=lambda each: each.at)
+
+
+def is_one_bind(codes: Sequence[int]) -> bool:
+    """Whether the answers to the binds of an item that is now bound show exactly one bind.
+
+    A write that ends with a 5xx, such as a timeout, may have been applied all the same. Then none is confirmed.
+    """
+    confirmed = sum(code in _WRITTEN for code in codes)
+    return confirmed == 1 or (not confirmed and any(code >= HTTPStatus.INTERNAL_SERVER_ERROR for code in codes))
 
 
 def handovers(requests: Iterable[Request], since: float) -> Iterator[Handover]:

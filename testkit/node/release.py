@@ -12,7 +12,7 @@ from testkit.cluster.api import JSON, Api, admin, path_of
 from testkit.cluster.kruntimes import beating, now, run_manifest
 from testkit.cluster.observer import Observer, observing
 from testkit.cluster.processes import Cluster
-from testkit.node.audit import AuditLog, Handover, handovers
+from testkit.node.audit import AuditLog, Handover, handovers, is_one_bind
 from testkit.node.commands import PATIENCE, eventually, sh
 from testkit.node.daemons import AUDIT_LOG, PAUSE_IMAGE
 
@@ -73,6 +73,19 @@ class Release:
             assert uids <= assigned, f"{len(uids - assigned)} of {len(uids)} Runs were never assigned"
 
         await eventually(check)
+
+    async def bound_once(self, namespace: str) -> set[str]:
+        """Return the names of the Pods and Runs that Berth has bound. Fails if it has bound one twice."""
+        pods, runs = await self.items("Pod", namespace), await self.items("Run", namespace)
+        placed = [("pods", pod) for pod in pods if pod["spec"].get("nodeName")]
+        placed += [("runs", run) for run in runs if run.get("status", {}).get("assignedPod")]
+        binds, names = [each for each in self.audit.requests() if each.tries_to_bind and each.user == USER], set()
+        for resource, item in placed:
+            name = item["metadata"]["name"]
+            if codes := [each.code for each in binds if each.target == f"{resource}/{namespace}/{name}"]:
+                assert is_one_bind(codes), f"the binds of {name} were answered with {codes}"
+                names.add(name)
+        return names
 
     async def under_load(self, disrupt: Callable[[JSON], Awaitable[object]]) -> list[Handover]:
         """Disrupt the leader's Pod while Runs keep coming; wait until all are assigned, and return the handovers."""

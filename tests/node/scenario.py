@@ -207,8 +207,7 @@ async def test_50_pods_are_bound_and_started(release: Release) -> None:
         return {container_id(pod) for pod in pods}
 
     assert await eventually(started) <= set(re.findall(r"(\w+) +\d+ +RUNNING", await sh("ctr tasks list")))
-    bound = {each.target for each in release.audit.requests() if each.binds and each.user == USER}
-    assert {f"pods/batch/{name}" for name in names} <= bound
+    assert names <= await release.bound_once("batch")
     await until_prints("kubectl get pod nowhere -o jsonpath={..reason}", "Unschedulable")
 
 
@@ -386,27 +385,28 @@ async def test_callers_keep_their_reservations_through_an_upgrade(release: Relea
     for port in (9000, 9001, 9002):
         await api.create(pod(f"rival-{port}", port))
 
-    old, quick = await release.replicas(), list[str]()
+    old, quick, upgraded = await release.replicas(), list[str](), asyncio.Event()
 
     async def keep_submitting() -> None:
-        for number in count():
+        while not upgraded.is_set():
+            number = len(quick)
             quick.append(name := f"quick-{number}")
             is_pod = number % 4 == 0 and number < 60  # the Node takes 110 Pods
-            await asyncio.shield(api.create(marked(pod(name) if is_pod else run_manifest(TEAM, name))))
+            await api.create(marked(pod(name) if is_pod else run_manifest(TEAM, name)))
             await asyncio.sleep(1)
 
     async with asyncio.TaskGroup() as tasks:
-        submitting = tasks.create_task(keep_submitting())
+        tasks.create_task(keep_submitting())
         await sh(f"helm upgrade berth ~/berth-{NEXT_VERSION}.tgz -n berth --reuse-values --set driver=remote {WAIT}")
         assert not old.keys() & (await release.replicas()).keys()
-        submitting.cancel()
+        upgraded.set()
 
     controller = json.loads(await sh(f"kubectl -n {TEAM} get pod controller -o json"))
     await sh(f"ctr tasks kill --signal USR1 {container_id(controller)}")
 
     async def all_are_bound_once() -> None:
-        binds = [each.target for each in release.audit.requests() if each.binds and each.user == USER]
-        assert sorted(target.split("/")[2] for target in binds if f"/{TEAM}/" in target) == sorted(held + quick)
+        wrong = await release.bound_once(TEAM) ^ {*held, *quick}
+        assert not wrong, f"{wrong}, of {len(quick)} submitted:\n{await sh(f'{log} --tail=40')}"
 
     await eventually(all_are_bound_once)
     output = await sh(log)
