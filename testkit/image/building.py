@@ -21,7 +21,9 @@ _HOST_FILES: Final = ("/etc/ssl/certs", "/etc/pip.conf")
 _RESTRICTED: Final = (
     *("--runtime", "runc", "run", "--rm", "--network", "host", "--read-only", "--user", "65532:65532"),
     *("--cap-drop", "ALL", "--security-opt", "no-new-privileges"),
-    *("--ulimit", "nofile=1024:1024", "--ulimit", "nproc=1024:1024"),
+    # Podman's defaults may exceed the host's limits. nproc counts all threads of the user on the host, and the Pods of
+    # the test node have about 1,100 under the same user.
+    *("--ulimit", "nofile=1024:1024", "--ulimit", "nproc=8192:8192"),
 )
 
 
