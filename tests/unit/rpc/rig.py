@@ -67,11 +67,13 @@ class Rig:
         labels = {"grpc_service": service, "grpc_method": method, "grpc_code": code}
         return self.registry.get_sample_value("grpc_server_handled_total", labels)
 
-    async def counted(self, method: str, code: str, service: str = "berth.v1.PlacementService") -> float:
-        """Wait until the metric counts a call that ended without a response from Berth, and return the count."""
-        while (count := self.handled(method, code, service)) is None:  # noqa: ASYNC110 - no event to await
-            await asyncio.sleep(0)
-        return count
+    async def counted(self, method: str, *codes: str, service: str = "berth.v1.PlacementService") -> float:
+        """Wait until the metric counts a call that ended with one of the codes, and return the count."""
+        async with asyncio.timeout(10):
+            while True:
+                if count := sum(self.handled(method, code, service) or 0 for code in codes):
+                    return count
+                await asyncio.sleep(0)
 
 
 def build(addresses: Sequence[ListenAddress], service: FakeService | None = None, **options: Any) -> RpcServer:

@@ -172,7 +172,7 @@ async def test_streams_are_relayed_and_end_with_their_caller(replica):
         await anext(stats)
         await stats.aclose()
     assert not standby.service.asked
-    assert await leader.rig.counted("WatchQueueStats", "CANCELLED", "berth.v1.QueueService") == 1
+    assert await leader.rig.counted("WatchQueueStats", "CANCELLED", service="berth.v1.QueueService") == 1
 
 
 @pytest.mark.parametrize(("options", "want_calls"), [([], 1), ([(NAME_OVERRIDE, "another")], 0)])

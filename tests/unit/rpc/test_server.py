@@ -42,7 +42,7 @@ async def test_health_of_a_stranger_is_not_found(rig: Rig) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await rig.health("no.such.Service")
     assert caught.value.code() is grpc.StatusCode.NOT_FOUND
-    assert await rig.counted("Check", "NOT_FOUND", "grpc.health.v1.Health") == 1
+    assert await rig.counted("Check", "NOT_FOUND", service="grpc.health.v1.Health") == 1
 
 
 async def test_health_can_be_watched(rig: Rig) -> None:

@@ -280,7 +280,8 @@ async def test_concurrent_calls_share_one_stream(rig: Rig, items: int) -> None:
         await asyncio.gather(*(client.plan(item(name), hold=hold) for name, hold in calls))
     asked = [(each.item.name, each.hold) for each in rig.service.asked]
     assert sorted(asked, key=lambda call: call[0]) == sorted(calls)
-    assert await rig.counted("Drive", "CANCELLED", "berth.v1.QueueService") == 1
+    # On a cancellation, gRPC ends the requests and cancels the handler, in either order.
+    assert await rig.counted("Drive", "CANCELLED", "OK", service="berth.v1.QueueService") == 1
 
 
 async def test_a_failure_on_the_stream_is_that_of_the_unary_client(rig: Rig) -> None:
