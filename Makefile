@@ -203,7 +203,7 @@ HEAVY := (slow or cluster or programs)
 APART := (kubernetes_1_37 or long_wait or mpi_operator or neighbours)
 
 .PHONY: test
-test: venv ## The tests that need nothing but Python; under 5 minutes on two cores
+test: venv ## The tests that need nothing but Python
 	@$(BIN)/pytest -q -n auto -m "not $(HEAVY)"
 
 .PHONY: test-all
