@@ -1,6 +1,5 @@
 """An in-process grpc.aio server backed by a fake service, and a channel to it."""
 
-import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -20,6 +19,7 @@ from berth_server.config.addresses import ListenAddress, TcpAddress, UnixAddress
 from berth_server.observability.metrics import Metrics
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import RpcServer, build_server
+from testkit.cluster.berth import until
 from testkit.fakes.placement_service import FakeService
 
 ANY_PORT = TcpAddress("127.0.0.1", 0)
@@ -69,11 +69,12 @@ class Rig:
 
     async def counted(self, method: str, *codes: str, service: str = "berth.v1.PlacementService") -> float:
         """Wait until the metric counts a call that ended with one of the codes, and return the count."""
-        async with asyncio.timeout(10):
-            while True:
-                if count := sum(self.handled(method, code, service) or 0 for code in codes):
-                    return count
-                await asyncio.sleep(0)
+
+        def count() -> float:
+            return sum(self.handled(method, code, service) or 0 for code in codes)
+
+        await until(lambda: count() > 0, f"{method} ends with {' or '.join(codes)}", patience=10)
+        return count()
 
 
 def build(addresses: Sequence[ListenAddress], service: FakeService | None = None, **options: Any) -> RpcServer:

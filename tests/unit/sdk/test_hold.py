@@ -11,6 +11,7 @@ import berth
 from berth.client import holding
 from berth.errors import NotFoundError, NotPlacedError
 from berth.testing import Cluster
+from testkit.cluster.berth import until
 from testkit.group_objects import member_pod, pod_group
 from testkit.pods import pod_json
 
@@ -45,16 +46,14 @@ def outcome(cluster):
     return cluster.get(pod_json("a"))["spec"].get("nodeName") or "", len(held)
 
 
-async def until(condition):
-    async with asyncio.timeout(FOR_EVER):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
-
-
 async def test_it_is_renewed_until_the_bind(cluster, client, pod, method):
     async with getattr(client, method)(pod) as held:
         first = held.reservation.held_until.ToMilliseconds()
-        await until(lambda: cluster.client.get_reservation(held.reservation).held_until.ToMilliseconds() > first + 5)
+        await until(
+            lambda: cluster.client.get_reservation(held.reservation).held_until.ToMilliseconds() > first + 5,
+            "it is renewed",
+            patience=FOR_EVER,
+        )
         await held.bind()
         await asyncio.sleep(0.03)  # the end of a bound reservation is no loss
     assert outcome(cluster) == ("n1", 0)
@@ -109,7 +108,7 @@ async def test_a_failed_renewal_is_no_loss(cluster, client, pod, method, code):
 
     client.renew_reservation = unavailable
     async with getattr(client, method)(pod) as held:
-        await until(lambda: len(tries) > 2)
+        await until(lambda: len(tries) > 2, "the renewal is retried", patience=FOR_EVER)
         await held.bind()
     assert outcome(cluster) == ("n1", 0)
 
